@@ -48,6 +48,8 @@ class Settings:
     """URL of the upstream index (Simple API). Default: the index that pip is configured with."""
     offline: bool = False
     """Serve only what is stored; never contact upstream."""
+    cache_extra_indexes: bool = True
+    """Also cache the other indexes that a project or a tool names, for this user only."""
     name: str = "dpip"
     """Name of the node, shown to its peers."""
     log_level: str = "info"

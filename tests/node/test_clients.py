@@ -180,3 +180,16 @@ def test_uv_uses_a_node_as_proxy_index(place: Place) -> None:
         assert (place.folder / "uv.lock").read_text() == expected
         place.run(uv, "sync", "--frozen", cache="third", **variables)
         assert place.index.requests
+
+
+@pytest.mark.timeout(300)
+def test_hatch_creates_its_environment_without_the_index(place: Place) -> None:
+    (place.folder / "hatch.toml").write_text(
+        '[envs.default]\npath = ".venv"\ninstaller = "uv"\ndetached = true\n'
+        'dependencies = ["demo"]\n'
+    )
+    hatch = (sys.executable, "-m", "dpip", "run", "--", str(programs.require("hatch")))
+    place.run(*hatch, "run", "python", "-c", "import demo, needed", UV_PYTHON="")
+    place.index.stop()
+    place.run("rm", "-rf", ".venv", ".local")
+    place.run(*hatch, "run", "python", "-c", "import demo, needed", cache="empty", UV_PYTHON="")

@@ -51,7 +51,7 @@ class AsyncTransport:
         self, index_url: str, settings: ConnectionSettings | None = None, *, timeout: float = 30.0
     ) -> None:
         self._settings = from_environment() if settings is None else settings
-        self._credentials = Credentials([index_url])
+        self.credentials = Credentials([index_url])
         self._index = urlsplit(without_credentials(index_url))
         self._timeout = timeout
         self._hosts = HostLookup()
@@ -98,11 +98,11 @@ class AsyncTransport:
     async def _send_authorized(
         self, url: str, headers: Mapping[str, str], data: bytes | None, *, raw: bool
     ) -> aiohttp.ClientResponse:
-        known = self._credentials.find(url)
+        known = self.credentials.find(url)
         response = await self._send(url, headers, known, data, raw=raw)
         # No other host gets a password of the keyring because an index names it.
         if response.status == 401 and urlsplit(without_credentials(url))[:2] == self._index[:2]:
-            found = await asyncio.to_thread(self._credentials.ask_keyring, url)
+            found = await asyncio.to_thread(self.credentials.ask_keyring, url)
             if found not in {None, known}:
                 response.release()
                 return await self._send(url, headers, found, data, raw=raw)

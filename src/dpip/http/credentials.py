@@ -58,6 +58,11 @@ class Credentials:
             own = self._of_host(bare) or own
         return basic(*own) if own else None
 
+    def replace(self, url: str, login: Login) -> None:
+        """Use a user name and a password for the host of a URL from now on."""
+        scheme, host = urlsplit(split_credentials(url)[0])[:2]
+        self._logins[scheme, host.lower()] = login
+
     def ask_keyring(self, url: str) -> str | None:
         """Return what `find` does, with the keyring's password for the host if it has one."""
         bare, own = split_credentials(url)

@@ -82,9 +82,11 @@ class UpstreamHosts:
         self.public: PublicIndex | None = None
 
     async def describe(self) -> dict[str, Any]:
-        """Return the origins, such as "https://index.example", and whether names have routes."""
+        """Return the hosts' origins, the index URLs, and whether names have routes."""
         has_routes = self._index.routes().sources != {DEFAULT_SOURCE}
-        return {"origins": await self._origins(), "has_routes": has_routes}
+        origins = await self._origins()
+        urls = [self._index.upstream.url, *([self.public.url] if self.public else [])]
+        return {"origins": origins, "urls": urls, "has_routes": has_routes}
 
     async def _origins(self) -> list[str]:
         if self.public is None:

@@ -15,6 +15,7 @@ from dpip.node import ipfs_content
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.owner import OpenPage, Owner, is_owner
 from dpip.node.access.private_packages import PackageAccess
+from dpip.node.extra_indexes import ExtraIndexes
 from dpip.node.http.mounts import Dispatcher
 from dpip.node.index import Index
 from dpip.node.lifecycle import Node
@@ -152,6 +153,8 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         ),
         "": status.page,
     }
+    extra_indexes = ExtraIndexes(settings, index.routes, partial(is_owner, owner))
+    mounts |= {"extra": extra_indexes, "upstream": extra_indexes.before(mounts["upstream"])}
     stats.routes = frozenset(mounts)
     return Node(
         settings=settings,
@@ -160,6 +163,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         ),
         stored=stored,
         index=index,
+        extra_indexes=extra_indexes,
         downloader=downloader,
         peer=peer,
         neighbours=peer_downloads,

@@ -171,7 +171,7 @@ def refusal(home: Path, url: str, seconds: float) -> dict[str, str]:
 def indexes(home: Path, url: str) -> dict[str, Any]:
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
     found = _get(url, "/upstream/", 30.0, _as_owner(home))
-    if "origins" not in found:
+    if "urls" not in found:
         hint = "if it is of an earlier version, run `dpip node stop`"
         raise NotRunning(f"the node does not know its index: {found.get('message')}", hint=hint)
     return found

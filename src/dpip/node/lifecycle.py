@@ -24,6 +24,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 if TYPE_CHECKING:
     from dpip.mirror.files.downloads import Downloader
     from dpip.node.background.kubo import KuboConnection
+    from dpip.node.extra_indexes import ExtraIndexes
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.ipfs_content import ContentRouting
@@ -61,6 +62,7 @@ class Node:
     application: Application
     stored: Stores
     index: Index
+    extra_indexes: ExtraIndexes
     downloader: Downloader
     peer: KoiNode
     neighbours: PeerDownloader
@@ -125,6 +127,7 @@ class Node:
         await self.neighbours.aclose()
         self.totals.save()
         await self.index.aclose()
+        await self.extra_indexes.aclose()
         if self.kubo is not None:
             await asyncio.to_thread(self.kubo.close)
         await asyncio.to_thread(self.peer.close)

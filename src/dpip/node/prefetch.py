@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import time
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -20,8 +20,9 @@ from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.transport import Request
 from dpip.http.urls import without_credentials
 from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.files.content_store import mapped, opened
-from dpip.node.access.owner import readable_url
+from dpip.mirror.files.content_store import extra_index_folder, mapped, opened
+from dpip.node.access.owner import Owner, readable_url
+from dpip.node.tools.project_indexes import index_root
 from dpip.node.tools.projects import build_requires, read
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import ResolveCache
@@ -176,15 +177,8 @@ class Planner:
 
     def plan(self, needs: Needs, target: Target) -> Plan:
         """Return the files for a project, with those of builds if source archives are stored."""
-        plan = Plan(problems=list(needs.problems))
-        if self._resolver is not None:
-            self._resolver.facts.prefetch(package.name for package in needs.locked)
-        for package in needs.locked:
-            found = self._locked(package, target)
-            if isinstance(found, str):
-                plan.problems.append(f"{package.name} {package.version}: {found}")
-            else:
-                plan.files[found.filename] = found
+        plan = self.plan_locked(needs.locked, target)
+        plan.problems[:0] = needs.problems
         waiting, built = needs.requests, set[str]()
         while waiting:
             for alternatives in waiting:
@@ -193,10 +187,24 @@ class Planner:
             missing = {*built, *(file.filename for file in self._stored.missing(sources))}
             sources = [file for file in sources if file.filename not in missing]
             built |= {file.filename for file in sources}
-            waiting = [self._build(file, target, plan) for file in sources]
+            waiting = [self.build(file, target, plan) for file in sources]
         return plan
 
-    def _build(self, file: CandidateFile, target: Target, plan: Plan) -> tuple[ResolveRequest]:
+    def plan_locked(self, packages: Sequence[LockedPackage], target: Target) -> Plan:
+        """Return the files of locked packages."""
+        plan = Plan()
+        if self._resolver is not None:
+            self._resolver.facts.prefetch(package.name for package in packages)
+        for package in packages:
+            found = self._locked(package, target)
+            if isinstance(found, str):
+                plan.problems.append(f"{package.name} {package.version}: {found}")
+            else:
+                plan.files[found.filename] = found
+        return plan
+
+    def build(self, file: CandidateFile, target: Target, plan: Plan) -> tuple[ResolveRequest]:
+        """Return what the build of a stored source archive requires; errors go into `plan`."""
         try:
             requires = self._stored.build_requires(file)
         except DpipError as error:
@@ -274,10 +282,13 @@ def stored_packages(home: Path) -> Iterator[StoredPackages]:
 
 @contextmanager
 def node_resolver(
-    settings: Settings, url: str, progress: Callable[[int, int], Any]
+    settings: Settings, url: str, progress: Callable[[int, int], Any], extra_index: str = ""
 ) -> Iterator[Resolver]:
     """Give a resolver that reads everything through the home's node, and builds nothing."""
     index = f"{readable_url(settings, url)}/simple/"
+    if extra_index:
+        as_owner = url.replace("://", f"://__token__:{Owner(settings.home).token()}@")
+        index = f"{as_owner}/extra/{extra_index.encode().hex()}/simple/"
     # Its own cache would hide from the node which pages are needed.
     places = IndexConfig((index,), refresh=True, connection=ConnectionSettings(), may_build=False)
     directory = Path(default_directory())
@@ -368,10 +379,54 @@ def prefetch(
     return fetched
 
 
+def locked_indexes(tasks: Sequence[InstallTask]) -> list[str]:
+    """Return the indexes that lock files name."""
+    urls = {package.index for task in tasks for package in task.needs.locked}
+    return sorted({root for url in urls if (root := index_root(url))})
+
+
+def from_extra_index(
+    tasks: Sequence[InstallTask],
+    home: Path,
+    url: str,
+    resolver: Resolver | None = None,
+    fetch: Callable[[list[CandidateFile]], dict[str, str]] | None = None,
+) -> list[InstallTask]:
+    """Look up the packages that are locked to an extra index; return what is left of the tasks.
+
+    `fetch` gets the missing files, and returns errors by file name.
+    """
+    left = []
+    with stored_packages(extra_index_folder(home, url)) as stored:
+        planner = Planner(stored, resolver)
+        for task in tasks:
+            locked = [each for each in task.needs.locked if index_root(each.index) == url]
+            plan = planner.plan_locked(locked, task.target)
+            missing = stored.missing(plan.files.values())
+            errors = fetch(missing) if fetch else {file.filename: "not stored" for file in missing}
+            plan.problems += [f"{name}: {error}" for name, error in errors.items()]
+            builds = [
+                planner.build(file, task.target, plan)
+                for file in plan.files.values()
+                if file.kind == "sdist" and not stored.missing([file])
+            ]
+            needs = replace(
+                task.needs,
+                locked=[each for each in task.needs.locked if each not in locked],
+                requests=[*task.needs.requests, *builds],
+                problems=[*task.needs.problems, *plan.problems],
+            )
+            left.append(replace(task, needs=needs))
+    return left
+
+
 def check(tasks: Sequence[InstallTask], home: Path) -> list[list[str]]:
     """Return for each project what it lacks to be installed offline."""
     if not (home / "catalog.sqlite3").exists():
         return [["nothing is stored yet"] for _ in tasks]
+    for url in locked_indexes(tasks):
+        if extra_index_folder(home, url).exists():
+            tasks = from_extra_index(tasks, home, url)
     with stored_packages(home) as stored:
         planner = Planner(stored)
         plans = [planner.plan(task.needs, task.target) for task in tasks]

@@ -23,6 +23,7 @@ from dpip.mirror.files import disk_reserve
 from dpip.mirror.files.content_store import (
     ARCHIVES,
     BLOCKS,
+    EXTRA_INDEXES,
     PARTIAL,
     mapped,
     open_archives,
@@ -151,7 +152,7 @@ def _has_bytes(path: Path) -> bool:
 # data is lost when the node stops.
 
 LINKED = (ARCHIVES, f"{BLOCKS}/packs/")
-LEFT_OUT = ("node.", RESERVE, PARTIAL)
+LEFT_OUT = ("node.", RESERVE, PARTIAL, EXTRA_INDEXES)
 
 
 @contextmanager

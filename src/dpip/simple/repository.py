@@ -54,6 +54,10 @@ class NoResponse(UpstreamUnavailable):
     """The upstream index does not respond at all."""
 
 
+class AccessDenied(UpstreamUnavailable):
+    """The index requires credentials, or does not accept ours."""
+
+
 class NotStored(UpstreamUnavailable):
     """The file is not stored, and the node is offline or upstream does not respond."""
 

@@ -37,7 +37,8 @@ def run(args: argparse.Namespace) -> int:
     from dpip.node.prefetch import count_missing
     from dpip.node.tools.doctor import find_bypasses, names_index
     from dpip.node.tools.pip_config import ask_pip, environment_python
-    from dpip.node.tools.setup import plain_tools, uv_documents
+    from dpip.node.tools.project_indexes import uv_documents
+    from dpip.node.tools.setup import plain_tools
 
     config = settings.load()
     python = environment_python()

@@ -61,7 +61,7 @@ def _collect(args: argparse.Namespace) -> int:
     from dpip.ipfs.disk import size_limit
     from dpip.ipfs.disk.collect import GRACE, collect
     from dpip.ipfs.disk.compact import compact
-    from dpip.mirror.files.content_store import limit_of, opened
+    from dpip.mirror.files.content_store import limit_of, opened, trim_extra_indexes
 
     config = settings.load()
     grace = GRACE if args.grace is None else args.grace
@@ -82,6 +82,11 @@ def _collect(args: argparse.Namespace) -> int:
             if not args.dry_run:
                 room.forget(file.sha256)
                 archives.files.delete(file.sha256)
+        if args.cache:
+            before = archives.store.clock() - grace
+            sizes = trim_extra_indexes(config.home, 0, before, dry_run=args.dry_run)
+            done.archives += len(sizes)
+            done.size += sum(sizes)
         answer = asdict(done) | {"dry_run": args.dry_run, "freed": 0}
         if not args.dry_run:
             answer["freed"] = size_limit.trim(archives, config.hot_size).freed

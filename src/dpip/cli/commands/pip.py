@@ -26,6 +26,11 @@ LOCAL = frozenset(
 )
 """Commands of pip that use no index: no node is started for them."""
 REMOTE = frozenset({"download", "index", "install", "list", "lock", "search", "wheel"})
+_OWN_TLS = (
+    *("SSL_CLIENT_CERT", "POETRY_CERTIFICATES_", "UV_INSECURE_HOST"),
+    *("--cert", "--client-cert", "--trusted-host", "--allow-insecure-host"),
+)
+"""Variables and options that give a tool TLS settings which the node does not have."""
 NO_NODE = "--no-node"
 """The option that runs a command with the user's own settings."""
 
@@ -78,7 +83,7 @@ def run_through_node(command: Sequence[str], otherwise: str) -> int:
 
     # pipenv asks through pip, but writes a lock file: `node/as_upstream.py` looks for this.
     more = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if Path(command[0]).stem == "pipenv" else {}
-    with environment_through_node(otherwise) as environ:
+    with environment_through_node(command, otherwise) as environ:
         began = time.monotonic()
         code = run(command, {**environ, **more})
     if code not in {0, 130} and environ is not os.environ:
@@ -89,7 +94,7 @@ def run_through_node(command: Sequence[str], otherwise: str) -> int:
 
 
 @contextlib.contextmanager
-def environment_through_node(otherwise: str) -> Iterator[Mapping[str, str]]:
+def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator[Mapping[str, str]]:
     """Yield an environment in which tools use the node, which is started if necessary.
 
     Without a node, print a warning that ends with `otherwise` and yield the current environment;
@@ -99,6 +104,7 @@ def environment_through_node(otherwise: str) -> Iterator[Mapping[str, str]]:
     from dpip.node import control
     from dpip.node.access.owner import Owner
     from dpip.node.tools.environment import through_node
+    from dpip.node.tools.project_indexes import extra_indexes
     from dpip.node.tools.proxy import NodeAccess
 
     loaded = settings.load()
@@ -118,7 +124,12 @@ def environment_through_node(otherwise: str) -> Iterator[Mapping[str, str]]:
         return
     node = NodeAccess(url, Owner(loaded.home).token())
     directory = loaded.home.absolute() / "tools"
+    extra = None
+    has_own_tls = any(word.startswith(_OWN_TLS) for word in (*os.environ, *command))
+    if loaded.cache_extra_indexes and not has_own_tls:
+        known = [*found["urls"], f"{url}/simple/"]
+        extra = extra_indexes(command, Path.cwd(), os.environ, known)
     with through_node(
-        node, found["origins"], directory, os.environ, has_routes=found["has_routes"]
+        node, found["origins"], directory, os.environ, has_routes=found["has_routes"], extra=extra
     ) as environ:
         yield environ

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
     from dpip.node.prefetch import PrefetchResult
     from dpip.node.tools.projects import InstallTask
+    from dpip.resolve.search.facts import CandidateFile
     from dpip.settings import Settings
 
 
@@ -126,6 +127,7 @@ def _printable(text: str) -> str:
 def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace) -> PrefetchResult:
     from dpip.cli.output import Progress
     from dpip.node import control, prefetch
+    from dpip.node.tools.project_indexes import MAX_INDEXES, index_root
 
     node = control.ensure_running(loaded)
     if control.health(node.url).get("offline"):
@@ -135,12 +137,28 @@ def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace)
         )
     reading = Progress("resolving", quiet=args.quiet)
     loading = Progress("downloading", unit="MB", quiet=args.quiet)
+    known = set(
+        map(index_root, [*control.indexes(loaded.home, node.url)["urls"], f"{node.url}/simple/"])
+    )
+    extra = [url for url in prefetch.locked_indexes(tasks) if url not in known]
+    extra_files: dict[CandidateFile, None] = {}
+
+    def fetch(files: list[CandidateFile]) -> dict[str, str]:
+        errors = {} if args.dry_run else prefetch.download(files, resolver.transport, loading.show)
+        extra_files.update({file: None for file in files if file.filename not in errors})
+        return errors
+
     try:
+        for url in extra[:MAX_INDEXES] if loaded.cache_extra_indexes else ():
+            with prefetch.node_resolver(loaded, node.url, reading.show, url) as resolver:
+                tasks = prefetch.from_extra_index(tasks, loaded.home, url, resolver, fetch)
         with (
             prefetch.stored_packages(loaded.home) as stored,
             prefetch.node_resolver(loaded, node.url, reading.show) as resolver,
         ):
-            return prefetch.prefetch(tasks, stored, resolver, loading.show, dry_run=args.dry_run)
+            result = prefetch.prefetch(tasks, stored, resolver, loading.show, dry_run=args.dry_run)
+        result.files += extra_files
+        return result
     finally:
         reading.clear()
         loading.clear()

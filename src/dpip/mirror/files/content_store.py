@@ -8,6 +8,7 @@ made again, compact.
 from __future__ import annotations
 
 import errno
+import hashlib
 import os
 import time
 from collections import deque
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.catalog import Catalog
 
 BLOCKS = "blocks"
+EXTRA_INDEXES = "extra-indexes"
 ARCHIVES, PARTIAL = "archives/whole/", "archives/arriving/"
 """Folders of a home with complete and partial files, as far as they are local."""
 PAUSE = 0.02
@@ -139,6 +141,41 @@ def opened(home: Path) -> Iterator[Archives]:
             yield Archives(store, open_archives(home))
         finally:
             store.close()
+
+
+def extra_index_folder(home: Path, url: str) -> Path:
+    """Return the folder with the catalog and the archives of an extra index."""
+    return home / EXTRA_INDEXES / hashlib.sha256(url.encode()).hexdigest()[:32]
+
+
+def extra_index_archives(folder: Path) -> ArchiveStore:
+    """Open the archives of an extra index. They may be private, so they stay on this machine."""
+    with disk_errors(folder):
+        folder.parent.mkdir(0o700, exist_ok=True)
+        return LocalArchives(folder / "archives")
+
+
+def trim_extra_indexes(home: Path, size: int, before: float, *, dry_run: bool = False) -> list[int]:
+    """Delete the oldest archives of extra indexes until `size` bytes are left; return their sizes.
+
+    Only archives that were stored before the time `before` are deleted.
+    """
+    from dpip.mirror.catalog.catalog import Catalog
+
+    folders = [path.parent for path in (home / EXTRA_INDEXES).glob("*/catalog.sqlite3")]
+    stores = {folder: extra_index_archives(folder) for folder in folders}
+    files = [(file, folder) for folder, store in stores.items() for file in store]
+    excess, deleted = sum(file.size for file, _ in files) - size, []
+    for file, folder in sorted(files, key=lambda pair: pair[0].modified):
+        if excess <= 0 or file.modified > before:
+            break
+        if not dry_run:
+            with closing(Catalog(folder / "catalog.sqlite3")) as catalog:
+                catalog.drop_archive(file.sha256).result()
+            stores[folder].delete(file.sha256)
+        excess -= file.size
+        deleted.append(file.size)
+    return deleted
 
 
 def open_blocks(home: Path, most: float = inf) -> tuple[DiskBlockstore, bool]:

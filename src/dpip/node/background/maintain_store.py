@@ -15,6 +15,7 @@ import contextlib
 import os
 import signal
 import sys
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -34,8 +35,9 @@ def main(home: Path, hot_size: int, store_size: int, *, apart: bool = True) -> i
     from dataclasses import asdict
 
     from dpip import settings
+    from dpip.ipfs.disk.size_limit import KEEP
     from dpip.mirror.files import disk_reserve
-    from dpip.mirror.files.content_store import limit_of, opened, tend
+    from dpip.mirror.files.content_store import limit_of, opened, tend, trim_extra_indexes
 
     with contextlib.suppress(OSError, AttributeError):
         os.nice(19)
@@ -56,6 +58,8 @@ def main(home: Path, hot_size: int, store_size: int, *, apart: bool = True) -> i
                 stop=lambda: bool(stopping),
                 took=took,
             )
+        if store_size:
+            trim_extra_indexes(home, store_size - done.size, time.time() - KEEP)
     except DpipError as error:
         sys.stdout.write(json.dumps(error.as_dict()) + "\n")
         return error.exit_code

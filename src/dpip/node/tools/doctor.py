@@ -25,22 +25,20 @@ class Finding:
     bypasses: bool
 
 
+_EXTRA = ("cached as an extra index, and never asked for private packages", False)
 _PIP_OPTIONS: dict[str, tuple[str, bool]] = {
     "index-url": ("the node uses it as its upstream", False),
-    "extra-index-url": (
-        "asked without the node; not at all if the home has private names or routes",
-        False,
-    ),
+    "extra-index-url": _EXTRA,
     "find-links": ("pip installs files from there without the node", True),
     "no-index": ("pip uses no index, not even the node", True),
 }
 _INDEXES = ("UV_DEFAULT_INDEX", "UV_INDEX_URL", "PDM_PYPI_URL", "PIPENV_PYPI_MIRROR")
 """Variables that replace a tool's default index."""
-_ANOTHER = ("this index is used instead of the node", True)
+_ANOTHER = ("cached as an extra index, but without private packages, routes and peers", True)
 _VARIABLES: dict[str, tuple[str, bool]] = {
     "UV_FIND_LINKS": ("uv installs files from there without the node", True),
-    "UV_INDEX": ("asked without the node", False),
-    "UV_EXTRA_INDEX_URL": ("asked without the node", False),
+    "UV_INDEX": _EXTRA,
+    "UV_EXTRA_INDEX_URL": _EXTRA,
     "UV_NO_INDEX": ("uv uses no index, not even the node", True),
     "UV_OFFLINE": ("uv uses only its own cache", True),
     "UV_CONFIG_FILE": ("indexes in this file are used instead of the node", True),
@@ -101,7 +99,9 @@ def _in_lines(name: str, lines: Iterable[str], node_url: str) -> Iterator[Findin
         text = line.strip()
         where = f"{name}:{number}"
         if (option := _LINE.match(text)) and node_url not in text:
-            yield Finding(where, _shown(text), "this line overrides the node", True)
+            is_index = option["option"].endswith(("index-url", "-i"))
+            effect = _ANOTHER if is_index else ("this line overrides the node", True)
+            yield Finding(where, _shown(text), *effect)
         elif option is None and (direct := _DIRECT.match(text)):
             target = direct[1] or direct[2]
             yield Finding(where, _shown(target), "fetched from there without the node", True)

@@ -18,13 +18,14 @@ from dpip.errors import DpipError
 from dpip.http.urls import origin
 from dpip.node.tools.certificates import certificate_for, trusted
 from dpip.node.tools.pip_config import connection_settings, settings_on
-from dpip.node.tools.proxy import Proxy
+from dpip.node.tools.proxy import ProxiedIndexes, Proxy
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
     from types import FrameType
 
-    from dpip.node.tools.proxy import NodeAccess
+    from dpip.node.tools.project_indexes import NamedIndex
+    from dpip.node.tools.proxy import NodeAccess, Origin
 
 OUTSIDE = "DPIP_OUTSIDE"
 """Variable with the values of those that were changed, for dpip itself (`cli/main.py`)."""
@@ -49,13 +50,17 @@ def through_node(
     environ: Mapping[str, str],
     *,
     has_routes: bool = False,
+    extra: Sequence[NamedIndex] | None = None,
 ) -> Iterator[dict[str, str]]:
     """Run the proxy, and yield a copy of `environ` in which tools use it.
 
-    `indexes` are the origins for which the node answers; `directory` keeps the certificate. With
-    `has_routes`, no variable adds another index, which could have a project with a private name.
+    `indexes` are the origins for which the node answers; `directory` keeps the certificate. It
+    also answers for the `extra` indexes, which it never asks for private names. If that is None and
+    the home `has_routes`, the variables that add indexes are cleared instead.
     """
     places = [origin(index) for index in indexes]
+    proxied = _by_origin(extra or (), places)
+    places += proxied
     certificate = certificate_for({host for _, host, _ in places}, directory)
     if has_routes:
         # The proxy has the token for private packages.
@@ -65,7 +70,7 @@ def through_node(
     settings = settings._replace(no_proxy=",".join([settings.no_proxy, *_LOOPBACK]))
     with (
         tempfile.TemporaryDirectory(prefix="dpip-") as folder,
-        Proxy(node, indexes, certificate, settings) as proxy,
+        Proxy(node, indexes, certificate, settings, proxied) as proxy,
     ):
         changed = proxy_variables(proxy.url, places, environ)
         if environ.get("PIP_PROXY") or pip.get("proxy"):
@@ -75,11 +80,28 @@ def through_node(
             path = Path(folder, f"{name}.pem")
             path.write_bytes(trusted(own, certificate))
             changed[name] = str(path)
-        if has_routes:
+        if has_routes and extra is None:
             # An empty value would not override pip's configuration, but a space does.
             changed |= {name: " " for name in _MORE_INDEXES if name[:3] == "PIP" or name in environ}
         before = {name: environ.get(name) for name in changed}
         yield {**environ, **changed, OUTSIDE: json.dumps(before)}
+
+
+def _by_origin(
+    extra: Sequence[NamedIndex], upstream: Collection[Origin]
+) -> dict[Origin, ProxiedIndexes]:
+    """Group extra indexes by the hosts of their pages and files."""
+    found: dict[Origin, ProxiedIndexes] = {}
+    for index in extra:
+        # Files that an index links to on the hosts of upstream belong to upstream.
+        files = {origin(index.file_origin or index.url)}.difference(upstream)
+        for place in {origin(index.url), *files}:
+            proxied = found.setdefault(place, ProxiedIndexes([], [], place in upstream))
+            if index.url not in proxied.urls:
+                proxied.urls.append(index.url)
+            if index.for_all_names:
+                proxied.for_all_names.append(index.url)
+    return found
 
 
 def _trusting(environ: Mapping[str, str], pips: str | None) -> dict[str, str]:

@@ -171,7 +171,7 @@ def settings_on(options: Iterable[str], environ: Mapping[str, str]) -> PipSettin
 
     Only then is pip started. Variables (`PIP_…`) win over files.
     """
-    unknown = [key for key in options if not environ.get(_CONNECTION[key])]
+    unknown = [key for key in options if not environ.get(f"PIP_{key.upper().replace('-', '_')}")]
     if environ.get("PIP_CONFIG_FILE") != os.devnull:  # that turns all files off
         with contextlib.suppress(PipMissing):
             python = environment_python(environ)

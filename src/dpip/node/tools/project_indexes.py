@@ -1,17 +1,36 @@
-"""The indexes that a project's files name for uv, poetry, pdm and pipenv."""
+"""The indexes that package tools are configured with: in files, variables and arguments."""
 
 from __future__ import annotations
 
+import os
+import re
 import tomllib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from dpip.node.tools.pip_config import settings_on
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-    from pathlib import Path
+    from collections.abc import Collection, Iterator, Mapping, Sequence
 
 LARGEST = 2**20
 """Maximum size of a configuration file."""
+LARGEST_LOCK = 16 * 2**20
+MAX_INDEXES = 32
+MAX_FILES = 32
+"""Number of requirements and lock files that are searched for indexes."""
+_VARIABLES = {
+    **dict.fromkeys(("PIP_EXTRA_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_INDEX"), True),
+    **dict.fromkeys(("PIP_INDEX_URL", "UV_INDEX_URL", "UV_DEFAULT_INDEX", "PDM_PYPI_URL"), False),
+}
+"""Variables that name indexes, and whether they add to the default index."""
+_URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
+_OPTION = re.compile(r"(?<!\S)(--(?:extra-|default-)?index(?:-url)?|-i)[=\s]+(\S+)")
+_INPUT_FILE = re.compile(r"(?<![^\s=])[^\s=]{1,255}\.(?:txt|in|toml)(?!\S)")
+_LOCKED = re.compile(r'(?:registry|index) = "(https?://[^"\s]+)"')
+_LOCKED_FILE = re.compile(r'url = "(https?://[^/"\s]+)')
 _TABLES = (
     ("uv", "uv.toml", ("index",)),
     ("uv", "pyproject.toml", ("tool", "uv", "index")),
@@ -23,18 +42,110 @@ _TABLES = (
 
 @dataclass(frozen=True, slots=True)
 class NamedIndex:
-    """An index that a file names for a tool."""
+    """An index that is configured for a tool."""
 
-    tool: str
-    file: Path
     url: str
+    tool: str = ""
+    """Empty if it is not known."""
+    for_all_names: bool = False
+    """Whether it is asked in addition to the default index, as with `--extra-index-url`."""
+    file_origin: str = ""
+    """Where a lock file says that its files are, such as "https://files.example"."""
+
+
+def index_root(url: str) -> str | None:
+    """Return an index URL without credentials and with a final slash; None if it is invalid."""
+    try:
+        parts = urlsplit(url)
+        default_port = {"http": 80, "https": 443}[parts.scheme]
+        port = "" if parts.port in {None, default_port} else f":{parts.port}"
+    except (ValueError, KeyError):
+        return None
+    host = parts.hostname or ""
+    if not re.fullmatch(r"[a-z0-9_:-]{1,63}(\.[a-z0-9_-]{1,63})*", host):
+        return None
+    host = f"[{host}]" if ":" in host else host
+    root = f"{parts.scheme}://{host}{port}{parts.path.rstrip('/')}/"
+    return root if len(root) < 512 else None
+
+
+def location_of(url: str) -> str:
+    """Return a URL without its scheme, its query and its fragment."""
+    return url.partition("://")[2].partition("#")[0].partition("?")[0]
+
+
+def extra_indexes(
+    command: Sequence[str], folder: Path, environ: Mapping[str, str], known: Collection[str]
+) -> list[NamedIndex]:
+    """Return the indexes that a command may use in a folder, except the `known` ones.
+
+    Finding too many does no harm: an index is asked only when the tool asks it.
+    """
+    found: dict[NamedIndex, None] = {}
+    roots = set(map(index_root, known))
+    for index in _configured(command, folder, environ):
+        if (root := index_root(index.url)) and root not in roots:
+            found[replace(index, url=root, file_origin=index_root(index.file_origin) or "")] = None
+    return list(found)[:MAX_INDEXES]
+
+
+def _configured(
+    command: Sequence[str], folder: Path, environ: Mapping[str, str]
+) -> Iterator[NamedIndex]:
+    texts = [(environ.get(name, ""), adds) for name, adds in _VARIABLES.items()]
+    pip = settings_on(["extra-index-url"], environ)
+    texts += [(section.get("extra-index-url", ""), True) for section in pip.values.values()]
+    for document in uv_documents(folder, environ).values():
+        texts += [(str(row.get("url")), False) for row in rows(document, "index")]
+        for keys in (document, table(document, "pip")):
+            texts += [(str(keys.get("index-url")), False), (str(keys.get("extra-index-url")), True)]
+    for text, adds in texts:
+        yield from (NamedIndex(url, for_all_names=adds) for url in _URL.findall(text))
+    yield from project_indexes(folder)
+    arguments = " ".join(command)
+    yield from _in_options(arguments)
+    paths = [folder / name for name in _INPUT_FILE.findall(arguments)][:MAX_FILES]
+    for path in paths:
+        text = _read(path, LARGEST_LOCK)
+        if path.suffix == ".toml":
+            yield from _in_lock(text)
+            continue
+        options = "\n".join(line for line in text.splitlines() if line.startswith("-"))
+        yield from _in_options(options)
+        paths += [path.parent / name for name in _INPUT_FILE.findall(options)]
+        del paths[MAX_FILES:]
+    locks = (_read(parent / "uv.lock", LARGEST_LOCK) for parent in (folder, *folder.parents))
+    yield from _in_lock(next(filter(None, locks), ""))
+
+
+def _in_options(text: str) -> Iterator[NamedIndex]:
+    for option, value in _OPTION.findall(text):
+        for url in _URL.findall(value):
+            yield NamedIndex(url, for_all_names=option in {"--extra-index-url", "--index"})
+
+
+def _in_lock(text: str) -> set[NamedIndex]:
+    """Return the indexes in uv.lock or pylock.toml. Parsing them would delay every command."""
+    found = set()
+    for package in re.split(r"\[\[packages?\]\]", text):
+        if (index := _LOCKED.search(package)) and (file := _LOCKED_FILE.search(package)):
+            found.add(NamedIndex(index[1], file_origin=file[1]))
+    return found
+
+
+def _read(path: Path, limit: int) -> str:
+    """Return the text of a regular file; empty if it is too large or cannot be read."""
+    try:
+        return path.read_text("utf-8") if path.is_file() and path.stat().st_size <= limit else ""
+    except (OSError, ValueError):
+        return ""
 
 
 def project_indexes(folder: Path) -> Iterator[NamedIndex]:
     """Yield the indexes for a folder, from the nearest project above it."""
     for parent in (folder, *folder.parents):
         found = [
-            NamedIndex(tool, parent / name, str(row["url"]))
+            NamedIndex(str(row["url"]), tool)
             for tool, name, keys in _TABLES
             for row in rows(read_toml(parent / name), *keys)
             if "url" in row
@@ -44,12 +155,39 @@ def project_indexes(folder: Path) -> Iterator[NamedIndex]:
             return
 
 
+def uv_file(scope: str, folder: Path, environ: Mapping[str, str]) -> Path:
+    """Return the configuration file of uv for a scope."""
+    if scope == "project":
+        return folder / "uv.toml"
+    if scope == "user":
+        return Path(environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "uv" / "uv.toml"
+    shared = (environ.get("XDG_CONFIG_DIRS") or "/etc/xdg").split(os.pathsep)
+    found = [Path(name, "uv", "uv.toml") for name in (*shared, "/etc") if name]
+    return next((path for path in found if path.is_file()), found[-1])
+
+
+def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[str, Any]]:
+    """Return the configuration files of uv for a folder, those first that have priority."""
+    if named := environ.get("UV_CONFIG_FILE"):
+        return {Path(named): read_toml(Path(named))}
+    found: dict[Path, dict[str, Any]] = {}
+    for parent in (folder, *folder.parents):
+        project = parent / "pyproject.toml"
+        found |= {parent / "uv.toml": read_toml(parent / "uv.toml")}
+        found |= {project: table(read_toml(project), "tool", "uv")}
+        if any(found.values()):
+            break
+    for scope in ("user", "global"):
+        path = uv_file(scope, folder, environ)
+        found[path] = read_toml(path)
+    return found
+
+
 def read_toml(path: Path) -> dict[str, Any]:
     """Return the contents of a small TOML file; empty if it cannot be read."""
     try:
-        small = path.is_file() and path.stat().st_size <= LARGEST
-        return tomllib.loads(path.read_text("utf-8")) if small else {}
-    except (OSError, ValueError):
+        return tomllib.loads(_read(path, LARGEST))
+    except (ValueError, RecursionError):
         # The tools report invalid files themselves.
         return {}
 

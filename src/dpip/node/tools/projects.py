@@ -1,7 +1,7 @@
 """Finds projects below a folder, and reads what an install of each one needs.
 
-The files may be hostile: their sizes and number are limited, no code in them runs, and no URL in
-them is opened.
+The files may be hostile: their sizes and number are limited, no code in them runs, and reading
+them opens no URL.
 """
 
 from __future__ import annotations

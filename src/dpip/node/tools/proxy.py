@@ -8,7 +8,7 @@ to the hosts of the index end here:
     CONNECT to another host    the bytes are copied; TLS stays between the tool and the host
     http://… as the target     the same two ways, without TLS
 
-Where the node answers 421, the request is none for an index, and the host itself gets it.
+Where the node answers 421, the request is not for an index, and the host itself gets it.
 Connections to hosts use the proxy and the certificates that the user has configured. The proxy
 listens on loopback and wants a password, because other users of the machine can reach it, too.
 
@@ -22,6 +22,7 @@ from __future__ import annotations
 import contextlib
 import hmac
 import http.client
+import json
 import re
 import secrets
 import selectors
@@ -36,7 +37,7 @@ from dpip.http.credentials import basic
 from dpip.http.urls import origin
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Collection, Mapping
     from pathlib import Path
 
     from dpip.http.connection_settings import ConnectionSettings
@@ -44,6 +45,10 @@ if TYPE_CHECKING:
 Origin = tuple[str, str, int]
 AS_UPSTREAM = "dpip-as-upstream"
 """Header with which the node gives links of upstream instead of its own."""
+EXTRA_INDEXES = "dpip-extra-indexes"
+"""Header with `ProxiedIndexes` as JSON; see `node/extra_indexes.py`."""
+INDEX_AUTHORIZATION = "dpip-index-authorization"
+"""Header with the credentials that a tool has sent to the host of an extra index."""
 USER = "dpip"
 MAX_CONNECTIONS = 512
 HEAD_TIMEOUT = 10.0
@@ -56,10 +61,11 @@ _END = b"\r\n\r\n"
 _CONNECTED = b"HTTP/1.1 200 Connection established\r\n\r\n"
 _MISDIRECTED = b"HTTP/1.1 421"
 _PASSWORD = re.compile(rb"(?i)\r\nproxy-authorization:[ \t]*([^\r\n]*)")
+_AUTHORIZATION = re.compile(rb"(?i)\r\nauthorization:[ \t]*([ -~]*)")
 _FOR_PROXY = re.compile(rb"(?i)\r\nproxy-[a-z-]+:[^\r\n]*")
 _GIT = re.compile(rb"(?i)\r\nuser-agent:[ \t]*git/")
 """Some hosts have an index and repositories. git trusts other certificates than package tools."""
-_NOT_FOR_NODE = re.compile(rb"(?i)\r\n(?:host|authorization|proxy-[a-z-]+):[^\r\n]*")
+_NOT_FOR_NODE = re.compile(rb"(?i)\r\n(?:host|authorization|(?:proxy|dpip)-[a-z-]+):[^\r\n]*")
 """The node has another name and other passwords than the index."""
 _FAILURES = (OSError, DpipError, http.client.HTTPException)
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
@@ -72,10 +78,20 @@ class NodeAccess(NamedTuple):
     token: str
 
 
+class ProxiedIndexes(NamedTuple):
+    """The extra indexes whose pages or files are on one host."""
+
+    urls: list[str]
+    for_all_names: list[str]
+    """Those that tools ask in addition to upstream, whatever the name."""
+    has_upstream: bool
+    """Whether the host is also one of upstream."""
+
+
 class Proxy:
     """A proxy that runs until the end of its `with` block.
 
-    The node answers for `indexes`, which are origins such as "https://index.example";
+    The node answers for `indexes`, which are origins such as "https://index.example", and `extra`;
     `certificate` is a file with a certificate for them and its key. All other hosts are reached
     with `settings`.
     """
@@ -86,9 +102,11 @@ class Proxy:
         indexes: Collection[str],
         certificate: Path,
         settings: ConnectionSettings,
+        extra: Mapping[Origin, ProxiedIndexes] | None = None,
     ) -> None:
         self.node = node
-        self.indexes = frozenset(map(origin, (node.url, *indexes)))
+        self.extra = extra or {}
+        self.indexes = frozenset(map(origin, (node.url, *indexes))).union(self.extra)
         self.settings = settings
         self._certificate = certificate
         self._password = secrets.token_urlsafe(24)
@@ -171,7 +189,7 @@ class _Requests:
         self._place = place
         self._server: socket.socket | None = None
         self._server_place: Origin | None = None
-        """Whom `_server` connects to; None is the node."""
+        """The origin of `_server`; None is the node."""
 
     def serve(self, request: bytes) -> None:
         """Answer requests until the client or a server ends the connection."""
@@ -188,7 +206,7 @@ class _Requests:
         place, request = (self._place, request) if self._place else _split_target(request)
         has_body = not request.startswith((b"GET ", b"HEAD "))
         if place in self._proxy.indexes and not has_body:
-            piece = self._ask(None, _for_node(self._proxy.node, place, request))
+            piece = self._ask(None, _for_node(self._proxy, place, request))
             if not piece.startswith(_MISDIRECTED):
                 return self._relay(piece)
             self._close()
@@ -276,12 +294,17 @@ def _split_target(request: bytes) -> tuple[Origin, bytes]:
     return origin(target.decode("ascii")), b"%b %b %b" % (method, path.encode(), rest)
 
 
-def _for_node(node: NodeAccess, place: Origin, request: bytes) -> bytes:
+def _for_node(proxy: Proxy, place: Origin, request: bytes) -> bytes:
     """Return a request for an index, or for the node itself, as the node gets it."""
+    node = proxy.node
     method, path = _NOT_FOR_NODE.sub(b"", request.removesuffix(_END)).split(b" ", 1)
     prefix = "" if place == origin(node.url) else f"/upstream/{urlsplit(_url(place)).netloc}"
     added = f"host: {urlsplit(node.url).netloc}\r\nauthorization: Bearer {node.token}"
     added += f"\r\n{AS_UPSTREAM}: 1"
+    if place in proxy.extra:
+        added += f"\r\n{EXTRA_INDEXES}: {json.dumps(proxy.extra[place])}"
+        if credentials := _AUTHORIZATION.search(request):
+            added += f"\r\n{INDEX_AUTHORIZATION}: {credentials[1].decode()}"
     return b"%b %b%b\r\n%b%b" % (method, prefix.encode(), path, added.encode(), _END)
 
 

@@ -14,7 +14,7 @@ import subprocess
 import tomllib
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip import output
@@ -28,7 +28,7 @@ from dpip.node.tools.pip_config import (
     run_pip,
 )
 from dpip.node.tools.plain_tools import PlainTool, plain_pip, plain_poetry, plain_uv
-from dpip.node.tools.project_indexes import read_toml, table
+from dpip.node.tools.project_indexes import read_toml, table, uv_documents, uv_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -174,34 +174,6 @@ def uv_values(url: str, scope: str) -> dict[str, str]:
         "proxy-index": f"[{{{values}}}]",
         "index": known,
     }
-
-
-def uv_file(scope: str, folder: Path, environ: Mapping[str, str]) -> Path:
-    """Return the configuration file of uv for a scope."""
-    if scope == "project":
-        return folder / "uv.toml"
-    if scope == "user":
-        return Path(environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "uv" / "uv.toml"
-    shared = (environ.get("XDG_CONFIG_DIRS") or "/etc/xdg").split(os.pathsep)
-    found = [Path(name, "uv", "uv.toml") for name in (*shared, "/etc") if name]
-    return next((path for path in found if path.is_file()), found[-1])
-
-
-def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[str, Any]]:
-    """Return the configuration files of uv for a folder, those first that have priority."""
-    if named := environ.get("UV_CONFIG_FILE"):
-        return {Path(named): read_toml(Path(named))}
-    found: dict[Path, dict[str, Any]] = {}
-    for parent in (folder, *folder.parents):
-        project = parent / "pyproject.toml"
-        found |= {parent / "uv.toml": read_toml(parent / "uv.toml")}
-        found |= {project: table(read_toml(project), "tool", "uv")}
-        if any(found.values()):
-            break
-    for scope in ("user", "global"):
-        path = uv_file(scope, folder, environ)
-        found[path] = read_toml(path)
-    return found
 
 
 def uv_version(environ: Mapping[str, str]) -> tuple[int, ...] | None:

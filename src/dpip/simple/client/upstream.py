@@ -18,6 +18,7 @@ from dpip.http.urls import without_credentials
 from dpip.simple import html_codec, json_codec
 from dpip.simple.client.transport import ask, body
 from dpip.simple.repository import (
+    AccessDenied,
     FileNotFound,
     ProjectNotFound,
     UpstreamInvalid,
@@ -122,6 +123,10 @@ class Upstream:
     async def prepare(self) -> None:
         """Load what the first request needs, to make it faster."""
         await self._transport.prepare()
+
+    def log_in(self, user: str, password: str) -> None:
+        """Replace the credentials for the index's host."""
+        self._transport.credentials.replace(self._root, (user, password))
 
     async def aclose(self) -> None:
         """Close all connections."""
@@ -313,7 +318,7 @@ def _check_status(response: aiohttp.ClientResponse, url: str) -> None:
     if status == 200:
         return
     if status in {401, 403, 407}:
-        raise UpstreamUnavailable(
+        raise AccessDenied(
             f"{shown} denied access ({status})",
             hint="add credentials to the index URL or to .netrc",
         )

@@ -1,0 +1,268 @@
+"""Extra indexes: those that a project or a tool names besides upstream, such as PyTorch's.
+
+In the node's own index a name has one source. An extra index may have other files under the same
+names, and only the projects that name it must get them. So each one has a catalog and archives of
+its own, in `extra-indexes/` in the home. It may be a company's, so only the owner of the home can
+use it, and peers learn nothing about it.
+
+The proxy of `dpip run` lists the extra indexes of a host in a header of each request, and passes on
+the tool's credentials, which stay in memory. Whatever cannot be answered here gets the status 421.
+The proxy then asks the host itself, so that the tool sees the real response, such as a 401.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from base64 import b64decode
+from hashlib import blake2b
+from typing import TYPE_CHECKING
+from urllib.parse import unquote
+
+import msgspec
+
+from dpip.errors import DpipError
+from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror.files.content_store import extra_index_archives, extra_index_folder
+from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
+from dpip.mirror.files.files import Files
+from dpip.mirror.pages.available import AvailableFiles
+from dpip.mirror.pages.freshness import FreshnessPolicy
+from dpip.mirror.pages.pages import Pages
+from dpip.node.as_upstream import PREFIX, NotForPackages
+from dpip.node.tools.pip_config import connection_settings
+from dpip.node.tools.project_indexes import index_root, location_of
+from dpip.node.tools.proxy import EXTRA_INDEXES, INDEX_AUTHORIZATION, ProxiedIndexes
+from dpip.simple.client.upstream import Upstream
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.model import is_valid_name
+from dpip.simple.names import normalize
+from dpip.simple.render import render
+from dpip.simple.repository import AccessDenied, FileNotFound, ProjectNotFound, StoredPage
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.server.asgi import BadRequest, header, send_error
+from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server.page_responses import PageResponses
+from dpip.simple.server.server import SimpleApplication
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from dpip.http.connection_settings import ConnectionSettings
+    from dpip.node.http.mounts import Application
+    from dpip.settings import Settings
+    from dpip.simple.client.upstream import Fetched, Validators
+    from dpip.simple.model import ProjectEntry
+    from dpip.simple.routing import Routes
+    from dpip.simple.server.asgi import Receive, Scope, Send
+
+MAX_OPEN = 64
+"""Number of extra indexes that a running node opens. Tools reach further ones directly."""
+
+
+class ExtraIndex:
+    """The cache of one extra index. `serve` answers requests for `/simple/` and `/files/`."""
+
+    def __init__(self, url: str, settings: Settings, connection: ConnectionSettings) -> None:
+        """Open or create the cache. Raises HomeNotWritable and DiskFull."""
+        folder, offline = extra_index_folder(settings.home, url), settings.offline
+        archives = extra_index_archives(folder)
+        self._catalog = catalog = Catalog(folder / "catalog.sqlite3")
+        self._client = client = Upstream(
+            url, connection, timeout=settings.upstream_timeout, max_page_size=settings.max_page_size
+        )
+        self._authorization = ""
+        self._denied: set[str] = set()
+        self._pages = Pages(
+            upstream=self,
+            catalog=catalog,
+            render=render,
+            # Nothing watches this index in the background, so each request finds out if it is up.
+            policy=FreshnessPolicy(settings.page_max_age, offline=offline).for_confirmed_pages(),
+            now=time.time,
+            available=AvailableFiles(catalog, time.time, None),
+        )
+        self._downloader = Downloader(
+            upstream=client,
+            archives=archives,
+            catalog=catalog,
+            now=time.time,
+            max_size=settings.max_file_size,
+            check_delay=CHECK_DELAY,
+            offline=offline,
+        )
+        files = Files(
+            archives=archives,
+            catalog=catalog,
+            downloader=self._downloader,
+            upstream=client,
+            offline=offline,
+            on_new_hashes=self._pages.forget,
+        )
+        self.serve: Application = SimpleApplication(pages=self._pages, files=files, offline=offline)
+        self.page_responses = PageResponses(self._pages, max_age=0, view=self._with_links)
+
+    def log_in(self, authorization: str) -> None:
+        """Use a tool's credentials from now on. Raises NotForPackages unless they are Basic."""
+        if authorization == self._authorization:
+            return
+        try:
+            login = b64decode(authorization.removeprefix("Basic "), validate=True).decode()
+        except ValueError:
+            raise NotForPackages("only Basic authentication is supported") from None
+        user, _, password = login.partition(":")
+        self._client.log_in(user, password)
+        self._authorization = authorization
+        self._pages.forget_failures()
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Request a page from the index, and remember if access is denied."""
+        self._denied.discard(name)
+        try:
+            return await self._client.fetch(name, known, insist=False)
+        except AccessDenied:
+            self._denied.add(name)
+            raise
+
+    def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the project list of the index."""
+        return self._client.projects()
+
+    async def file_path(self, name: str, location: str, *, refresh: bool) -> str | None:
+        """Return the path below `/files/` of the file at a location; None if no page lists it."""
+        if refresh:
+            with contextlib.suppress(DpipError):
+                await self._pages.page(name)
+        filename = location.rpartition("/")[2]
+        archive = filename.removesuffix(METADATA_SUFFIX)
+        for record in self._catalog.files_named(name, archive, listed=False):
+            if unquote(location_of(record.url)) == location.removesuffix(METADATA_SUFFIX):
+                # Before a download the page is read, which shows whether the index lets us in.
+                is_allowed = refresh and name not in self._denied
+                if is_allowed or self._catalog.stored_keys([record.key]):
+                    return f"/files/{record.key}/{filename}"
+        return None
+
+    async def aclose(self) -> None:
+        """Stop all transfers and close the catalog."""
+        await self._pages.close()
+        await self._downloader.close()
+        await self._client.aclose()
+        await asyncio.to_thread(self._catalog.close)
+
+    async def _with_links(self, _scope: Scope, page: StoredPage) -> StoredPage:
+        """Return a page with the links that it has on the index."""
+        if page.name in self._denied:
+            raise NotForPackages("the index denied access")
+        return await asyncio.to_thread(self._linked, page)
+
+    def _linked(self, page: StoredPage) -> StoredPage:
+        urls = {record.filename: record.url for record in self._catalog.files(page.name)}
+        content = msgspec.json.decode(page.json)
+        for row in content["files"]:
+            row["url"] = urls.get(row["filename"], "")
+        body = msgspec.json.encode(content)
+        etag = f'"{blake2b(body, digest_size=12).hexdigest()}"'
+        return StoredPage(page.name, body, etag, page.last_serial, page.stale)
+
+
+class ExtraIndexes:
+    """The extra indexes of a node, opened at first use. `is_owner` decides who may use them."""
+
+    def __init__(
+        self, settings: Settings, routes: Callable[[], Routes], is_owner: Callable[[Scope], bool]
+    ) -> None:
+        self._settings = settings
+        self._routes = routes
+        self._is_owner = is_owner
+        self._open: dict[str, ExtraIndex] = {}
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve `/extra/<URL in hex>/simple/…` and `…/files/…`, which `dpip prefetch` reads."""
+        if not self._is_owner(scope):
+            raise FileNotFound(f"there is nothing at {scope['path'][:200]!r}")
+        try:
+            _, _, encoded, path = scope["path"].split("/", 3)
+            url = bytes.fromhex(encoded).decode()
+        except ValueError:
+            raise BadRequest("invalid path") from None
+        await (await self._index(url, scope)).serve({**scope, "path": f"/{path}"}, receive, send)
+
+    def before(self, as_upstream: Application) -> Application:
+        """Return an application for `/upstream/` that tries the request's extra indexes first."""
+
+        async def application(scope: Scope, receive: Receive, send: Send) -> None:
+            listed = header(scope, EXTRA_INDEXES.encode())
+            if listed is None or not self._is_owner(scope):
+                await as_upstream(scope, receive, send)
+                return
+            try:
+                indexes = msgspec.json.decode(listed, type=ProxiedIndexes)
+                if await self._answer(indexes, scope, receive, send):
+                    return
+                if not indexes.has_upstream:
+                    raise NotForPackages("no extra index has this")
+            except (NotForPackages, msgspec.DecodeError) as error:
+                await send_error(send, NotForPackages(str(error)), status=421)
+                return
+            await as_upstream(scope, receive, send)
+
+        return application
+
+    async def aclose(self) -> None:
+        """Close all indexes."""
+        for index in self._open.values():
+            await index.aclose()
+
+    async def _answer(
+        self, indexes: ProxiedIndexes, scope: Scope, receive: Receive, send: Send
+    ) -> bool:
+        """Send a page or a file of one of the indexes; return whether the request is for one."""
+        location: str = scope["path"].removeprefix(PREFIX)
+        parent, _, last = location.removesuffix("/").rpartition("/")
+        for url in indexes.urls:
+            if unquote(location_of(url)) == f"{parent}/" and is_valid_name(last):
+                if url in indexes.for_all_names:
+                    self._check_source(normalize(last), url)
+                if location.endswith("/"):
+                    await self._send_page(url, last, scope, send)
+                    return True
+        name = project_from_filename(last.removesuffix(METADATA_SUFFIX))
+        if name is None:
+            return False
+        for refresh in (False, True):
+            for url in indexes.urls:
+                index = await self._index(url, scope)
+                if path := await index.file_path(name, location, refresh=refresh):
+                    await index.serve({**scope, "path": path}, receive, send)
+                    return True
+        return False
+
+    def _check_source(self, name: str, url: str) -> None:
+        """Raise ProjectNotFound for a private name: a stranger may own it on an extra index."""
+        source = self._routes().source_of(name)
+        if source != DEFAULT_SOURCE and index_root(source) != url:
+            raise ProjectNotFound(f"{name!r} is private, so it is not requested from {url}")
+
+    async def _send_page(self, url: str, name: str, scope: Scope, send: Send) -> None:
+        try:
+            await (await self._index(url, scope)).page_responses.project(scope, send, f"{name}/")
+        except DpipError as error:
+            if self._settings.offline or isinstance(error, ProjectNotFound):
+                raise
+            raise NotForPackages(error.message) from None
+
+    async def _index(self, url: str, scope: Scope) -> ExtraIndex:
+        """Return an index, logged in with the credentials that a request has for its host."""
+        if url not in self._open:
+            connection = await asyncio.to_thread(connection_settings)
+            if len(self._open) >= MAX_OPEN or index_root(url) != url:
+                raise NotForPackages(f"cannot open the extra index {url[:200]!r}")
+            if url not in self._open:
+                self._open[url] = ExtraIndex(url, self._settings, connection)
+        index, host = self._open[url], location_of(url).partition("/")[0]
+        authorization = header(scope, INDEX_AUTHORIZATION.encode())
+        if authorization and scope["path"].startswith(f"{PREFIX}{host}/"):
+            index.log_in(authorization)
+        return index

@@ -1,0 +1,135 @@
+"""Extra indexes go through the node, for the owner only, and apart from upstream."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests import programs
+from tests.node.nodes import dpip, node
+from tests.node.test_clients import PYPROJECT, TOOLS, Place, place  # noqa: F401 - a fixture
+from tests.simple.fixture_index import FixtureIndex, Switches, wheel
+
+from dpip.http.transport import Request, Transport
+from dpip.node.tools.project_indexes import NamedIndex, extra_indexes, index_root
+
+DPIP = (sys.executable, "-m", "dpip")
+SPECIAL = wheel("demo", "1.1+cpu", requires=["needed"])
+SOURCES = {
+    "uv": '[[tool.uv.index]]\nname = "acme"\nurl = "URL"\nexplicit = true\n'
+    '[tool.uv.sources]\ndemo = { index = "acme" }\n',
+    "poetry": '[[tool.poetry.source]]\nname = "acme"\nurl = "URL"\npriority = "explicit"\n'
+    '[tool.poetry.dependencies]\ndemo = { source = "acme" }\n',
+}
+DIRECT = {"NO_PROXY": "127.0.0.1", "no_proxy": "127.0.0.1"}
+
+
+@pytest.fixture
+def extra() -> Iterator[FixtureIndex]:
+    """An index like PyTorch's: HTML without sizes, and its own build of a public project."""
+    with FixtureIndex(Switches(json=False, metadata=False, upload_times=False)) as index:
+        index.add("demo", SPECIAL)
+        yield index
+
+
+@pytest.fixture
+def project(request: pytest.FixtureRequest) -> Place:
+    found: Place = request.getfixturevalue("place")
+    return found
+
+
+@pytest.mark.process
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("name", SOURCES)
+def test_a_lock_with_a_company_index_stays_and_installs_offline(
+    name: str, project: Place, extra: FixtureIndex
+) -> None:
+    tool, program = TOOLS[name], str(programs.require(name))
+    text = PYPROJECT + SOURCES[name].replace("URL", extra.url)
+    (project.folder / "pyproject.toml").write_text(text)
+    extra.switches.credentials = ("me", "s3cret")
+    environ = dict(DIRECT)
+    for prefix in ("UV_INDEX_ACME", "POETRY_HTTP_BASIC_ACME"):
+        environ |= {f"{prefix}_USERNAME": "me", f"{prefix}_PASSWORD": "s3cret"}
+    project.run(program, *tool.lock, **environ)
+    assert project.changes()
+
+    (project.folder / tool.file).unlink()
+    project.run(*DPIP, "run", program, *tool.lock, cache="other", **environ)
+    project.run(*DPIP, "run", program, *tool.installs[0], cache="other", **environ)
+    extra.stop()
+    project.index.stop()
+    project.run("rm", "-rf", ".venv")
+    assert "1.1+cpu" in project.run(*DPIP, "run", program, *tool.installs[-1], cache="empty")
+    assert not project.changes()
+    files = filter(Path.is_file, Path(os.environ["DPIP_HOME"]).rglob("*"))
+    assert not [path for path in files if b"s3cret" in path.read_bytes()]
+
+
+@pytest.mark.process
+def test_prefetch_and_gc_include_extra_indexes(project: Place, extra: FixtureIndex) -> None:
+    uv = str(programs.require("uv"))
+    text = PYPROJECT + SOURCES["uv"].replace("URL", extra.url)
+    (project.folder / "pyproject.toml").write_text(text)
+    project.run(uv, "lock", **DIRECT)
+    assert "downloaded: 2 files" in project.run(*DPIP, "prefetch", **DIRECT)
+    extra.stop()
+    project.index.stop()
+    assert "1.1+cpu" in project.run(*DPIP, "run", uv, "sync", "--frozen", cache="empty")
+    project.run(*DPIP, "gc", "--cache", "--grace", "0")
+    with pytest.raises(AssertionError, match=r"cpu-py3-none-any\.whl: not stored"):
+        project.run(*DPIP, "prefetch", "--check")
+
+
+@pytest.mark.process
+def test_an_extra_index_is_for_its_owner_and_never_gets_private_names(
+    extra: FixtureIndex, tmp_path: Path
+) -> None:
+    extra.add("acme", wheel("acme", "99"))
+    assert dpip("route", "set", "acme", "private").returncode == 0
+    home, transport = Path(os.environ["DPIP_HOME"]), Transport()
+    download = ("download", "--no-deps", "-d", str(tmp_path / "out"))
+    with FixtureIndex() as upstream, node(home, "--index-url", upstream.url) as running:
+        upstream.add("demo", wheel("demo", "1.0"))
+        environ = {"PIP_INDEX_URL": upstream.url, "PIP_EXTRA_INDEX_URL": extra.url}
+        assert "1.1+cpu" in dpip(*download, "demo", **environ).stdout
+        assert dpip(*download, "acme", **environ).returncode == 1
+        assert extra.count("/simple/acme") == 0
+
+        extra.requests.clear()
+        listed = {"dpip-extra-indexes": json.dumps([[extra.url], [], False])}
+        for path in (
+            "/simple/demo/",
+            f"/extra/{extra.url.encode().hex()}/simple/demo/",
+            f"/upstream/{extra.url.removeprefix('http://')}demo/",
+            f"/files/{SPECIAL.sha256}/{SPECIAL.filename}",
+        ):
+            with transport.send(Request(running.url + path, listed)) as response:
+                assert response.status != 200 or b"cpu" not in response.read(2**20), path
+        transport.close()
+        assert extra.requests == []
+
+
+def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> None:
+    (tmp_path / "outer.txt").write_text("-r inner.txt\n-r outer.txt\n# -i https://no.invalid\n")
+    (tmp_path / "inner.txt").write_text("--extra-index-url https://inner.invalid/simple\nsix\n")
+    (tmp_path / "uv.lock").write_text(
+        '[[package]]\nsource = { registry = "https://locked.invalid/cpu" }\n'
+        'wheels = [{ url = "https://files.invalid/a.whl" }]\n'
+    )
+    command = ["pip", "install", "-r", "outer.txt", "--index-url=https://known.invalid/simple"]
+    environ = {"UV_INDEX": "a=https://me:x@A.invalid:443/", "PIP_CONFIG_FILE": os.devnull}
+    assert extra_indexes(command, tmp_path, environ, ["https://known.invalid/simple/"]) == [
+        NamedIndex("https://a.invalid/", for_all_names=True),
+        NamedIndex("https://inner.invalid/simple/", for_all_names=True),
+        NamedIndex("https://locked.invalid/cpu/", file_origin="https://files.invalid/"),
+    ]
+
+
+@pytest.mark.parametrize("url", ["", "file:///a", "https://", "http://a:b/", "https://${HOST}/"])
+def test_invalid_index_urls_are_ignored(url: str) -> None:
+    assert index_root(url) is None
