@@ -260,3 +260,12 @@ def test_verify_lists_differences_with_hashes(tmp_path: Path) -> None:
     code, answer = mirror(tmp_path, "verify", "--repair")
     assert code == 1
     assert [one["filename"] for one in answer["wrong"]] == [first.filename]
+
+
+def test_typos_are_reported(tmp_path: Path) -> None:
+    home = ("--home", str(tmp_path))
+    assert "'linx'" in dpip("mirror", "init", *home, "--platform", "linx").stderr
+    assert "every project" in dpip("mirror", "init", *home).stderr
+    with upstream() as index:
+        dpip("mirror", "init", *home, "--allow=flaks", "--allow=other", "--index-url", index.url)
+        assert mirror(tmp_path, "sync")[1]["unknown_projects"] == ["flaks"]

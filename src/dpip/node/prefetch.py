@@ -60,6 +60,7 @@ MAX_ERROR = 2**16
 MAX_TRANSFERS = 8
 ATTEMPTS = 3
 """Number of requests for a file whose transfer breaks off. The node resumes its own download."""
+WRITE_TIMEOUT = 30.0
 BASE = "http://node.invalid/simple/"
 
 
@@ -77,6 +78,13 @@ class StoredPackages:
         by_key = {_key(file.url): file for file in files}
         stored = self._catalog.stored_keys(by_key)
         return [file for key, file in by_key.items() if key not in stored]
+
+    def wait_for_pages(self, files: Iterable[CandidateFile]) -> None:
+        """Wait until the catalog lists files: a node sends a page first, and writes it later."""
+        deadline = time.monotonic() + WRITE_TIMEOUT
+        for file in files:
+            while time.monotonic() < deadline and not self._catalog.listings(_key(file.url)):
+                time.sleep(0.05)
 
     def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
         """Import the files that pip's cache has; return their names."""
@@ -361,6 +369,7 @@ def prefetch(
     while True:
         plans = [planner.plan(task.needs, task.target) for task in tasks]
         files = {name: file for plan in plans for name, file in plan.files.items()}
+        stored.wait_for_pages(files.values())
         missing = stored.missing(file for name, file in files.items() if name not in failed)
         if dry_run:
             fetched.files = missing
@@ -402,6 +411,7 @@ def from_extra_index(
         for task in tasks:
             locked = [each for each in task.needs.locked if index_root(each.index) == url]
             plan = planner.plan_locked(locked, task.target)
+            stored.wait_for_pages(plan.files.values())
             missing = stored.missing(plan.files.values())
             errors = fetch(missing) if fetch else {file.filename: "not stored" for file in missing}
             plan.problems += [f"{name}: {error}" for name, error in errors.items()]

@@ -162,6 +162,11 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     path = mirror.write(config.home, given)
     if args.index_url:
         change(config.home, "index_url", args.index_url)
+    if not (args.allow or args.regex or args.requirements):
+        sys.stderr.write(
+            "warning: this mirrors every project, which is many terabytes for the public index;"
+            " choose projects with --allow or --requirements\n"
+        )
     sys.stdout.write(f"{path}\n")
     return 0
 
@@ -225,7 +230,10 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
         progress.clear()
     for problem in done.problems:
         sys.stderr.write(f"warning: {problem}\n")
-    answer = {"round": asdict(done), **_answer(covered)}
+    unknown = mirror.unknown_projects(config.home)
+    for name in unknown:
+        sys.stderr.write(f"warning: the index has no project {name!r}; check its spelling\n")
+    answer = {"round": asdict(done), "unknown_projects": unknown, **_answer(covered)}
     lines = [
         f"{done.done} projects updated, {done.files} files ({done.bytes:,} bytes) downloaded",
         *_lines(covered),

@@ -128,9 +128,19 @@ def _rules(table: Mapping[str, Any], ranges: Mapping[str, SpecifierSet]) -> Iter
         bounds = _moment(table, "uploaded-after"), _moment(table, "uploaded-before")
         yield FileRule(uploaded_between(*bounds))
     if "platforms" in table:
-        yield FileRule(for_platforms(table["platforms"]))
+        yield FileRule(for_platforms(map(_platform, table["platforms"])))
     if "pythons" in table:
         yield FileRule(for_pythons(_python(str(version)) for version in table["pythons"]))
+
+
+def _platform(name: str) -> str:
+    """Return a platform name. Raises UsageError for a word that can match no platform tag."""
+    if name.isalpha() and name not in {"linux", "macos", "windows", "any"}:
+        raise UsageError(
+            f"mirror: unknown name in platforms: {name!r}",
+            hint="use linux, macos, windows, or a tag pattern such as manylinux*_x86_64",
+        )
+    return name
 
 
 def _check_kinds(table: Mapping[str, Any]) -> None:

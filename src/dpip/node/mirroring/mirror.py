@@ -285,6 +285,13 @@ async def sync(
         return done, work.coverage()
 
 
+def unknown_projects(home: Path) -> list[str]:
+    """Return the names in `allow` that upstream did not have at the last sync: often typos."""
+    names = sorted(read(home).selection.filters.names.allow)
+    with contextlib.closing(Catalog(home / "catalog.sqlite3")) as catalog:
+        return [name for name in names if (page := catalog.page_record(name)) and page.absent]
+
+
 async def _with_closure(
     configured: ConfiguredMirror, worklist: SyncQueue, find_closure: FindClosure | None
 ) -> tuple[MirrorScope, list[str]]:
