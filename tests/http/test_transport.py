@@ -91,7 +91,7 @@ def test_gzip_is_undone_and_bounded(site: Site, transport: Transport) -> None:
     with pytest.raises(BadAnswer, match="larger"):
         get(transport, site.url + "/z", {}, 10**6 - 1)
     site.on("/cut", 200, packed[:-20], Content_Encoding="gzip")
-    with pytest.raises(BadAnswer, match="breaks off"):
+    with pytest.raises(BadAnswer, match="truncated"):
         get(transport, site.url + "/cut", {}, 10**7)
     site.on("/odd", 200, b"?", Content_Encoding="brotli-or-so")
     with pytest.raises(BadAnswer, match="Content-Encoding"):

@@ -1,11 +1,11 @@
-"""HTTP with aiohttp, for nodes and mirrors; an index cannot lead them into a private network.
+"""HTTP client for nodes and mirrors (aiohttp), with protection against request forgery (SSRF).
 
-An index names the addresses of its files, and redirects. Whoever can make a public index name
-`http://127.0.0.1:8500/secrets` would get the answer served by the node. So an index at a public
-address leads to public addresses only. One that is inside, as company indexes are, may name
-any host. What counts is the address that is connected to: names can be made to point anywhere.
+An index controls the URLs of its files and redirects. If a public index linked to
+`http://127.0.0.1:8500/secrets`, the node would serve that response. So an index at a public address
+may link only to public addresses. An index in a private network may link to any host. The check
+uses the IP address of the connection, because a host name can point anywhere.
 
-The HTTP library is imported when the first request is made, so that a node starts without it.
+aiohttp is imported at the first request, so that a node starts without it.
 """
 
 from __future__ import annotations
@@ -35,16 +35,16 @@ if TYPE_CHECKING:
 USER_AGENT = f"dpip/{__version__} python/{sys.version_info.major}.{sys.version_info.minor}"
 CONNECTIONS = 32
 _WITH_IPV4 = (ipaddress.IPv6Network("::ffff:0:0/96"), ipaddress.IPv6Network("64:ff9b::/96"))
-"""Their last 32 bits are an IPv4 address, which is what is reached."""
+"""IPv6 networks whose last 32 bits are the IPv4 address of the real destination."""
 _refusals: ContextVar[list[str] | None] = ContextVar("refused", default=None)
-"""Collects addresses that a request was kept from; None: it connects to a proxy."""
+"""The addresses that were refused for the current request; None if it uses a proxy."""
 
 
 class AsyncTransport:
-    """Requests to an index and to what it names; closed with `aclose`.
+    """Sends requests to an index and the hosts that it links to. Close it with `aclose`.
 
-    `index_url` may hold credentials, which are then used for everything on the same host.
-    `timeout` is seconds without a byte; a whole transfer may take as long as it moves.
+    Credentials in `index_url` are used for all requests to the same host. `timeout` is the maximum
+    number of seconds without data, not the limit for a whole transfer.
     """
 
     def __init__(
@@ -63,9 +63,8 @@ class AsyncTransport:
     ) -> aiohttp.ClientResponse:
         """Return the response to a GET, after redirects, or to a POST of `data`.
 
-        With `raw` the body comes as it is stored, else with any Content-Encoding undone. Raises
-        PrivateAddress, BadAnswer for a bad redirect, Unreachable for settings that cannot be
-        used, and what aiohttp raises.
+        The body is decompressed unless `raw` is set. Raises PrivateAddress, BadAnswer for an
+        invalid redirect, Unreachable for invalid settings, and the errors of aiohttp.
         """
         is_secure = url.startswith("https:")
         for _ in range(MOST_REDIRECTS + 1):
@@ -80,7 +79,7 @@ class AsyncTransport:
         raise BadAnswer(f"{without_credentials(url)}: more than {MOST_REDIRECTS} redirects")
 
     async def prepare(self) -> None:
-        """Import and read now, in a thread, what the first request would wait for."""
+        """Load aiohttp and the certificates in a thread, to speed up the first request."""
         await asyncio.to_thread(self._load)
 
     async def aclose(self) -> None:
@@ -100,7 +99,7 @@ class AsyncTransport:
     ) -> aiohttp.ClientResponse:
         known = self.credentials.find(url)
         response = await self._send(url, headers, known, data, raw=raw)
-        # No other host gets a password of the keyring because an index names it.
+        # Passwords from the keyring go only to the index, not to hosts that it links to.
         if response.status == 401 and urlsplit(without_credentials(url))[:2] == self._index[:2]:
             found = await asyncio.to_thread(self.credentials.ask_keyring, url)
             if found not in {None, known}:
@@ -166,7 +165,7 @@ class AsyncTransport:
         return socket.socket(family=family, type=kind, proto=protocol)
 
     def _session(self, *, raw: bool) -> aiohttp.ClientSession:
-        """Return the session for pages, or that for files: neither waits for the other."""
+        """Return the session for pages or for files. Separate pools keep pages from waiting."""
         if raw not in self._sessions:
             import aiohttp
 

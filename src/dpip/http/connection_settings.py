@@ -43,9 +43,9 @@ class ConnectionSettings(NamedTuple):
         return self._replace(trusted_hosts=(*self.trusted_hosts, *hosts))
 
     def proxy_for(self, url: str) -> tuple[str, dict[str, str]]:
-        """Return the URL of the proxy for a request and the headers that it wants; "" for none.
+        """Return the proxy URL for a request, or "", and the headers for the proxy.
 
-        Raises Unreachable for a kind of proxy that is not supported.
+        Raises Unreachable for an unsupported kind of proxy.
         """
         scheme, host, port = origin(url)
         proxy = self.https_proxy if scheme == "https" else self.http_proxy
@@ -63,9 +63,9 @@ class ConnectionSettings(NamedTuple):
         return proxy, {"Proxy-Authorization": basic(*login)} if login else {}
 
     def tls_context(self, url: str) -> ssl.SSLContext:
-        """Return the TLS context for a host: the same one for all that are checked alike.
+        """Return the TLS context for a host. Hosts with the same settings share one.
 
-        Raises Unreachable where a file of certificates cannot be read.
+        Raises Unreachable if a certificate file cannot be read.
         """
         _, host, port = origin(url)
         names = {host, f"{host}:{port}", f"[{host}]", f"[{host}]:{port}"}
@@ -76,7 +76,7 @@ class ConnectionSettings(NamedTuple):
 
 
 def from_environment(environ: Mapping[str, str] | None = None) -> ConnectionSettings:
-    """Return the settings that variables make; those of pip (`PIP_…`) go first."""
+    """Return the settings in environment variables. `PIP_…` variables have priority."""
     environ = os.environ if environ is None else environ
 
     def value(*names: str) -> str:
@@ -138,9 +138,9 @@ def _context(
         if path := client_certificate:
             context.load_cert_chain(Path(path).expanduser())
     except OSError as error:
-        may_pass = error.errno in {errno.EMFILE, errno.ENFILE}
+        is_temporary = error.errno in {errno.EMFILE, errno.ENFILE}
         message = f"cannot read certificates from {path}: {error}"
-        raise Unreachable(message, permanent=not may_pass) from None
+        raise Unreachable(message, permanent=not is_temporary) from None
     return context
 
 

@@ -25,10 +25,10 @@ if TYPE_CHECKING:
 
 
 class Credentials:
-    """Finds the Authorization value for a URL. Safe to share between threads.
+    """Finds the Authorization value for a URL. Thread-safe.
 
-    What a URL holds is also used for other URLs of the same host and port, but what came with
-    https is never sent over plain http.
+    Credentials in a URL are reused for the same host and port. Those from an https URL are never
+    sent over http.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class Credentials:
         self._logins[scheme, host.lower()] = login
 
     def ask_keyring(self, url: str) -> str | None:
-        """Return what `find` does, with the keyring's password for the host if it has one."""
+        """Ask the keyring for the host's password, and return the Authorization value."""
         bare, own = split_credentials(url)
         scheme, host = urlsplit(bare)[:2]
         with self._asking:
@@ -87,7 +87,7 @@ class Credentials:
         return (named[0], named[2]) if named and named[2] else known
 
     def _index_of(self, url: str) -> str:
-        """Return the index that a URL belongs to: its longest beginning, else one of its host."""
+        """Return the index URL that is the longest prefix of a URL, else one on the same host."""
         near = [each for each in self._indexes if urlsplit(each)[:2] == urlsplit(url)[:2]]
         within = [each for each in near if url.startswith(each)]
         return max(within, key=len) if within else next(iter(near), url)
@@ -141,14 +141,14 @@ def _of_command(service: str, user: str | None) -> Login | None:
     import json
     import subprocess
 
-    # Releases of keyring before 25.2 cannot look for a user, and say so by failing.
+    # Before version 25.2, keyring fails if no user name is given.
     words = ["get", service, user] if user else ["--mode=creds", "--output=json", "get", service]
     try:
-        told = subprocess.run(
+        output = subprocess.run(
             ["keyring", *words], stdin=subprocess.DEVNULL, capture_output=True, text=True,
             timeout=60, check=True,
         ).stdout.strip("\r\n")  # fmt: skip
-        found = {"username": user, "password": told} if user else json.loads(told)
-        return (str(found["username"]), str(found["password"])) if told else None
+        found = {"username": user, "password": output} if user else json.loads(output)
+        return (str(found["username"]), str(found["password"])) if output else None
     except (OSError, subprocess.SubprocessError, ValueError, LookupError, TypeError):
         return None

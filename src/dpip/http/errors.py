@@ -1,4 +1,4 @@
-"""How requests fail."""
+"""Errors of HTTP requests."""
 
 from __future__ import annotations
 

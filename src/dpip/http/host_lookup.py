@@ -1,6 +1,6 @@
-"""DNS: each host is looked up once, however many connections to it are opened.
+"""DNS cache: each host is looked up once, however many connections are opened.
 
-Name servers drop some of a burst of questions, and the system asks again after five seconds.
+Name servers drop queries that come in bursts, and the system retries only after five seconds.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ Address = tuple[socket.AddressFamily, str, int]
 LIFETIME = 60.0
 """Seconds for which an answer is used."""
 PATIENCE = 3.0
-"""Seconds that an address gets to answer where the host has another one."""
+"""Connection timeout in seconds if the host has another address to try."""
 
 
 class _Answer:
-    """What a look-up found; `until` says when it is too old, `error` why it failed."""
+    """The result of a lookup: `until` is its expiry time, `error` why it failed."""
 
     def __init__(self) -> None:
         self.is_there = threading.Event()
@@ -37,9 +37,9 @@ class HostLookup:
         self._dead: set[Address] = set()
 
     def addresses(self, host: str) -> list[Address]:
-        """Return all addresses of a host, those that answered first. Raises OSError.
+        """Return all addresses of a host, working ones first. Raises OSError.
 
-        Whoever asks while the host is looked up waits for the same answer.
+        Concurrent callers share one lookup.
         """
         with self._lock:
             answer = self._answers.get(host)

@@ -1,9 +1,8 @@
-"""HTTP with `http.client`, for the command line: redirects, credentials, retries.
+"""HTTP client for the command line (`http.client`): redirects, credentials, retries.
 
-Connections are kept per origin, newest first, and belong to one thread while in use. A kept
-connection may have been closed by the server between two requests; if it fails before the
-first byte of an answer, the request is sent once more on a new one, which is safe because
-nothing here but the closure request has a body, and that one changes nothing.
+Connections are pooled by origin, and belong to one thread while in use. The server may have closed
+a pooled connection. If one fails before the first byte of the response, the request is repeated on
+a new connection. That is safe because all requests are idempotent.
 """
 
 from __future__ import annotations
@@ -37,20 +36,20 @@ if TYPE_CHECKING:
 Origin = tuple[str, str, int]
 CHUNK = 256 * 1024
 XZ_MEMORY = 32 * 2**20
-"""Bytes that unpacking may take: our own nodes' answers take 9 MiB."""
-PASSING = frozenset({408, 429, 500, 502, 503, 504})
-"""Statuses that may be gone a moment later."""
+"""Memory limit for xz decompression in bytes. Responses of nodes need 9 MiB."""
+RETRY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
+"""Status codes of temporary errors."""
 PAUSE = 0.25
 """Seconds before the second attempt; each further one waits twice as long."""
 LONGEST_PAUSE = 10.0
 IDLE_PER_ORIGIN = 64
 SMALL_REST = 16384
-"""Bytes that are read for nothing so that a connection can be kept."""
+"""Maximum number of unread bytes that are discarded to reuse a connection."""
 _HEADERS = {"User-Agent": f"dpip/{__version__}", "Accept-Encoding": "identity"}
 
 
 class Request(msgspec.Struct, frozen=True):
-    """What is asked: headers are as they go out; `body` makes it a POST by convention."""
+    """An HTTP request."""
 
     url: str
     headers: Mapping[str, str] = msgspec.field(default_factory=dict)
@@ -59,10 +58,10 @@ class Request(msgspec.Struct, frozen=True):
 
 
 class Transport:
-    """Sends requests, from many threads at once; close it in the end.
+    """Sends requests. Thread-safe; call `close` after use.
 
-    `index_urls` may hold credentials, which are then used for everything on the same host.
-    `attempts` says how often a request is sent that fails in a way that may pass.
+    Credentials in `index_urls` are used for all requests to the same host. `attempts` is the
+    maximum number of tries after temporary errors.
     """
 
     def __init__(
@@ -84,15 +83,15 @@ class Transport:
         self._is_closed = False
 
     def send(self, request: Request) -> Response:
-        """Return the response, after redirects, with its body unread; any status is an answer.
+        """Return the response after redirects, whatever its status. The body is not read yet.
 
-        Raises Unreachable where no answer came at all (refused, timed out, TLS).
+        Raises Unreachable if there is no response (connection refused, timeout, TLS error).
         """
         for _ in range(MOST_REDIRECTS):
             try:
                 response = self._send_authorized(request)
             except ValueError:
-                # What urllib says of a URL may hold a password.
+                # The error message of urllib may contain a password.
                 shown = request.url.rpartition("@")[2]
                 raise Unreachable(f"{shown!r} is not a valid URL", permanent=True) from None
             target = response.headers.get("location")
@@ -115,7 +114,7 @@ class Transport:
             connection.close()
 
     def keep(self, connection: _Connection) -> None:
-        """Take back a connection whose answer was read to its end."""
+        """Return a connection to the pool after its response was read."""
         with self._lock:
             idle = self._idle.setdefault(connection.origin, [])
             if len(idle) < IDLE_PER_ORIGIN and not self._is_closed:
@@ -125,16 +124,16 @@ class Transport:
 
     def _send_authorized(self, request: Request) -> Response:
         known = self._credentials.find(request.url)
-        response = self._send_patiently(request, known)
+        response = self._send_with_retries(request, known)
         if response.status != 401:
             return response
         found = self._credentials.ask_keyring(request.url)
         if found in {None, known}:
             return response
         response.close()
-        return self._send_patiently(request, found)
+        return self._send_with_retries(request, found)
 
-    def _send_patiently(self, request: Request, secret: str | None) -> Response:
+    def _send_with_retries(self, request: Request, secret: str | None) -> Response:
         """Send until an answer is final or the attempts are used up.
 
         `Retry-After` in seconds is honoured up to `LONGEST_PAUSE`.
@@ -149,7 +148,7 @@ class Transport:
                 if error.permanent:
                     raise
             else:
-                if response.status not in PASSING:
+                if response.status not in RETRY_STATUSES:
                     return response
                 asked = response.headers.get("retry-after", "")
                 wait = max(wait, float(asked) if asked.isdigit() else 0.0)
@@ -187,14 +186,14 @@ class Transport:
         return Response(request.url, connection.getresponse(), connection, self)
 
     def _connect(self, place: Origin, url: str) -> _Connection:
-        """Connect, by way of a proxy with CONNECT for https, with whole URLs for http."""
+        """Open a connection. With a proxy, https uses CONNECT and http uses absolute URLs."""
         scheme, host, port = place
         if scheme not in {"http", "https"} or not host:
             raise Unreachable(f"{url!r} is not an HTTP address", permanent=True)
         proxy, headers = self._settings.proxy_for(url)
         through, *near = origin(proxy) if proxy else place
         if proxy and through == "https":
-            raise Unreachable(f"{proxy}: a proxy is asked over plain http only", permanent=True)
+            raise Unreachable(f"{proxy}: only http:// proxies are supported", permanent=True)
         options: dict[str, Any] = {"host": near[0], "port": near[1], "timeout": self._timeout}
         if scheme == "https":
             context = self._settings.tls_context(url)
@@ -209,7 +208,7 @@ class Transport:
 
 
 class _Connection(http.client.HTTPConnection):
-    """A connection to an origin, perhaps by way of a proxy that wants whole URLs (`prefix`)."""
+    """A connection to an origin. `prefix` makes request URLs absolute, for a proxy."""
 
     prefix = ""
 
@@ -222,7 +221,7 @@ class _Connection(http.client.HTTPConnection):
 
 
 class _TlsConnection(_Connection, http.client.HTTPSConnection):
-    """The same over TLS, which checks the host's name and not its address."""
+    """A TLS connection, which verifies the host name and not the IP address."""
 
 
 class Response:
@@ -254,7 +253,7 @@ class Response:
         self.close()
 
     def close(self) -> None:
-        """Give the connection back if the body was read to its end, or nearly, else drop it."""
+        """Return the connection to the pool, or close it if much of the body is unread."""
         connection, self._connection = self._connection, None
         if connection is None:
             return
@@ -272,7 +271,7 @@ class Response:
             connection.close()
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the body as it arrives, with any Content-Encoding undone."""
+        """Yield the decompressed body as it arrives."""
         encoding = self.headers.get("content-encoding", "identity").strip().lower()
         if encoding in {"", "identity"}:
             return iter(self._read, b"")
@@ -301,12 +300,12 @@ class Response:
         if not data and self._answer.length:
             # http.client takes an early end of a sized read for the end of the body.
             self._answer.will_close = True
-            raise Unreachable(f"{self.url}: the answer breaks off")
+            raise Unreachable(f"{self.url}: the response is truncated")
         return data
 
 
 def _inflated(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
-    """Undo gzip or zlib framing (`wbits=47` tells them apart); bounded output per step."""
+    """Decompress gzip or zlib (`wbits=47` detects which) in chunks of limited size."""
     inflate = zlib.decompressobj(wbits=47)
     try:
         while raw := read():
@@ -317,11 +316,11 @@ def _inflated(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
     except zlib.error as error:
         raise BadAnswer(f"{url}: broken compression: {error}") from None
     if not inflate.eof:
-        raise BadAnswer(f"{url}: the compressed answer breaks off")
+        raise BadAnswer(f"{url}: the compressed response is truncated")
 
 
 def _unpacked(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
-    """Undo xz; bounded output per step, and bounded memory."""
+    """Decompress xz in chunks of limited size, with limited memory."""
     import lzma
 
     unpack = lzma.LZMADecompressor(format=lzma.FORMAT_XZ, memlimit=XZ_MEMORY)
@@ -329,12 +328,12 @@ def _unpacked(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
         while not unpack.eof:
             raw = read() if unpack.needs_input else b""
             if unpack.needs_input and not raw:
-                raise BadAnswer(f"{url}: the compressed answer breaks off")
+                raise BadAnswer(f"{url}: the compressed response is truncated")
             yield unpack.decompress(raw, CHUNK)
     except lzma.LZMAError as error:
         raise BadAnswer(f"{url}: broken compression: {error}") from None
     while read():
-        """What follows is not ours, but the connection is to be used again."""
+        """Discard trailing data, so that the connection can be reused."""
 
 
 def get(transport: Transport, url: str, headers: Mapping[str, str], limit: int) -> bytes:

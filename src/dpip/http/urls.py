@@ -11,7 +11,7 @@ MOST_REDIRECTS = 10
 
 
 def origin(url: str) -> tuple[str, str, int]:
-    """Return (scheme, host, port). Raises ValueError for a port that is no number."""
+    """Return (scheme, host, port). Raises ValueError for an invalid port."""
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
     return parts.scheme, (parts.hostname or "").lower(), port
@@ -23,7 +23,7 @@ def without_credentials(url: str) -> str:
 
 
 def split_credentials(url: str) -> tuple[str, tuple[str, str] | None]:
-    """Return a URL without its credentials, and these, decoded, if it has any."""
+    """Split a URL into the URL without credentials and the decoded credentials, if any."""
     if "@" not in url:
         return url, None
     parts = urlsplit(url)
@@ -34,7 +34,7 @@ def split_credentials(url: str) -> tuple[str, tuple[str, str] | None]:
 
 
 def redirected(url: str, location: str) -> str:
-    """Return where a redirect leads. Raises BadAnswer where that is no HTTP address."""
+    """Return the target of a redirect. Raises BadAnswer if it is not an HTTP URL."""
     shown = without_credentials(url)
     try:
         target = urljoin(url, location)

@@ -71,9 +71,9 @@ class StoredArchive:
 
 
 class ArchiveStore(Protocol):
-    """Where whole archives are kept. Methods may be called from any thread and process.
+    """Stores complete archives. Methods may be called from any thread and process.
 
-    Errors are those of files: OSError, with `errno.ENOSPC` where there is no room.
+    Errors are raised as OSError, with `errno.ENOSPC` if the store is full.
     """
 
     scratch: Path
@@ -103,7 +103,7 @@ class ArchiveStore(Protocol):
         ...
 
     def strays(self) -> Iterable[Path]:
-        """Return local files in the store that are no archives."""
+        """Return local files in the store that are not archives."""
         ...
 
 

@@ -1,9 +1,9 @@
-"""Archives in a store: whole for as long as they are in use, else as a recipe.
+"""Archives in the block store: complete files while they are in use, recipes otherwise.
 
-Whole files are in an `ArchiveStore`. An archive that comes in is published (its leaves are slices
-of the whole file, so they cost an index row each and no bytes), taken apart into blocks, and
-pinned. `size_limit` drops whole files once they are proved; `open` makes them again. One that
-cannot be taken apart stays whole.
+Complete files are in an `ArchiveStore`. A new archive gets a UnixFS file, whose leaves are ranges
+of the complete file and so cost only an index row each. Then it is split into chunks and pinned.
+`size_limit` deletes a complete file after verifying its recipe; `open` rebuilds it. An archive that
+cannot be split stays complete.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 PIN = "archive"
 """Name of the pin that an archive gets when it is added."""
 NOTE = 20
-"""Seconds within which a second use is not worth noting."""
+"""Minimum seconds between updates of an archive's last use."""
 FIELDS = "id, sha256, filename, size, root, profile, recipe, used"
 
 
@@ -62,9 +62,9 @@ class Archive:
 
 
 class Archives:
-    """The archives of a store, by sha256. Safe to call from any thread and process.
+    """The archives of a store, by SHA-256. Safe to use from any thread and process.
 
-    `files` has those that are whole; without it, they are kept beside the blocks.
+    `files` stores the complete files; by default they are in a folder next to the blocks.
     """
 
     def __init__(self, store: DiskBlockstore, files: ArchiveStore | None = None) -> None:
@@ -74,7 +74,7 @@ class Archives:
             self.files = LocalArchives(store.folder) if files is None else files
 
     def find(self, sha256: str) -> Archive | None:
-        """Return what is known of an archive, or None."""
+        """Return the record of an archive, or None."""
         return self._one("sha256", bytes.fromhex(sha256)) if is_sha256(sha256) else None
 
     def named(self, filename: str) -> Archive | None:
@@ -86,11 +86,11 @@ class Archives:
         return self._one("root", root.raw)
 
     def newest(self) -> int:
-        """Return a number that grows with each archive that is taken in."""
+        """Return a number that increases with each added archive."""
         return int(self.store.index.read("SELECT ifnull(max(id), 0) FROM archives").fetchone()[0])
 
     def listing(self) -> Iterator[Archive]:
-        """Yield all archives in the order in which they came."""
+        """Yield all archives, oldest first."""
         last = 0
         while rows := self.store.index.read(
             f"SELECT {FIELDS} FROM archives WHERE id > ? ORDER BY id LIMIT 500", last
@@ -99,7 +99,7 @@ class Archives:
             last = rows[-1][0]
 
     def present(self) -> Iterator[Archive]:
-        """Yield the archives whose whole file is here; the cost is that of those, not of all."""
+        """Yield the archives that have a complete file, without reading the other records."""
         return (archive for file in self.files if (archive := self.find(file.sha256)))
 
     def whole(self, archive: Archive) -> StoredArchive | None:
@@ -107,10 +107,10 @@ class Archives:
         return self.files.find(archive.sha256, archive.filename)
 
     def add(self, sha256: str, *, search: Search | None = None, apart: bool = True) -> Archive:
-        """Publish a whole file that is in `files`, take it apart, and pin it. Raises NotFound.
+        """Add a complete file from `files` to the block store, and pin it. Raises NotFound.
 
-        `search` carries what is known of a producer's encoders from one archive to the next. With
-        `apart=False`, the archive stays whole, which costs little more than reading it.
+        `search` remembers compressor settings from one archive to the next. With `split=False` the
+        archive is not split into chunks, which is much faster.
         """
         archive = self.find(sha256)
         if archive is None:
@@ -122,10 +122,10 @@ class Archives:
         return archive
 
     def open(self, sha256: str) -> StoredArchive:
-        """Return the whole file, made again if need be. Raises NotFound for no such archive.
+        """Return the complete file, rebuilt if necessary. Raises NotFound for an unknown archive.
 
-        It stays for at least as long as `size_limit.KEEP` says. Raises ContentMismatch or
-        Unavailable if it cannot be made again here.
+        The file is kept for at least `size_limit.KEEP` seconds. Raises ContentMismatch or
+        Unavailable if it cannot be rebuilt on this machine.
         """
         archive = self.find(sha256)
         if archive is None:
@@ -136,7 +136,7 @@ class Archives:
                 if archive.recipe is None:
                     raise NotFound(f"the only copy of {archive.filename} is gone")
                 with self._scratch_file() as part:
-                    # Loaded when it is needed: a node starts without.
+                    # Imported here, so that a node starts faster.
                     from ..archive import rebuild
 
                     with part.open("wb") as file:
@@ -164,7 +164,7 @@ class Archives:
                 stack += reversed(children(cid, self.store.get(cid)))
 
     def touch(self, sha256s: Iterable[str]) -> None:
-        """Note that archives are in use now; those that are not known are passed over."""
+        """Update the last use of archives. Unknown ones are ignored."""
         now = int(self.store.clock())
         with self.store.index.write() as db:
             db.executemany(
@@ -173,10 +173,11 @@ class Archives:
             )
 
     def remove(self, sha256: str, *, agreed: Callable[[Archive], bool] = lambda _: True) -> bool:
-        """Forget an archive and its whole file, if `agreed`; return whether it was so.
+        """Remove an archive and its complete file if `agreed` is true; return whether it was.
 
-        `agreed` is asked where nobody else can write. Blocks are left to garbage collection.
-        The file goes after the commit: killed before, it is a new archive, never a lost one.
+        `agreed` is called inside the write transaction. Blocks are left to garbage collection. The
+        file is deleted after the commit, so a crash in between leaves a new archive, not a lost
+        one.
         """
         with self.store.index.write() as db:
             archive = self.find(sha256)
@@ -190,7 +191,7 @@ class Archives:
         return True
 
     def restore_blocks(self, archive: Archive) -> bool:
-        """Take a whole archive apart again, because blocks of it are missing."""
+        """Split a complete archive again, to restore its missing blocks."""
         whole = self.whole(archive)
         if whole is None:
             return False
@@ -281,7 +282,7 @@ def record(db: sqlite3.Connection, line: Added, now: int) -> int:
 
 
 def record_leaves(db: sqlite3.Connection, number: int, leaves: Iterable[Leaf]) -> None:
-    """Write where the leaves of an archive lie in it."""
+    """Write the offsets of an archive's leaves into the index."""
     rows = ((leaf_key(leaf.cid), number, leaf.offset, leaf.length) for leaf in leaves)
     db.executemany("INSERT OR IGNORE INTO leaves VALUES (?, ?, ?, ?)", rows)
 

@@ -1,8 +1,8 @@
-"""The home's content store, as the rest of dpip sees it: its place, and its errors as ours.
+"""The content store of a home: opening it, its errors as `DpipError`, and maintenance.
 
-Blocks lie in `<home>/blocks`, whole archives where `open_archives` says. `tend` is what a
-node does with them in its idle time: take new ones apart, drop cold whole files that can be
-made again, compact.
+Blocks are in `<home>/blocks`; `open_archives` chooses the store for complete archives. An idle node
+runs `maintain`: it splits new archives into chunks, deletes unused complete files that can be
+rebuilt, and compacts the packs.
 """
 
 from __future__ import annotations
@@ -52,11 +52,11 @@ ARCHIVES, PARTIAL = "archives/whole/", "archives/arriving/"
 PAUSE = 0.02
 """Seconds of rest between steps of compaction in a running node."""
 AT_ONCE = 2
-"""Archives that are taken apart at the same time, each in memory or in a spool on the disk."""
+"""Number of archives that are split in parallel, each in memory or in a temporary file."""
 
 
 class StoreDamaged(DpipError):
-    """The content store is not what it was when it was written."""
+    """The content store is damaged."""
 
     slug = "store-damaged"
     default_hint = "run `dpip fsck --repair`"
@@ -70,7 +70,7 @@ class StoreBusy(DpipError):
 
 
 class NotInStore(DpipError):
-    """What was asked for is not in the content store."""
+    """The requested content is not in the content store."""
 
     slug = "not-in-store"
 
@@ -90,7 +90,7 @@ class FileUnusable(DpipError):
 
 @contextmanager
 def mapped() -> Iterator[None]:
-    """Turn errors of the content room into ours."""
+    """Convert errors of `dpip.ipfs` to `DpipError`."""
     try:
         yield
     except NotFound as error:
@@ -110,7 +110,7 @@ def mapped() -> Iterator[None]:
 
 @contextmanager
 def told() -> Iterator[None]:
-    """Turn errors of the content room, and of files that a user named, into ours."""
+    """Convert errors of `dpip.ipfs` and of the user's files to `DpipError`."""
     try:
         with mapped():
             yield
@@ -179,9 +179,9 @@ def trim_extra_indexes(home: Path, size: int, before: float, *, dry_run: bool = 
 
 
 def open_blocks(home: Path, most: float = inf) -> tuple[DiskBlockstore, bool]:
-    """Open the blocks of a home; if their index cannot be read, make it again from the packs.
+    """Open the block store of a home, and return whether its index had to be rebuilt.
 
-    Return whether it did. Raises StoreDamaged if the packs take more than `most` bytes.
+    Raises StoreDamaged if it needs rebuilding and the packs are larger than `most` bytes.
     """
     with mapped():
         try:
@@ -209,9 +209,9 @@ def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
 
 @dataclass(frozen=True, slots=True)
 class Tended:
-    """What one round did: archives taken in, whole files dropped, bytes given back.
+    """The result of one round: archives added, complete files deleted, bytes freed.
 
-    `removed` archives went because of the size limit; `size` is what the store takes now.
+    `removed` counts archives deleted because of the size limit; `size` is the store's new size.
     """
 
     taken: int
@@ -233,7 +233,7 @@ class Limit:
 
 @contextmanager
 def limit_of(home: Path, size: int) -> Iterator[Limit]:
-    """Give the limit of a home."""
+    """Yield the size limit of a home."""
     from dpip.mirror.catalog.catalog import Catalog
 
     path = home / "catalog.sqlite3"
@@ -270,9 +270,9 @@ def _uploads(catalog: Catalog | None) -> set[str]:
 def _taken_in(
     archives: Archives, search: Search, stop: Callable[[], bool], *, apart: bool
 ) -> Iterator[Archive]:
-    """Take in what is new, in order, two at a time, and yield it.
+    """Add new archives in order, two at a time, and yield them.
 
-    Most of the work on an sdist is to write its one stream again, which is one core's work.
+    Most of the work on an sdist is recompressing its single stream, which uses only one core.
     """
     at_once = min(AT_ONCE, os.cpu_count() or 1)
     with ThreadPoolExecutor(at_once, "taking-in") as threads:
@@ -296,13 +296,13 @@ def tend(
     stop: Callable[[], bool] = lambda: False,
     took: Callable[[Archive], None] = lambda _: None,
 ) -> Tended:
-    """Take in whole archives that are new, keep at most `hot_size` bytes of them, compact.
+    """Add new archives, keep at most `hot_size` bytes of complete files, and compact the packs.
 
-    Archives go, least recently used first, if the store takes more than `limit` says. With
-    `apart=False`, new archives are not taken apart: they stay whole, whatever `hot_size` is.
+    If the store exceeds `limit`, the least recently used archives are deleted. With `split=False`,
+    new archives stay complete, whatever `hot_size` is.
 
-    `stop` is asked between archives, `took` is told of each. Runs for as long as there is
-    work: call it where nobody waits for it.
+    `stop` is checked between archives, and `on_added` is called for each. This may take long, so
+    run it in the background.
     """
     from dpip.ipfs.archive.encoders import Search
     from dpip.ipfs.disk import size_limit

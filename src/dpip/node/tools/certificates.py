@@ -1,8 +1,8 @@
-"""Certificates for the proxy: who it is, and whom the tools behind it trust.
+"""Certificates of the proxy, and the certificate bundles for the tools that use it.
 
 The certificate is signed by an authority whose key is forgotten at once, and which name constraints
 limit to the hosts of the index. Only tools that dpip runs trust it. So a stolen key lets somebody
-pretend to be an index only to these tools, for a few days, and only where he can read the home.
+pretend to be an index only to these tools, for a few days, and only with access to the home.
 """
 
 from __future__ import annotations

@@ -75,7 +75,7 @@ def hashes_of(pin: Pin) -> list[str]:
 
 
 def pins(text: str, form: str) -> dict[str, tuple[str, ...]]:
-    """Return the versions by project in a lock file. A file that is none has no pins."""
+    """Return the versions by project in a lock file. Other files have no pins."""
     found: dict[str, tuple[str, ...]] = {}
     for name, written in _pins(text, form):
         try:
