@@ -8,6 +8,8 @@ VENV := .venv
 LOCKS := locks
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+# Tests and benchmarks start many processes, which must not compile dpip each time.
+unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: demo docs test fix lint types imports unit test-slow test-outside soak fuzz simulate clean
 .PHONY: lock newest test-newest

@@ -32,6 +32,9 @@ settings.load_profile("load")
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
+# Container images often set it. Every process that a test starts would compile all of dpip again.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+
 DEAD_PROXY = "http://127.0.0.1:9"
 # For the whole run: urllib remembers the dead proxy, and fixtures of a module ask nodes, too.
 os.environ |= dict.fromkeys(("NO_PROXY", "no_proxy"), "127.0.0.1,localhost,::1")

@@ -19,11 +19,11 @@ ENTRIES = frozenset(
     {
         *("archives", "blocks", "builds", "catalog", "config", "indexes", "ipns", "keys", "koi"),
         *("kubo", "mirror", "node", "owner", "private", "refresh", "reserve", "resolve"),
-        *("setup", "tools", "upstream", "verify"),
+        *("extra-indexes", "setup.json", "tools", "upstream", "verify"),
         "lost+found",  # a disk of its own
     }
 )
-"""Names of all files in a home, up to the first dot. Add new ones here."""
+"""Names of all files in a home, whole or up to the first dot. Add new ones here."""
 
 
 def prepare(home: Path) -> None:
@@ -38,7 +38,7 @@ def prepare(home: Path) -> None:
         mode = stat.S_IMODE(home.stat().st_mode)
         if mode & stat.S_ISVTX or not mode & OTHERS:
             return
-        if {entry.name.partition(".")[0] for entry in home.iterdir()} <= ENTRIES:
+        if all({entry.name, entry.name.partition(".")[0]} & ENTRIES for entry in home.iterdir()):
             _restrict(home, mode)
     except OSError as error:
         raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None

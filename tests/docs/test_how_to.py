@@ -11,6 +11,7 @@ import pytest
 from tests.programs import ROOT
 
 from dpip import settings
+from dpip.cli.commands.pip import REMOTE
 from dpip.cli.main import COMMANDS
 from dpip.mirror.rules.config import KINDS
 from dpip.mirror.rules.metadata_rules import FIELDS
@@ -27,7 +28,7 @@ def test_commands_are_known(page: Path) -> None:
     assert words
     for command, action in sorted(words):
         if command not in COMMANDS:
-            assert command == "install", f"dpip {command} is neither ours nor pip's install"
+            assert command in REMOTE, f"dpip {command} is neither ours nor pip's"
             continue
         done = subprocess.run(
             [sys.executable, "-m", "dpip", command, action, "--help"],

@@ -98,6 +98,7 @@ def test_pip_asks_the_node_without_its_proxy(
     """pip does not apply NO_PROXY to a proxy of its own settings."""
     with index:
         lines = ["[global]", f"index-url = {OUTSIDE}", f"find-links =\n  {tmp_path}\n  {tmp_path}"]
+        lines.append("trusted-host = index.invalid")
         proxy: dict[str, Any] = {"PIP_PROXY": index.origin} if is_variable else {}
         lines += [] if is_variable else [f"proxy = {index.origin}"]
         (tmp_path / "pip.conf").write_text("\n".join(lines))

@@ -116,7 +116,7 @@ def test_an_outage_page_lists_what_can_be_served(
         index.stop()
     index.switches.delay = 60 if outage == "silent" else 0
     flags = ["--offline"] if outage == "offline" else ["--index-url", index.url]
-    with node(tmp_path, *flags) as running:
+    with node(tmp_path, *flags, DPIP_PAGE_MAX_AGE="0") as running:
         known = {**REFRESH, "If-None-Match": headers["etag"]}
         page, headers = ask(f"{running.simple}demo/", known)
         assert [file["filename"] for file in page["files"]] == [OLD.filename, built.filename]

@@ -68,6 +68,9 @@ def _a_stopped_and_a_killed_node_catch_up(net: Network) -> None:
     killed.kill()
     net.index.add("demo", wheel("demo", "3.0"))
     assert len(filenames(net.nodes[0].url, "demo")) == 3
+    # Offline nodes list only the files that they or their peers have.
+    for file in (page(net.nodes[0].url, "demo") or {})["files"]:
+        assert fetch(f"{net.nodes[0].url}/{file['url'].removeprefix('../../')}")
     stopped.process.send_signal(signal.SIGCONT)
     net.nodes[-1] = net.join(killed.home.name, "--offline")
     net.spread(lambda url: len(filenames(url, "demo")) == 3)

@@ -90,7 +90,8 @@ class RoutingTable:
         began = time.monotonic()
         if began < self._next_look:
             return
-        wanted = self._wanted
+        # Processor time, because a pause of this process must not delay the next check.
+        wanted, used = self._wanted, time.thread_time()
         try:
             self._follow(unconditionally=wanted != self._read)
         except Exception as error:  # noqa: BLE001 - no error may expose private names
@@ -101,7 +102,7 @@ class RoutingTable:
             self._read, self._read_at, self._error = wanted, began, ""
         now = time.monotonic()
         if wanted == self._wanted:
-            self._next_look = now + max(LOOK_INTERVAL, (now - began) / MOST_TIME)
+            self._next_look = now + max(LOOK_INTERVAL, (time.thread_time() - used) / MOST_TIME)
 
     def _follow(self, *, unconditionally: bool) -> None:
         file = _inode(self._catalog.path)

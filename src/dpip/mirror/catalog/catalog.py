@@ -22,6 +22,7 @@ from dpip.mirror.catalog.queued_pages import QueuedPage, QueuedPages
 from dpip.mirror.catalog.read_pool import ReadPool
 from dpip.mirror.catalog.tombstones import QUARANTINED, Reason
 from dpip.mirror.catalog.writer import Writer
+from dpip.simple.filenames import project_from_filename
 from dpip.simple.render import RENDERER_VERSION, add_gzip
 from dpip.simple.repository import StoredPage
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -392,7 +393,9 @@ class Catalog:
             rows = connection.execute("SELECT project FROM files WHERE key=?", (record.sha256,))
             connection.executemany(_CHANGED, {row[0]: row for row in rows.fetchall()}.values())
 
-        return self._writer.submit(write, first=True)
+        # A stored file is of no use offline without its page, so the page is committed with it.
+        page = self._queued.get(project_from_filename(record.filename) or "")
+        return self._writer.submit(write, first=page is None or page.page is None)
 
     def drop_archive(self, sha256: str) -> Future[None]:
         """Delete the record of an archive that is missing on disk or damaged."""
