@@ -1,4 +1,4 @@
-"""The ipfs room stands alone: under another name, without the rest, its tests pass."""
+"""The ipfs package stands alone: under another name, without the rest, its tests pass."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NAME = "lifted"
 
 
 def lift(into: Path) -> None:
-    """Copy the room and its tests, renamed, and what the tests share."""
+    """Copy the package and its tests, renamed, and what the tests share."""
     shutil.copytree(ROOT / "src/dpip/ipfs", into / NAME)
     shutil.copytree(ROOT / "tests/ipfs", into / "tests/ipfs")
     for name in ("programs.py", "conftest.py"):

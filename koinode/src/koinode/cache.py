@@ -80,7 +80,12 @@ class Cache:
         self.directory_path = Path(directory_path)
         self.store = store or Store(self.directory_path / FILE_NAME, sync=sync)
         if store is None:
-            take_cache(self)
+            try:
+                take_cache(self)
+            except BaseException:
+                # An open transaction would lock the database for the next attempt.
+                self.store.abandon()
+                raise
 
     def read(self, rid: RID) -> Bundle | None:
         """Return the bundle, or None."""

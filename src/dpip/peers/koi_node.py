@@ -182,7 +182,6 @@ class KoiNode:
         """Start the KOI node; close everything again if that fails."""
         recover_state(self._config.home)
         cache = Cache(self._config.home)
-        recover_news(self._database, cache, self._catalog.epoch)
         importer = NewsImporter(
             catalog=self._catalog,
             database=self._database,
@@ -193,6 +192,7 @@ class KoiNode:
         )
         with contextlib.ExitStack() as undo:
             undo.callback(cache.store.abandon)
+            recover_news(self._database, cache, self._catalog.epoch)
             node = self._build(url, importer, cache)
             undo.pop_all()
             undo.callback(_close, node)
