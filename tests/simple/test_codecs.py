@@ -21,6 +21,7 @@ from dpip.simple.model import (
     Namespace,
     Project,
     ProjectEntry,
+    are_valid_filenames,
     is_valid_filename,
     versions_of,
 )
@@ -163,6 +164,17 @@ def one(html: str, base_url: str = "https://host/simple/x/") -> File:
 )
 def test_urls_in_html(html: str, url: str) -> None:
     assert (one(html).url, one(html).filename) == (url, "x-1.whl")
+
+
+def test_links_in_scripts_comments_and_attributes_are_ignored() -> None:
+    link = "<a href=y-1.whl>"
+    hidden = f'<script>{link}</script><!--{link}--><p title="{link}" x=it\'s><a href="//h.zip">'
+    assert one(f"{hidden}<a href=x-1.whl>").filename == "x-1.whl"
+
+
+@given(st.lists(st.text("a./:\\\n\x7fé", max_size=3) | st.just("a" * 256), max_size=3))
+def test_names_are_checked_together_as_one_by_one(names: list[str]) -> None:
+    assert are_valid_filenames(names) == all(map(is_valid_filename, names))
 
 
 def test_attributes_in_html() -> None:

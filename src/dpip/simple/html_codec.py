@@ -1,74 +1,106 @@
 """HTML encoding of project pages and the project list (PEP 503, with PEPs 592, 629, 714, 740, 792).
 
-HTML pages of different servers have little in common except their links. So they are read with an
-HTML parser that looks only at links, `base` and `meta`. The file name is the last path component of
-a link, the hash its fragment.
+HTML pages of different servers have little in common except their links. So only links,
+`base` and `meta` are read, by a scanner whose time is linear in the size of any input. The file
+name is the last path component of a link, the hash its fragment.
 """
 
 from __future__ import annotations
 
 import re
-from html import escape
-from html.parser import HTMLParser
+from html import escape, unescape
 from typing import TYPE_CHECKING
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote
+
+from msgspec.structs import replace
 
 from dpip.simple.json_codec import absolute, check_version
-from dpip.simple.model import File, Project, ProjectEntry, is_valid_filename, versions_of
+from dpip.simple.model import (
+    SDIST_SUFFIXES,
+    File,
+    Project,
+    ProjectEntry,
+    is_valid_filename,
+    versions_of,
+)
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterator, Mapping
 
 HASHES = frozenset({"md5", "sha1", "sha224", "sha256", "sha384", "sha512", "blake2b"})
 
 _SERIAL = re.compile(r"\s*SERIAL\s+(\d{1,18})\s*")
+_START = re.compile(r"<(?:!--|([A-Za-z][^\s/>]*+))")
+_TAG_TAIL = re.compile(r"""((?:[^=>]++|=\s*+(?:"[^"]*+"|'[^']*+'|(?!["'])))*+)>""")
+_ATTRIBUTE = re.compile(r"""([^\s"'>/=]+)(?:\s*+=\s*+(?:"([^"]*)"|'([^']*)'|([^\s>]+)))?""")
+_LINK_TEXT = re.compile(r"[^<]*+(?:<(?!/?a\b)[^<]*+)*+", re.IGNORECASE)
+_MARKUP = re.compile(r"<[^<>]*>")
+_TEXT_ENDS = {
+    "": re.compile("-->"),
+    "script": re.compile("</script", re.IGNORECASE),
+    "style": re.compile("</style", re.IGNORECASE),
+}
+"""What ends a comment, and the elements that contain no tags."""
+_ARCHIVES = (".whl", *SDIST_SUFFIXES)
 
 
-class _Page(HTMLParser):
-    """Parser that collects links with their text, the base URL, `meta` elements and the serial."""
+class HtmlPage:
+    """The files of a page with their URLs as written, its `base`, `meta` elements and serial."""
 
-    def __init__(self) -> None:
-        super().__init__(convert_charrefs=True)
+    def __init__(self, text: str) -> None:
+        """Raises UpstreamInvalid if the page has an unsupported API version."""
         self.base: str | None = None
         self.meta: dict[str, str] = {}
         self.serial: int | None = None
-        self.anchors: list[tuple[dict[str, str | None], str]] = []
-        self._open: dict[str, str | None] | None = None
-        self._text: list[str] = []
+        self.files: list[File] = []
+        for tag, inside, end in _tags(text):
+            if tag == "a":
+                self._add_link(_read_attributes(inside), text, end)
+            elif tag == "base" and self.base is None:
+                self.base = _read_attributes(inside).get("href")
+            elif tag == "meta":
+                values = _read_attributes(inside)
+                self.meta[values.get("name", "")] = values.get("content", "")
+            elif not tag and (serial := _SERIAL.fullmatch(inside)):
+                self.serial = int(serial[1])
+        check_version(self.meta.get("pypi:repository-version") or "1.0")
 
-    def handle_starttag(self, tag: str, attrs: Sequence[tuple[str, str | None]]) -> None:
-        if tag == "a":
-            self._close()
-            self._open = dict(attrs)
-        elif tag == "base" and self.base is None:
-            self.base = dict(attrs).get("href")
-        elif tag == "meta":
-            values = dict(attrs)
-            self.meta[values.get("name") or ""] = values.get("content") or ""
+    def _add_link(self, attributes: Mapping[str, str], text: str, end: int) -> None:
+        url, _, fragment = attributes.get("href", "").strip().partition("#")
+        filename = _filename(url)
+        if not filename.endswith(_ARCHIVES) and (content := _LINK_TEXT.match(text, end)):
+            # A link such as "/download?id=1" has the name only in its text.
+            shown = _unescape(_MARKUP.sub("", content[0])).strip()
+            filename = shown if shown.endswith(_ARCHIVES) else filename
+        if url and is_valid_filename(filename):
+            self.files.append(_to_file(filename, url, fragment, attributes))
 
-    def handle_data(self, data: str) -> None:
-        if self._open is not None:
-            self._text.append(data)
 
-    def handle_endtag(self, tag: str) -> None:
-        if tag == "a":
-            self._close()
+def _tags(text: str) -> Iterator[tuple[str, str, int]]:
+    """Yield name, inside and end of start tags, up to one that does not end. Comments are ""."""
+    place = 0
+    while start := _START.search(text, place):
+        tag = (start[1] or "").lower()
+        text_end = _TEXT_ENDS.get(tag)
+        end = (text_end.search if text_end else _TAG_TAIL.match)(text, start.end())
+        if end is None:
+            return
+        place = end.end()
+        yield tag, text[start.end() : end.start()] if text_end else end[1], place
 
-    def handle_comment(self, data: str) -> None:
-        match = _SERIAL.fullmatch(data)
-        if match:
-            self.serial = int(match.group(1))
 
-    def close(self) -> None:
-        super().close()
-        self._close()
+def _read_attributes(text: str) -> dict[str, str]:
+    found = _ATTRIBUTE.findall(text)
+    return {name.lower(): _unescape(one or two or bare) for name, two, one, bare in found}
 
-    def _close(self) -> None:
-        if self._open is not None:
-            self.anchors.append((self._open, "".join(self._text).strip()))
-        self._open, self._text = None, []
+
+def _unescape(text: str) -> str:
+    try:
+        return unescape(text)
+    except ValueError:  # a character reference with thousands of digits
+        return text
 
 
 def decode_project(raw: bytes, *, name: str, base_url: str = "") -> Project:
@@ -76,10 +108,12 @@ def decode_project(raw: bytes, *, name: str, base_url: str = "") -> Project:
 
     Raises UpstreamInvalid if the page is not text, or has an unsupported API version.
     """
-    page = _parse(raw)
-    check_version(page.meta.get("pypi:repository-version") or "1.0")
+    try:
+        page = HtmlPage(raw.decode("utf-8"))
+    except UnicodeDecodeError as error:
+        raise UpstreamInvalid(f"the project page is not valid HTML: {error}") from None
     base = absolute(base_url, page.base) if page.base else base_url
-    files = tuple(_files(page, base))
+    files = tuple(replace(file, url=absolute(base, file.url)) for file in page.files)
     return Project(
         name=name,
         files=files,
@@ -90,35 +124,13 @@ def decode_project(raw: bytes, *, name: str, base_url: str = "") -> Project:
     )
 
 
-def _parse(raw: bytes) -> _Page:
-    page = _Page()
-    try:
-        page.feed(raw.decode("utf-8"))
-        page.close()
-    except (UnicodeDecodeError, AssertionError) as error:
-        raise UpstreamInvalid(f"the project page is not valid HTML: {error}") from None
-    return page
-
-
-def _files(page: _Page, base: str) -> Iterator[File]:
-    for attributes, _ in page.anchors:
-        href = (attributes.get("href") or "").strip()
-        if not href or href.startswith("#"):
-            continue
-        url, _, fragment = absolute(base, href).partition("#")
-        filename = _filename(url)
-        if is_valid_filename(filename):
-            yield _to_file(filename, url, fragment, attributes)
-
-
 def _filename(url: str) -> str:
-    try:
-        return unquote(urlsplit(url).path.rpartition("/")[2])
-    except ValueError:
-        return ""
+    folder, _, name = url.partition("?")[0].rpartition("/")
+    is_host = folder == "/" or folder.endswith(":/")
+    return "" if is_host else unquote(name)
 
 
-def _to_file(filename: str, url: str, fragment: str, attributes: Mapping[str, str | None]) -> File:
+def _to_file(filename: str, url: str, fragment: str, attributes: Mapping[str, str]) -> File:
     gpg = attributes.get("data-gpg-sig")
     return File(
         filename=filename,
@@ -126,7 +138,7 @@ def _to_file(filename: str, url: str, fragment: str, attributes: Mapping[str, st
         hashes=dict(_hash(fragment)),
         requires_python=attributes.get("data-requires-python") or None,
         # `data-yanked` without a value means yanked without a reason.
-        yanked=(attributes["data-yanked"] or "") if "data-yanked" in attributes else None,
+        yanked=attributes.get("data-yanked"),
         core_metadata=_metadata(attributes),
         gpg_sig=None if gpg is None else gpg == "true",
         provenance=attributes.get("data-provenance") or None,
@@ -140,10 +152,10 @@ def _hash(fragment: str) -> Iterator[tuple[str, str]]:
             yield algorithm.lower(), digest.lower()
 
 
-def _metadata(attributes: Mapping[str, str | None]) -> dict[str, str] | None:
+def _metadata(attributes: Mapping[str, str]) -> dict[str, str] | None:
     for key in ("data-core-metadata", "data-dist-info-metadata"):
         if key in attributes:
-            value = attributes[key] or ""
+            value = attributes[key].lower()
             return None if value == "false" else dict(_hash(value))
     return None
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import msgspec
 
-from dpip.simple.filenames import are_safe_filenames
 from dpip.simple.model import (
     File,
     Namespace,
     Project,
     ProjectEntry,
+    are_valid_filenames,
     is_valid_filename,
     supported_version,
     versions_of,
@@ -53,6 +53,9 @@ class _File(msgspec.Struct, gc=False):
     dist_info_metadata: bool | dict[str, str] | None = msgspec.field(
         name="dist-info-metadata", default=None
     )
+    misspelled_metadata: bool | dict[str, str] | None = msgspec.field(
+        name="data-dist-info-metadata", default=None
+    )
     gpg_sig: bool | None = msgspec.field(name="gpg-sig", default=None)
     provenance: str | None = None
 
@@ -78,9 +81,9 @@ class _Status(msgspec.Struct):
 
 
 class _Project(msgspec.Struct):
-    name: str
+    name: str | None = None
     meta: Meta = msgspec.field(default_factory=Meta)
-    files: list[_File] = []
+    files: list[_File] | msgspec.UnsetType = msgspec.UNSET
     versions: list[str] | None = None
     status: _Status = msgspec.field(name="project-status", default_factory=_Status)
     namespaces: tuple[Namespace, ...] | msgspec.UnsetType | None = msgspec.UNSET
@@ -95,24 +98,17 @@ def decode_project(raw: bytes, *, base_url: str = "") -> Project:
 
     Raises UpstreamInvalid if it is not a project page of API version 1.
     """
-    try:
-        page = _decoder.decode(raw)
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise UpstreamInvalid(f"the project page is not valid JSON: {error}") from None
-    check_version(page.meta.api_version)
-    rows = page.files
-    if not are_safe_filenames([row.filename for row in rows]):
-        rows = [row for row in rows if is_valid_filename(row.filename)]
-    urls = [row.url for row in rows]
-    if not are_absolute_urls(urls):
-        urls = [absolute(base_url, url) for url in urls]
-    files = tuple(
-        [
-            _to_file(row, url, base_url)
-            for row, url in zip(rows, urls, strict=True)
-            if row.size is None or row.size >= 0
-        ]
-    )
+    page = _decode(raw)
+    if page.name is None:
+        raise UpstreamInvalid("the project page has no field `name`")
+    rows = _usable(page.files or [])
+    if not are_absolute_urls([row.url for row in rows]):
+        for row in rows:
+            row.url = absolute(base_url, row.url)
+    for row in rows:
+        if row.provenance:
+            row.provenance = absolute(base_url, row.provenance)
+    files = tuple(map(_to_file, rows))
     return Project(
         name=page.name,
         files=files,
@@ -125,6 +121,29 @@ def decode_project(raw: bytes, *, base_url: str = "") -> Project:
     )
 
 
+def decode_files(raw: bytes) -> list[File]:
+    """Decode only the files of a page, with their URLs as written. Raises UpstreamInvalid."""
+    rows = _decode(raw).files
+    if rows is msgspec.UNSET:
+        raise UpstreamInvalid("the project page has no field `files`")
+    return [_to_file(row) for row in _usable(rows)]
+
+
+def _decode(raw: bytes) -> _Project:
+    try:
+        page = _decoder.decode(raw)
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise UpstreamInvalid(f"the project page is not valid JSON: {error}") from None
+    check_version(page.meta.api_version)
+    return page
+
+
+def _usable(rows: list[_File]) -> list[_File]:
+    if not are_valid_filenames([row.filename for row in rows]):
+        rows = [row for row in rows if is_valid_filename(row.filename)]
+    return [row for row in rows if row.size is None or row.size >= 0]
+
+
 def decode_file(row: object) -> File:
     """Decode a file object of a project page. Raises UpstreamInvalid."""
     try:
@@ -133,7 +152,9 @@ def decode_file(row: object) -> File:
         raise UpstreamInvalid(f"invalid file entry on a project page: {error}") from None
     if not is_valid_filename(item.filename) or (item.size or 0) < 0:
         raise UpstreamInvalid(f"invalid name or size of a file: {item.filename[:100]!r}")
-    return _to_file(item, absolute("", item.url), "")
+    item.url = absolute("", item.url)
+    item.provenance = item.provenance and absolute("", item.provenance)
+    return _to_file(item)
 
 
 def check_version(version: str) -> None:
@@ -144,24 +165,28 @@ def check_version(version: str) -> None:
         )
 
 
-def _to_file(row: _File, url: str, base_url: str) -> File:
+def _to_file(row: _File) -> File:
     metadata = row.core_metadata
     if metadata is None:
         metadata = row.dist_info_metadata
+    if metadata is None:
+        metadata = row.misspelled_metadata
     hashes = row.hashes or {}
-    if len(hashes) != 1 or not hashes.get("sha256", "").islower():
+    sha256 = hashes.get("sha256")
+    if sha256 is None or len(hashes) != 1 or sha256 != sha256.lower():
         hashes = {key.lower(): value.lower() for key, value in hashes.items()}
     return File(
         row.filename,
-        url,
+        row.url,
         hashes,
         row.requires_python,
         row.size,
         row.upload_time,
-        _yanked(row.yanked),
-        _metadata_hashes(metadata),
+        # PEP 691: a true boolean or a non-empty string means yanked.
+        "" if row.yanked is True else row.yanked or None,
+        {} if metadata is True else None if metadata is False else metadata,
         row.gpg_sig,
-        row.provenance and absolute(base_url, row.provenance),
+        row.provenance,
     )
 
 
@@ -173,19 +198,6 @@ def absolute(base_url: str, url: str) -> str:
         raise UpstreamInvalid(
             f"the index lists a file with an invalid URL: {url[:200]!r}"
         ) from None
-
-
-def _yanked(value: bool | str | None) -> str | None:
-    # PEP 691: a true boolean or a non-empty string means yanked.
-    if not value:
-        return None
-    return "" if value is True else value
-
-
-def _metadata_hashes(value: bool | dict[str, str] | None) -> dict[str, str] | None:
-    if value is None or value is False:
-        return None
-    return {} if value is True else value
 
 
 def encode_project(project: Project) -> bytes:

@@ -17,7 +17,7 @@ import msgspec
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
 API_VERSION = "1.4"
 VERSION_WITH_NAMESPACES = "1.5"
@@ -27,6 +27,7 @@ SDIST_SUFFIXES = (".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz")
 
 _VALID_NAME = re.compile(r"[A-Z0-9]([A-Z0-9._-]*[A-Z0-9])?", re.IGNORECASE)
 _VALID_FILENAME = re.compile(r"[^\x00-\x1f\x7f/\\:]+")
+_NOT_IN_FILENAMES = bytes(range(0x20)) + b"\x7f/\\:"
 _VERSION = re.compile(r"\d+\.\d+")
 _SDIST_VERSION = re.compile(r".+-(\d[^-]*|v\d[^-]*)")
 
@@ -42,6 +43,17 @@ def is_valid_filename(filename: str) -> bool:
         len(filename) <= MAX_NAME_LENGTH
         and not filename.startswith(".")
         and _VALID_FILENAME.fullmatch(filename) is not None
+    )
+
+
+def are_valid_filenames(names: Sequence[str]) -> bool:
+    """Return whether all names are valid. For thousands, this takes a fraction of the time."""
+    joined = "".join(names).encode("utf-8", "replace")
+    return (
+        all(names)
+        and max(map(len, names), default=0) <= MAX_NAME_LENGTH
+        and "/." not in "/".join(["", *names])
+        and joined.translate(None, _NOT_IN_FILENAMES) == joined
     )
 
 

@@ -113,11 +113,8 @@ def local_path(place: str) -> Path:
 
 
 def _from_html(body: bytes, url: str) -> list[FileRow]:
-    return [
-        page_parser.absolute(row, url)
-        for row in page_parser.html_rows(body.decode("utf-8", "replace"))
-        if row.filename
-    ]
+    rows, base = page_parser.read_rows(body, url, is_json=False)
+    return [page_parser.absolute(row, base) for row in rows]
 
 
 def _is_of(filename: str, name: str) -> bool:

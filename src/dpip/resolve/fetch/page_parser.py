@@ -1,31 +1,32 @@
-"""Parser for project pages, in JSON (PEP 691) and HTML (PEP 503).
+"""Project pages in the form that the solver reads and the cache stores.
 
-Pages are most of the data that a resolve reads, because they list every file ever uploaded. Only
-the needed fields are decoded. The files are grouped by version, and those of a version stay
+Pages are most of the data that a resolve reads, because they list every file ever uploaded. The
+codecs of `simple/` decode them. Here the files are grouped by version, and those of a version stay
 encoded until they are needed.
 """
 
 from __future__ import annotations
 
-import html
-import re
 from abc import abstractmethod
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, overload
-from urllib.parse import unquote
 
 import msgspec
 
 from dpip.http.errors import BadAnswer
-from dpip.resolve.names import file_version, normalize
+from dpip.resolve.names import file_version
 from dpip.resolve.search.facts import CandidateFile, ProjectPage
+from dpip.simple.json_codec import decode_files
+from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.urls import join_url
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from packaging.version import Version
+
+    from dpip.simple.model import File
 
 
 class FilesByVersion(Sequence["tuple[CandidateFile, ...]"]):
@@ -89,7 +90,7 @@ def sha256_of(digest: str | None) -> str | None:
     """Return a SHA-256 in lower case, or None if it is invalid."""
     if digest is None or len(digest) != 64:
         return None
-    return digest if digest.islower() or digest.isdigit() else digest.lower()
+    return digest.lower()
 
 
 MAX_PAGE = 256 * 2**20
@@ -107,31 +108,6 @@ class ParsedPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     files: list[msgspec.Raw]
 
 
-class _Hashes(msgspec.Struct, gc=False):
-    sha256: str | None = None
-
-
-class _JsonFile(msgspec.Struct, rename="kebab", gc=False):
-    filename: str
-    url: str
-    hashes: _Hashes
-    requires_python: str | None = None
-    size: int | None = None
-    upload_time: str | None = None
-    yanked: bool | str = False
-    core_metadata: bool | _Hashes | None = None
-    data_dist_info_metadata: bool | _Hashes | None = msgspec.field(
-        default=None, name="data-dist-info-metadata"
-    )
-    dist_info_metadata: bool | _Hashes | None = None
-
-
-class _JsonPage(msgspec.Struct, gc=False):
-    files: list[_JsonFile]
-    meta: dict[str, msgspec.Raw] = {}
-
-
-_decode_json = msgspec.json.Decoder(_JsonPage).decode
 _encode = msgspec.msgpack.Encoder().encode
 _decode_rows = msgspec.msgpack.Decoder(list[FileRow]).decode
 _decode_page = msgspec.msgpack.Decoder(ParsedPage).decode
@@ -139,13 +115,38 @@ _decode_page = msgspec.msgpack.Decoder(ParsedPage).decode
 
 def parse(body: bytes, content_type: str, name: str, url: str, index: str) -> ParsedPage:
     """Parse a page in JSON or HTML. Raises BadAnswer."""
-    if "json" in content_type.lower():
-        return group(_json_rows(body, url), name, url, index)
-    if not body.lstrip()[:1] == b"<" and b"<a" not in body:
+    is_json = "json" in content_type.lower()
+    if not is_json and body.lstrip()[:1] != b"<" and b"<a" not in body:
         raise BadAnswer(f"{url}: the project page is neither JSON nor HTML")
+    found, base = read_rows(body, url, is_json=is_json)
+    return group(found, name, base, index)
 
-    text = body.decode("utf-8", "replace")
-    return group(html_rows(text), name, html_base(text, url), index)
+
+def read_rows(body: bytes, url: str, *, is_json: bool) -> tuple[list[FileRow], str]:
+    """Return the files of the page at `url`, and the base of their URLs. Raises BadAnswer."""
+    try:
+        if is_json:
+            return [_row(file) for file in decode_files(body)], url
+        from dpip.simple.html_codec import HtmlPage
+
+        page = HtmlPage(body.decode("utf-8", "replace"))
+    except UpstreamInvalid as error:
+        raise BadAnswer(f"{url}: {error.message}") from None
+    return [_row(file) for file in page.files], absolute_url(url, page.base or "")
+
+
+def _row(file: File) -> FileRow:
+    metadata = file.core_metadata
+    return FileRow(
+        file.filename,
+        file.url,
+        sha256_of(file.hashes.get("sha256")),
+        file.size,
+        file.requires_python or "",
+        file.yanked,
+        file.upload_time,
+        None if metadata is None else sha256_of(metadata.get("sha256")) or "",
+    )
 
 
 def encode(page: ParsedPage) -> bytes:
@@ -227,7 +228,9 @@ def group(rows: Iterable[FileRow], name: str, base: str, index: str) -> ParsedPa
     """
     by_text: dict[str, list[FileRow]] = {}
     for row in rows:
-        by_text.setdefault(_version_key(row.filename, name), []).append(row)
+        # The tags of a wheel do not affect its version.
+        key = row.filename.rsplit("-", 3)[0] + "/" if row.filename[-4:] == ".whl" else row.filename
+        by_text.setdefault(key, []).append(row)
     by_version: dict[Version, list[FileRow]] = {}
     for same in by_text.values():
         version = file_version(same[0].filename, name)
@@ -237,126 +240,3 @@ def group(rows: Iterable[FileRow], name: str, base: str, index: str) -> ParsedPa
     versions = [str(version) for version in newest_first]
     files = [msgspec.Raw(_encode(by_version[version])) for version in newest_first]
     return ParsedPage(name, base, index, versions, files)
-
-
-def _version_key(filename: str, name: str) -> str:
-    """Return a key that two files share only if their versions are the same."""
-    if filename.endswith(".whl"):
-        parts = filename.split("-", 2)
-        if len(parts) == 3 and filename.count("-") in {4, 5} and normalize(parts[0]) == name:
-            return "wheel " + parts[1]
-    return filename
-
-
-def _json_rows(body: bytes, url: str) -> Iterator[FileRow]:
-    try:
-        page = _decode_json(body)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise BadAnswer(f"{url}: not a project page in JSON: {error}") from None
-    version = bytes(page.meta.get("api-version", b'"1.0"')).decode("utf-8", "replace")
-    if not version.startswith('"1.'):
-        raise BadAnswer(f"{url}: unsupported Simple API version {version}")
-    for file in page.files:
-        yanked = file.yanked
-        yield FileRow(
-            file.filename,
-            file.url,
-            sha256_of(file.hashes.sha256),
-            file.size,
-            file.requires_python or "",
-            (yanked if isinstance(yanked, str) else "") if yanked else None,
-            file.upload_time,
-            _json_metadata(file),
-        )
-
-
-def _json_metadata(file: _JsonFile) -> str | None:
-    """Return the metadata file's hash, "" if it has none, or None if there is no such file."""
-    value = file.core_metadata
-    if value is None:
-        value = file.data_dist_info_metadata
-    if value is None:
-        value = file.dist_info_metadata
-    if isinstance(value, _Hashes):
-        return sha256_of(value.sha256) or ""
-    return "" if value else None
-
-
-_TAG_TAIL = re.compile(r"""((?:[^"'>]++|"[^"]*+"|'[^']*+')*+)>""")
-_ANCHOR = re.compile(r"<a\b", re.IGNORECASE)
-_BASE = re.compile(r"<base\b", re.IGNORECASE)
-_CONTENT = re.compile(r"[^<]*+(?:<(?!/?a\b)[^<]*+)*+", re.IGNORECASE)
-_ATTRIBUTE = re.compile(r"""([^\s"'>/=]+)(?:\s*+=\s*+(?:"([^"]*)"|'([^']*)'|([^\s"'>]+)))?""")
-_MARKUP = re.compile(r"<[^<>]*>")
-
-
-def _attributes(text: str) -> dict[str, str]:
-    return {
-        m[1].lower(): html.unescape(m[2] or m[3] or m[4] or "") for m in _ATTRIBUTE.finditer(text)
-    }
-
-
-def html_base(text: str, url: str) -> str:
-    """Return the base URL of a page: its `<base>` element or its own URL."""
-    begun = _BASE.search(text)
-    found = _TAG_TAIL.match(text, begun.end()) if begun else None
-    href = _attributes(found[1]).get("href") if found else None
-    return absolute_url(url, href) if href else url
-
-
-def _anchors(text: str) -> Iterator[tuple[str, str]]:
-    """Yield (attributes, content) of each anchor, up to the first tag that does not end.
-
-    The time is linear in the size of the page, whatever it contains.
-    """
-    place = 0
-    while begun := _ANCHOR.search(text, place):
-        tag = _TAG_TAIL.match(text, begun.end())
-        if tag is None:
-            return
-        content = _CONTENT.match(text, tag.end())
-        assert content is not None
-        yield tag[1], content[0]
-        place = content.end()
-
-
-def _remove_comments(text: str) -> str:
-    """Remove comments. One that does not end extends to the end of the page."""
-    if "<!--" not in text:
-        return text
-    first, *rest = text.split("<!--")
-    return first + "".join(part.partition("-->")[2] for part in rest)
-
-
-def html_rows(text: str) -> Iterator[FileRow]:
-    """Yield a row for each anchor of an HTML page."""
-    for written, content in _anchors(_remove_comments(text)):
-        attributes = _attributes(written)
-        href, _, fragment = attributes.get("href", "").partition("#")
-        if not href:
-            continue
-        filename = unquote(href.partition("?")[0].rstrip("/").rpartition("/")[2])
-        if not filename.endswith((".whl", ".gz", ".zip", ".bz2", ".xz", ".tgz")):
-            filename = html.unescape(_MARKUP.sub("", content)).strip()
-        yield FileRow(
-            filename,
-            href,
-            _sha256(fragment),
-            None,
-            attributes.get("data-requires-python", ""),
-            attributes.get("data-yanked"),
-            None,
-            _metadata(attributes),
-        )
-
-
-def _sha256(fragment: str) -> str | None:
-    algorithm, _, digest = fragment.partition("=")
-    return sha256_of(digest.partition("&")[0]) if algorithm == "sha256" else None
-
-
-def _metadata(attributes: dict[str, str]) -> str | None:
-    value = attributes.get("data-core-metadata", attributes.get("data-dist-info-metadata"))
-    if value is None or value.lower() == "false":
-        return None
-    return _sha256(value) or ""
