@@ -82,3 +82,23 @@ def test_a_page_is_visible_while_it_waits_for_the_writer(tmp_path: Path) -> None
     removed.result(60)
     assert (catalog.page_record("a"), catalog.page("a"), catalog.files("a")) == (gone, None, [])
     catalog.close()
+
+
+def test_one_file_of_a_waiting_page_is_found_without_reading_all(tmp_path: Path) -> None:
+    catalog = Catalog(tmp_path / "catalog")
+    files = [FileRecord(f"{n:064}", f"a-{n}.tar.gz", "a", "elsewhere") for n in range(250)]
+    asked: list[str | None] = []
+
+    def read(filename: str | None) -> list[FileRecord]:
+        asked.append(filename)
+        return [file for file in files if filename in {None, file.filename}]
+
+    with busy_writer(catalog):
+        catalog.put_page(PageRecord("a", 1.0), render(Project("a")), read)
+        catalog.put_page_record(PageRecord("a", 2.0))
+        assert catalog.file(files[7].key, "a-7.tar.gz") == files[7]
+        assert asked == ["a-7.tar.gz"]
+    catalog.close()
+    again = Catalog(tmp_path / "catalog")
+    assert sorted(again.files("a")) == files
+    again.close()

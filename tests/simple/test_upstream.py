@@ -303,3 +303,12 @@ def test_temporarily_unreadable_certificates(
     with pytest.raises(UpstreamUnavailable, match=r"certificates\.pem") as caught:
         asyncio.run(question())
     assert is_retryable(caught.value) is passes
+
+
+def test_unchanged_page_is_recognized_without_validators(index: FixtureIndex) -> None:
+    index.switches.etag = False
+    known = ask(index, lambda upstream: upstream.fetch("demo")).validators
+    assert ask(index, lambda upstream: upstream.fetch("demo", known)).project is None
+    assert "if-none-match" not in index.requests[-1].headers
+    index.add("demo", wheel("demo", "2.0"))
+    assert ask(index, lambda upstream: upstream.fetch("demo", known)).project is not None

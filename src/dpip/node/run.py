@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import logging
 import os
 import signal
@@ -53,6 +54,8 @@ async def _serve(settings: Settings) -> None:
     from dpip.node.http.server import serve
 
     node = build(settings)
+    # Large pages cause full collections, which need not search modules and the node itself.
+    gc.freeze()
     stop = asyncio.Event()
     with contextlib.ExitStack() as until_stopped:
 

@@ -11,6 +11,7 @@ import gzip
 import hashlib
 import re
 from dataclasses import replace
+from string import ascii_letters, digits
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
@@ -20,6 +21,8 @@ from dpip.simple import html_codec, json_codec
 from dpip.simple.repository import StoredPage
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from dpip.simple.model import File, Project
 
 RENDERER_VERSION = 1
@@ -29,6 +32,8 @@ GZIP_LEVEL = 3
 
 _SHA256 = re.compile(r"[0-9a-f]{64}")
 _PLAIN = re.compile(r"[0-9a-f]{64}/[A-Za-z0-9._~-]+")
+_HEX = b"0123456789abcdef"
+_UNRESERVED = f"{ascii_letters}{digits}._~-".encode()
 _KEY = re.compile(r"(?:url-)?[0-9a-f]{64}")
 
 
@@ -61,14 +66,27 @@ def served_project(project: Project) -> Project:
     """
     if project.status == "quarantined":
         return replace(project, files=())
-    return replace(project, files=tuple([_file(file) for file in project.files]))
+    return replace(project, files=tuple(map(_file, project.files, _served_urls(project.files))))
 
 
-def _file(file: File) -> File:
+def _served_urls(files: Sequence[File]) -> list[str]:
+    """Return `served_url` of each file. All are checked at once, which is several times faster."""
+    keys = [file.hashes.get("sha256", "") for file in files]
+    names = [file.filename for file in files]
+    if set(map(len, keys)) == {64} and _consist_of(keys, _HEX) and _consist_of(names, _UNRESERVED):
+        return [f"../../files/{key}/{name}" for key, name in zip(keys, names, strict=True)]
+    return [served_url(file) for file in files]
+
+
+def _consist_of(texts: Sequence[str], characters: bytes) -> bool:
+    return not "".join(texts).encode().translate(None, characters)
+
+
+def _file(file: File, url: str) -> File:
     metadata = file.core_metadata
     if metadata is None and file.is_wheel and not file.unreadable:
         metadata = {}
-    return msgspec.structs.replace(file, url=served_url(file), core_metadata=metadata)
+    return msgspec.structs.replace(file, url=url, core_metadata=metadata)
 
 
 def render(project: Project) -> StoredPage:

@@ -13,6 +13,7 @@ import json
 import sqlite3
 import zlib
 from dataclasses import dataclass, replace
+from itertools import chain
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from pathlib import Path
 
+    from dpip.mirror.catalog.queued_pages import ReadFiles
     from dpip.mirror.catalog.tombstones import RemovalReasons
     from dpip.mirror.catalog.writer import Write
 
@@ -164,7 +166,7 @@ class Catalog:
         self,
         record: PageRecord,
         page: StoredPage,
-        files: Iterable[FileRecord],
+        files: Iterable[FileRecord] | ReadFiles,
         reasons: RemovalReasons | None = None,
         *,
         patience: float = 0.0,
@@ -211,7 +213,7 @@ class Catalog:
         queued = QueuedPage(record, None, ())
         before = self._queued.get(record.name)
         if before is not None and not record.absent:
-            queued = QueuedPage(record, before.page, before.files.values())
+            queued = QueuedPage(record, before.page, before.source)
 
         def write(connection: sqlite3.Connection) -> None:
             _write_record(connection, record)
@@ -315,7 +317,7 @@ class Catalog:
         """
         queued = self._queued.get(project)
         if queued is not None and queued.replaces_page:
-            found = [file for file in queued.files.values() if file.filename == filename]
+            found = queued.named(filename)
             if found or listed:
                 return found
         rows = self._all(
@@ -486,10 +488,10 @@ class Catalog:
 
 _CHANGED = "REPLACE INTO changes (name) VALUES (?)"
 # A public page may list any name and hash, so it must not take over a private project's file.
-_UPSERT_FILE = f"""
+_UPSERT = f"""
 INSERT INTO files (key, filename, project, url, sha256, size, metadata_sha256, sidecar, provenance,
   listed)
-VALUES (?,?,?,?,?,?,?,?,?,1)
+VALUES {{rows}}
 ON CONFLICT (key, filename) DO UPDATE SET project=excluded.project, url=excluded.url,
   sha256=coalesce(excluded.sha256, sha256), size=coalesce(excluded.size, size),
   metadata_sha256=excluded.metadata_sha256, sidecar=excluded.sidecar,
@@ -497,6 +499,9 @@ ON CONFLICT (key, filename) DO UPDATE SET project=excluded.project, url=excluded
 WHERE project=excluded.project OR NOT EXISTS (
   SELECT 1 FROM projects WHERE name=files.project AND source!='{DEFAULT_SOURCE}')
 """
+_ROW, _ROWS_AT_ONCE = "(?,?,?,?,?,?,?,?,?,1)", 100
+_UPSERT_FILE = _UPSERT.format(rows=_ROW)
+_UPSERT_FILES = _UPSERT.format(rows=",".join([_ROW] * _ROWS_AT_ONCE))
 
 
 def _write_files(
@@ -513,7 +518,14 @@ def _write_files(
     gone = [row[:2] for row in listed if row[:2] not in files]
     connection.executemany("UPDATE files SET listed=0 WHERE key=? AND filename=?", gone)
     new = [file for file in files.values() if file not in known]
-    connection.executemany(_UPSERT_FILE, sorted(new, key=itemgetter(0)))
+    new.sort(key=itemgetter(0))
+    # Each statement takes Python's global lock from the event loop, so there are few of them.
+    for start in range(0, len(new), _ROWS_AT_ONCE):
+        rows = new[start : start + _ROWS_AT_ONCE]
+        if len(rows) == _ROWS_AT_ONCE:
+            connection.execute(_UPSERT_FILES, list(chain.from_iterable(rows)))
+        else:
+            connection.executemany(_UPSERT_FILE, rows)
     return {row[1]: row[0] for row in listed}
 
 

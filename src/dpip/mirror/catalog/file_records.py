@@ -28,8 +28,8 @@ def prepare_page(project: Project, catalog: Catalog) -> Project:
     safe = list(project.files)
     if not are_safe_filenames([file.filename for file in safe]):
         safe = [file for file in safe if is_safe_filename(file.filename)]
-    if any(file.is_wheel and not file.core_metadata for file in safe):
-        known = catalog.metadata_hashes(project.name)
+    lacks_hashes = any(not file.core_metadata and file.is_wheel for file in safe)
+    if lacks_hashes and (known := catalog.metadata_hashes(project.name)):
         safe = [_with_metadata(file, known) for file in safe]
     files = [
         file if "sha256" in file.hashes and file.size else _with_known_hash(file, catalog)
@@ -38,9 +38,11 @@ def prepare_page(project: Project, catalog: Catalog) -> Project:
     return dataclasses.replace(project, files=tuple(files))
 
 
-def to_records(project: Project) -> Iterator[FileRecord]:
-    """Yield the catalog rows of a page, whose file URLs must be absolute."""
+def to_records(project: Project, filename: str | None = None) -> Iterator[FileRecord]:
+    """Yield the catalog rows of a page, or those with one name. File URLs must be absolute."""
     for file in project.files:
+        if filename is not None and file.filename != filename:
+            continue
         yield FileRecord(
             file_key(file),
             file.filename,

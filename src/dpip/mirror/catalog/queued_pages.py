@@ -13,31 +13,36 @@ from typing import TYPE_CHECKING
 from dpip.simple.filenames import project_from_filename
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from dpip.mirror.catalog.catalog import FileRecord, PageRecord
     from dpip.simple.repository import StoredPage
 
+    ReadFiles = Callable[[str | None], Iterable[FileRecord]]
+    """Returns the files of a page that have a name; all of them for None."""
+
+MAX_SEARCHES = 32
+"""Searches in a page that take as long as making all of its records."""
 MAX_UNSAVED = 20_000
 """Files remembered of pages that could not be stored."""
-MAX_WAITING = 32 * 2**20
+MAX_WAITING = 64 * 2**20
 """Size of the waiting pages, in bytes, from which requests do wait for the writer."""
 
 
 class QueuedPage:
     """The state of a project that is being written. `page` is None if only `record` is new.
 
-    `files` may be a generator: its records are made when a request or the writer needs them.
+    `files` may be a function: installers need a few records, and only the writer needs them all.
     """
 
     def __init__(
-        self, record: PageRecord, page: StoredPage | None, files: Iterable[FileRecord]
+        self, record: PageRecord, page: StoredPage | None, files: Iterable[FileRecord] | ReadFiles
     ) -> None:
         self.record = record
         self.page = page
-        self._source: Iterable[FileRecord] | None = files
-        self._files: dict[tuple[str, str], FileRecord] = {}
-        self._reading = threading.Lock()
+        self.source = files if callable(files) else tuple(files)
+        self._files: dict[tuple[str, str], FileRecord] | None = None
+        self._named: dict[str, list[FileRecord]] = {}
 
     @property
     def replaces_page(self) -> bool:
@@ -47,11 +52,27 @@ class QueuedPage:
     @property
     def files(self) -> dict[tuple[str, str], FileRecord]:
         """The files by key and name."""
-        with self._reading:
-            if self._source is not None:
-                self._files = {(file.key, file.filename): file for file in self._source}
-                self._source = None
+        if self._files is None:
+            self._files = {(file.key, file.filename): file for file in self._read(None)}
         return self._files
+
+    def named(self, filename: str) -> list[FileRecord]:
+        """Return the files with this name."""
+        found = self._named.get(filename) or [
+            file for file in self._read(filename) if file.filename == filename
+        ]
+        if found:
+            self._named[filename] = found
+        return found
+
+    def file(self, key: str, filename: str) -> FileRecord | None:
+        """Return a file by key and name."""
+        if self._files is not None or len(self._named) >= MAX_SEARCHES:
+            return self.files.get((key, filename))
+        return {file.key: file for file in self.named(filename)}.get(key)
+
+    def _read(self, filename: str | None) -> Iterable[FileRecord]:
+        return self.source(filename) if callable(self.source) else self.source
 
 
 class QueuedPages:
@@ -90,7 +111,7 @@ class QueuedPages:
     def file(self, key: str, filename: str) -> FileRecord | None:
         """Return a file of the queued page of the project in its name."""
         queued = self._pages.get(project_from_filename(filename) or "")
-        return None if queued is None else queued.files.get((key, filename))
+        return None if queued is None else queued.file(key, filename)
 
     def search_file(self, key: str, filename: str) -> FileRecord | None:
         """Return a file of any queued page, or of one that could not be stored."""

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 LONGEST = 0.05
 """Seconds after which a transaction is committed, even if more writes are waiting."""
-MAX_PATIENCE = 2.0
+MAX_PATIENCE = 5.0
 """Maximum number of seconds by which patient writes are postponed."""
 
 

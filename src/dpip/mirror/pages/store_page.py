@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import logging
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.mirror.catalog.catalog import PageRecord
@@ -14,7 +15,7 @@ from dpip.simple.json_codec import decode_project
 from dpip.simple.model import keep_yanked
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable
     from concurrent.futures import Future
 
     from dpip.mirror.catalog.catalog import Catalog, FileRecord
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
     from dpip.simple.repository import StoredPage
 
 log = logging.getLogger(__name__)
+QUICK = 1000
+"""Files of a page that is rendered in the event loop, in 2 ms; larger ones in a thread."""
 PATIENCE = 0.2
 """Seconds without further pages until new ones are written: installers ask for many in a row."""
 
@@ -51,7 +54,8 @@ async def render_and_store(
     before = catalog.page_record(name)
     if before is not None and before.source == source and before.has_serial(project.last_serial):
         project = await asyncio.to_thread(_keep_stored_yanks, project, catalog)
-    page = await asyncio.to_thread(render, project)
+    is_small = len(project.files) <= QUICK
+    page = render(project) if is_small else await asyncio.to_thread(render, project)
     on_rendered(page.etag)
     record = PageRecord(
         name=name,
@@ -63,10 +67,10 @@ async def render_and_store(
         source=source,
     )
     reasons = removal_reasons(project, fetched.left_out)
-    files: Iterable[FileRecord] = () if project.status == QUARANTINED else to_records(project)
+    listed = dataclasses.replace(project, files=()) if project.status == QUARANTINED else project
+    files = partial(to_records, listed)
     if on_files is not None:
-        files = list(files)
-        on_files(files)
+        on_files(list(files()))
     # Files of private pages must be known as private before anybody can download them, also after
     # the node was killed.
     is_urgent = wait or on_files is not None

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import re
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, TypeVar
@@ -52,6 +53,7 @@ TEMPORARY_STATUSES = frozenset(
 )
 """Status codes of temporary errors."""
 
+_OWN_ETAG = 'W/"dpip-'
 _CONTENT_RANGE = re.compile(r"bytes (\d+)-(\d+)/(\d+|\*)")
 
 
@@ -163,12 +165,17 @@ class Upstream:
                 raise ProjectNotFound(f"the index has no project {name!r}", project=name)
             _check_status(response, url)
             raw = await self._read(response, url)
+            validators = _validators(response)
+            if validators == Validators():
+                validators = Validators(_own_etag(response, raw))
+                if validators == known:
+                    return Fetched(None, validators, stale=stale)
             try:
                 if len(raw) <= QUICK:
                     project = _decode(response, raw, name)
                 else:
                     project = await asyncio.to_thread(_decode, response, raw, name)
-                return Fetched(project, _validators(response), stale=stale)
+                return Fetched(project, validators, stale=stale)
             except UpstreamInvalid as error:
                 # The response may have been damaged in transit, so it is worth a retry.
                 error.retry_after = 0.0
@@ -354,7 +361,7 @@ def _position(response: aiohttp.ClientResponse, url: str) -> tuple[int, int | No
 
 def _conditions(known: Validators | None) -> dict[str, str]:
     headers: dict[str, str] = {}
-    if known is not None and known.etag:
+    if known is not None and known.etag and not known.etag.startswith(_OWN_ETAG):
         headers["If-None-Match"] = known.etag
     if known is not None and known.last_modified:
         headers["If-Modified-Since"] = known.last_modified
@@ -372,6 +379,14 @@ def _if_range(known: Validators | None) -> dict[str, str]:
 
 def _validators(response: aiohttp.ClientResponse) -> Validators:
     return Validators(response.headers.get("ETag"), response.headers.get("Last-Modified"))
+
+
+def _own_etag(response: aiohttp.ClientResponse, page: bytes) -> str:
+    """Return an ETag for a page without validators, so that it is decoded only if it changes."""
+    serial = response.headers.get("X-PyPI-Last-Serial")
+    digest = hashlib.sha256(ascii((response.url.with_user(None), serial)).encode())
+    digest.update(page)
+    return f'{_OWN_ETAG}{digest.hexdigest()[:32]}"'
 
 
 def _merge(known: Validators, new: Validators) -> Validators:
