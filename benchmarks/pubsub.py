@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from benchmarks.report import Row, print_rows
-from benchmarks.resolve import deliver, take
+from benchmarks.solver import deliver, take
 from tests.ipfs.swarms import pair
 
 from dpip.ipfs.errors import IpfsError

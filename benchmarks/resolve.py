@@ -1,392 +1,255 @@
-"""`dpip resolve` beside uv, pip and nab on a recorded index: time, requests, bytes, memory.
+"""Public projects on a distant index: `dpip resolve`, and uv and pip with and without a node.
 
-    python -m benchmarks.resolve [--cases trio,jupyter] [--rtts 0,20,100] [--rounds 3]
-                                 [--tools uv,pip,nab] [--no-node] [--no-ranges]
+    python -m benchmarks.resolve [--cases poetry,FILE] [--parts resolve,compile,install,pip,page]
+                                 [--rounds 3] [--rtt-ms 50] [--live-cases poetry]
 
-The index is a replay of recorded pages and metadata (part "resolve" of the benchmark data)
-that waits one round trip before each answer. All tools are run in turn, each with a cache of
-its own: cold with an empty one, warm with the one that the cold run left. Then come a node that
-has answered the question before, behind a proxy that delays what passes, and uv through a node.
+The index is recorded at the first run (`recorded_index.py`), into `--recording`. At the end,
+`--live-cases` run once on the index that pip is configured with. Tools take turns, and always start
+with an empty cache. A cold node has just started with an empty home; a warm one has served the
+same command before. Processor times include those of the node. Linux only.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
-import json
 import os
-import queue
-import shutil
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
-import threading
 import time
-import urllib.request
-from dataclasses import dataclass
-from itertools import product
+from collections import defaultdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, NamedTuple
 
 from benchmarks.report import Row, print_rows
+from benchmarks.solver import PEERS
+
+from dpip.node.tools.certificates import certificate_for, trusted
+from dpip.node.tools.pip_config import pip_indexes
+from dpip.settings import load
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-ROOT = Path(__file__).resolve().parent.parent
-DATA = Path(os.environ.get("DPIP_BENCH_DATA") or ROOT.parent / "shared" / "bench") / "resolve"
-PEERS = Path(os.environ.get("DPIP_PEERS") or ROOT / ".peers")
-CASES = ("trio", "boto3", "tensorflow", "jupyter", "airflow")
-INTERPRETER = os.environ.get("DPIP_BENCH_PYTHON") or sys.executable
-PYTHON = "3.12"
-"""The recording is of CPython 3.12 on Linux."""
+CASES = {
+    "ansible-lint": "ansible-lint",
+    "poetry": "poetry",
+    "mitmproxy": "mitmproxy",
+    "notebook": "notebook[test,docs]",
+    "nova": "nova",
+    "great-expectations": "great-expectations[bigquery]",
+    "repo2docker": "jupyter-repo2docker",
+    "wagtail": "wagtail",
+}
+PAGES = ("django", "boto3", "grpcio")
+DPIP = str(Path(sys.executable).parent / "dpip")
+UV = str(PEERS / "uv" / "bin" / "uv")
+COMPARISONS = (
+    ("dpip resolve", "uv pip compile", "≤ 1.2"),
+    ("dpip resolve, cold node", "dpip resolve", "≤ 1.0"),
+    ("dpip resolve, warm node", "uv pip compile", "≤ 0.4"),
+    ("uv pip compile, cold node", "uv pip compile", "≤ 1.2"),
+    ("uv pip compile, warm node", "uv pip compile", "≤ 0.8"),
+    ("uv pip install, cold node", "uv pip install", "≤ 1.2"),
+    ("uv pip install, warm node", "uv pip install", "≤ 1.0"),
+    ("dpip download, cold node", "pip download", "≤ 0.8"),
+    ("dpip download, warm node", "pip download", "≤ 0.9"),
+)
+NAME_SERVER = """
+import _socket, _thread, time
+pending, real = set(), _socket.getaddrinfo
+def getaddrinfo(host, *rest):
+    if host in ("localhost", b"localhost"):
+        pending.add(_thread.get_ident())
+        time.sleep(5 if len(pending) > 10 else 0.005)
+        pending.discard(_thread.get_ident())
+    return real(host, *rest)
+_socket.getaddrinfo = getaddrinfo
+"""
+"""A name server that drops look-ups in a burst, for Python's `socket`. uv is not affected."""
 
 
-@dataclass(frozen=True)
-class Run:
-    """One run: wall and processor seconds, largest resident set, requests and MB on the wire."""
-
+class Usage(NamedTuple):
     seconds: float
     processor: float
-    memory: float
-    requests: int
     megabytes: float
 
 
-@dataclass(frozen=True)
-class Tool:
-    """`command` has the fields {index}, {host}, {req}, {cache}, {out}."""
+class StartedNode(NamedTuple):
+    url: str
+    home: str
+    pid: int
 
-    name: str
-    command: tuple[str, ...]
+    def processor(self) -> float:
+        fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
-
-def dpip(*more: str) -> Tool:
-    program = str(Path(sys.executable).parent / "dpip")
-    words = ("resolve", "-q", "-r", "{req}", "--cache-dir", "{cache}", "-o", "{out}/pins.txt")
-    return Tool("dpip", (program, *words, "--python-version", PYTHON, *more))
-
-
-def peers(names: list[str]) -> list[Tool]:
-    known = {
-        "uv": (
-            f"{PEERS}/uv/bin/uv", "pip", "compile", "-q", "--no-config", "--no-python-downloads",
-            # An interpreter that is there: without one uv searches, which takes half a second.
-            "--python", INTERPRETER, "--python-version", PYTHON, "--cache-dir", "{cache}",
-            "--index-url", "{index}", "{req}", "-o", "{out}/pins.txt",
-        ),
-        "pip": (
-            f"{PEERS}/pip/bin/pip", "lock", "-q", "--trusted-host", "{host}",
-            "--cache-dir", "{cache}", "--index-url", "{index}", "-r", "{req}",
-            "-o", "{out}/pylock.toml",
-        ),
-        "nab": (
-            f"{PEERS}/nab/bin/nab", "lock", "{out}/pyproject.toml", "--cache-dir", "{cache}",
-            "--output", "{out}/pylock.toml",
-        ),
-    }  # fmt: skip
-    return [Tool(name, known[name]) for name in names if Path(known[name][0]).exists()]
+    def wait_until_idle(self) -> None:
+        before = -1.0
+        while (now := self.processor()) - before > 0.02:
+            before = now
+            time.sleep(1)
 
 
-def nab_project(case: str, index: Index) -> str:
-    """Return the case as a project: nab takes no requirements file."""
-    lines = (DATA / "inputs" / f"{case}.in").read_text().split("\n")
-    wanted = [line for line in lines if line.strip()]
-    return (
-        f'[project]\nname = "case"\nversion = "0"\nrequires-python = ">={PYTHON}"\n'
-        f"dependencies = {json.dumps(wanted)}\n"
-        f'[[tool.nab.indexes]]\nname = "replay"\nurl = "{index.url}/"\n'
-        f'[tool.nab.environment]\npython = "{PYTHON}"\n'
-    )
+class Bench:
+    """Runs commands against one index."""
+
+    def __init__(self, index: str, folder: Path, certificates: Path) -> None:
+        self.index = index
+        self._folder = folder
+        own = ("PIP_", "UV_", "DPIP_", "SSL_")
+        self._environ = {k: v for k, v in os.environ.items() if not k.startswith(own)} | {
+            **dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), str(certificates)),
+            "CURL_CA_BUNDLE": str(certificates),
+            "PIP_CONFIG_FILE": os.devnull,
+            "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+            "PIP_INDEX_URL": index,
+            "PYTHONPATH": str(folder),
+            "UV_NO_CONFIG": "1",
+            "UV_PYTHON": sys.executable,
+            "VIRTUAL_ENV": sys.prefix,
+        }
+
+    def run(self, tool: str, requirements: Path, node: StartedNode | None = None) -> Usage:
+        index = ("--index-url", f"{node.url}/simple/" if node else self.index)
+        command = {
+            "dpip resolve": (DPIP, "resolve", *(("--node", node.url) if node else index), "-r"),
+            "uv pip compile": (UV, "pip", "compile", *index),
+            "uv pip install": (UV, "pip", "install", "--target", "site", *index, "-r"),
+            "pip download": (sys.executable, "-m", "pip", "download", "-r"),
+            "dpip download": (DPIP, "download", "-r"),
+        }[tool]
+        words = [*command, str(requirements), "-q", "--cache-dir", "cache"]
+        with tempfile.TemporaryDirectory(dir=self._folder) as empty:
+            environ = self._environ | {"DPIP_HOME": node.home if node else empty}
+            before, started = node.processor() if node else 0, time.perf_counter()
+            process = subprocess.Popen(words, stdout=subprocess.DEVNULL, env=environ, cwd=empty)
+            _, process.returncode, used = os.wait4(process.pid, 0)
+            seconds = time.perf_counter() - started
+            of_node = node.processor() - before if node else 0
+        if process.returncode:
+            raise SystemExit(f"failed: {' '.join(words)}")
+        return Usage(seconds, used.ru_utime + used.ru_stime + of_node, used.ru_maxrss / 1024)
+
+    def page_times(self, index: str) -> list[float]:
+        """Return the milliseconds for each of PAGES, on an open connection."""
+        words = ["curl", "-sSf", "--compressed", "-w", "%{stderr}%{time_total} "]
+        words += ["-H", "Accept: application/vnd.pypi.simple.v1+json"]
+        words += [f"{index}{name}/" for name in ("six", *PAGES)]
+        done = subprocess.run(
+            words, env=self._environ, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True
+        )
+        return [1000 * float(seconds) for seconds in done.stderr.split()[1:]]
+
+    @contextlib.contextmanager
+    def node(self) -> Iterator[StartedNode]:
+        with tempfile.TemporaryDirectory(dir=self._folder) as home:
+            words = [DPIP, "node", "run", "--port", "0", "--home", home, "--index-url", self.index]
+            environ = self._environ | {"DPIP_LOG_LEVEL": "error"}
+            with subprocess.Popen(words, stdout=subprocess.PIPE, text=True, env=environ) as process:
+                assert process.stdout is not None
+                try:
+                    yield StartedNode(process.stdout.readline().split()[1], home, process.pid)
+                finally:
+                    process.kill()
 
 
-class Index:
-    """The replay server as a process."""
-
-    def __init__(self) -> None:
-        script = [sys.executable, str(DATA / "replay_index.py"), "--port", "0"]
-        self.process = subprocess.Popen(script, stdout=subprocess.PIPE, text=True)
-        assert self.process.stdout is not None
-        self.host = self.process.stdout.readline().split()[2]
-        self.url = f"http://{self.host}/simple"
-
-    def ask(self, path: str) -> Any:
-        with urllib.request.urlopen(f"http://{self.host}{path}") as answer:
-            return json.load(answer)
-
-    def close(self) -> None:
-        self.process.terminate()
-        self.process.wait()
+PARTS = {
+    "resolve": (("uv pip compile", "dpip resolve"), "dpip resolve"),
+    "compile": (("uv pip compile",), "uv pip compile"),
+    "install": (("uv pip install",), "uv pip install"),
+    "pip": (("pip download",), "dpip download"),
+}
+"""The tools that run without a node, and the one that runs through it."""
 
 
-class Failed(Exception):
-    """A tool has no answer, for example because it only resolves for its own Python."""
-
-
-def run(tool: Tool, index: Index, case: str, cache: Path, room: Path) -> Run:
-    out = room / "out"
-    # An answer of before would be read as preferences: uv then knows all pins beforehand.
-    shutil.rmtree(out, ignore_errors=True)
-    out.mkdir()
-    fields = {
-        "index": index.url,
-        "host": index.host,
-        "req": str(DATA / "inputs" / f"{case}.in"),
-        "cache": str(cache),
-        "out": str(out),
+def compare(bench: Bench, requirements: Path, parts: list[str], rounds: int) -> list[Row]:
+    runs: defaultdict[str, list[Usage]] = defaultdict(list)
+    bench.run("uv pip compile", requirements)  # records what is missing
+    for direct, through in [PARTS[part] for part in parts if part != "page"] * rounds:
+        with bench.node() as node:
+            for tool in direct:
+                runs[tool].append(bench.run(tool, requirements))
+            for state in ("cold", "warm"):
+                node.wait_until_idle()
+                runs[f"{through}, {state} node"].append(bench.run(through, requirements, node))
+    found = {
+        name: Usage(*map(statistics.median, zip(*each, strict=True))) for name, each in runs.items()
     }
-    (out / "pyproject.toml").write_text(nab_project(case, index))
-    words = [word.format(**fields) for word in tool.command]
-    environment = {k: v for k, v in os.environ.items() if not k.startswith(("PIP_", "UV_"))}
-    environment |= {"PIP_CONFIG_FILE": os.devnull, "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
-    index.ask("/_reset")
-    log = room / "log"
-    started = time.perf_counter()
-    with log.open("w") as said:
-        process = subprocess.Popen(words, stdout=said, stderr=said, env=environment)
-        _, status, usage = os.wait4(process.pid, 0)
-    seconds = time.perf_counter() - started
-    process.returncode = os.waitstatus_to_exitcode(status)
-    if process.returncode != 0:
-        raise Failed(f"{tool.name} failed on {case}: {log.read_text()[-300:]}")
-    stats = index.ask("/_stats")
-    processor = usage.ru_utime + usage.ru_stime
-    size = usage.ru_maxrss / 1024
-    return Run(seconds, processor, size, stats["requests"], stats["bytes_out"] / 1e6)
-
-
-def measure(
-    tools: list[Tool], index: Index, case: str, rounds: int, room: Path
-) -> dict[tuple[str, str], Run]:
-    """Return medians by (tool, "cold" or "warm"); tools take turns."""
-    runs: dict[tuple[str, str], list[Run]] = {}
-    left = list(tools)
-    for _ in range(rounds):
-        for tool in list(left):
-            cache = room / f"cache-{tool.name}"
-            shutil.rmtree(cache, ignore_errors=True)
-            try:
-                for mode in ("cold", "warm"):
-                    found = run(tool, index, case, cache, room)
-                    runs.setdefault((tool.name, mode), []).append(found)
-            except Failed as failure:
-                print(failure, file=sys.stderr)
-                left.remove(tool)
-    complete = {key: each for key, each in runs.items() if len(each) == rounds}
-    return {key: median(each) for key, each in complete.items()}
-
-
-def median(runs: list[Run]) -> Run:
-    return Run(
-        statistics.median(each.seconds for each in runs),
-        statistics.median(each.processor for each in runs),
-        statistics.median(each.memory for each in runs),
-        runs[-1].requests,
-        runs[-1].megabytes,
-    )
-
-
-def compare(
-    args: argparse.Namespace, index: Index, room: Path, *, ranges: bool
-) -> tuple[list[Row], list[Row]]:
-    """Return rows of times, and rows of requests, bytes and memory."""
-    tools = [dpip("--index-url", "{index}"), *peers(args.tools.split(","))]
-    times: list[Row] = []
-    others: list[Row] = []
-    how = "ranges" if ranges else "metadata files"
-    for case in args.cases.split(","):
-        for rtt in args.rtts.split(","):
-            index.ask(f"/_config?rtt_ms={rtt}&pep658={int(not ranges)}")
-            found = measure(tools, index, case, args.rounds, room)
-            for tool in (each for each in tools[1:] if (each.name, "warm") in found):
-                for mode in ("cold", "warm"):
-                    ours, peer = found["dpip", mode], found[tool.name, mode]
-                    what = f"{case}, {how}, {mode}, {rtt} ms"
-                    budget = _budget(tool.name, mode, rtt, ranges=ranges)
-                    times.append(Row(what, ours.seconds, peer.seconds, "s", tool.name, budget))
-                    if rtt == args.rtts.split(",")[0]:
-                        told = f"{case}, {how}, {mode}"
-                        others.append(
-                            Row(told, ours.processor, peer.processor, "s processor", tool.name)
-                        )
-                ours, peer = found["dpip", "cold"], found[tool.name, "cold"]
-                if rtt == args.rtts.split(",")[0]:
-                    what = f"{case}, {how}, cold"
-                    others += [
-                        Row(what, ours.requests, peer.requests, "requests", tool.name),
-                        Row(what, ours.megabytes, peer.megabytes, "MB", tool.name),
-                        Row(what, ours.memory, peer.memory, "MB resident", tool.name),
-                    ]
-    return times, others
-
-
-def _budget(peer: str, mode: str, rtt: str, *, ranges: bool) -> str:
-    if peer != "uv":
-        return ""
-    if mode == "warm":
-        return "≤ 1.0"
-    return ("≤ 1.0" if ranges else "≤ 1.2") if float(rtt) >= 100 else ""
-
-
-def through_node(args: argparse.Namespace, index: Index, room: Path) -> tuple[list[Row], list[Row]]:
-    """Return rows against the budget of two round trips and 0.3 s, and of processor time."""
-    index.ask("/_config?rtt_ms=0&pep658=1")
-    rows: list[Row] = []
-    others: list[Row] = []
-    with running_node(index, room) as node:
-        for case in args.cases.split(","):
-            tool = dpip("--node", node)
-            run(tool, index, case, room / "cache-first", room)
-            for rtt in args.rtts.split(","):
-                with delayed(node, float(rtt) / 1000) as slow:
-                    runs = [_once(slow, index, case, room) for _ in range(args.rounds)]
-                bound = 2 * float(rtt) / 1000 + 0.3
-                what = f"{case}, through a node, cold, {rtt} ms"
-                name = "2 round trips + 0.3 s"
-                found = median(runs)
-                rows.append(Row(what, found.seconds, bound, "s", name, "≤ 1.0"))
-                if rtt == args.rtts.split(",")[0]:
-                    told = f"{case}, through a node, cold"
-                    others.append(Row(told, found.processor, 0.3, "s processor", "0.3 s"))
-    return rows, others
-
-
-def uv_through_node(args: argparse.Namespace, index: Index, room: Path) -> list[Row]:
-    """Return how long uv takes through a cold and a warm node, beside the index itself."""
-    rows: list[Row] = []
-    cache = room / "cache-uv"
-    for direct, case, rtt in product(peers(["uv"]), args.cases.split(","), args.rtts.split(",")):
-        index.ask(f"/_config?rtt_ms={rtt}&pep658=1")
-        runs: dict[str, list[Run]] = {"direct": [], "cold": [], "warm": []}
-        for number in range(args.rounds):
-            home = room / f"{case}-{rtt}-{number}"
-            home.mkdir()
-            with running_node(index, home) as node:
-                words = (word.replace("{index}", f"{node}/simple/") for word in direct.command)
-                through = Tool("uv", tuple(words))
-                for mode, tool in (("direct", direct), ("cold", through), ("warm", through)):
-                    shutil.rmtree(cache, ignore_errors=True)
-                    runs[mode].append(run(tool, index, case, cache, room))
-        beside = median(runs["direct"]).seconds
-        for mode, budget in (("cold", "≤ 1.2"), ("warm", "≤ 0.8")):
-            what = f"{case}, uv through a {mode} node, {rtt} ms"
-            rows.append(Row(what, median(runs[mode]).seconds, beside, "s", "uv", budget))
+    rows = []
+    for name, beside, budget in COMPARISONS:
+        if name in found:
+            what, ours, peer = f"{requirements.stem}: {name}", found[name], found[beside]
+            rows.append(Row(what, ours.seconds, peer.seconds, "s", beside, budget))
+            rows.append(Row(what, ours.processor, peer.processor, "s processor", beside))
+            if name == "dpip resolve":
+                rows.append(Row(what, ours.megabytes, peer.megabytes, "MB", beside, "≤ 1.2"))
     return rows
 
 
-def _once(node: str, index: Index, case: str, room: Path) -> Run:
-    shutil.rmtree(room / "cache-node", ignore_errors=True)
-    return run(dpip("--node", node), index, case, room / "cache-node", room)
+def cold_pages(bench: Bench, rounds: int) -> list[Row]:
+    bench.page_times(bench.index)
+    direct, cold = [], []
+    for _ in range(rounds):
+        with bench.node() as node:
+            node.wait_until_idle()
+            direct.append(bench.page_times(bench.index))
+            cold.append(bench.page_times(f"{node.url}/simple/"))
+    ours, peer = (map(statistics.median, zip(*each, strict=True)) for each in (cold, direct))
+    return [
+        Row(f"page of {name}, cold node", through, without + 30, "ms", "direct + 30", "≤ 1.0")
+        for name, through, without in zip(PAGES, ours, peer, strict=True)
+    ]
 
 
-@contextlib.contextmanager
-def running_node(index: Index, room: Path) -> Iterator[str]:
-    program = str(Path(sys.executable).parent / "dpip")
-    words = ["node", "run", "--port", "0", "--home", str(room / "home"), "--index-url", index.url]
-    process = subprocess.Popen([program, *words], stdout=subprocess.PIPE, text=True)
-    assert process.stdout is not None
-    try:
-        yield process.stdout.readline().split()[1]
-    finally:
-        process.terminate()
-        process.wait()
+def report(bench: Bench, cases: list[Path], parts: list[str], rounds: int) -> None:
+    rows = [row for case in cases for row in compare(bench, case, parts, rounds)]
+    ratios = [row.ratio for row in rows if row.what.endswith(": dpip resolve") and row.unit == "s"]
+    if len(ratios) > 1:
+        rows.append(Row("median: dpip resolve", statistics.median(ratios), 1, "", "uv", "≤ 1.2"))
+        rows.append(Row("worst: dpip resolve", max(ratios), 1, "", "uv", "≤ 2"))
+    if "page" in parts:
+        rows += cold_pages(bench, rounds)
+    print_rows(sorted(rows, key=lambda row: not row.budget))
+    print(f"\nLoad: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores\n", flush=True)
 
 
-@contextlib.contextmanager
-def delayed(url: str, seconds: float) -> Iterator[str]:
-    """Pass connections on as over a line with a round trip of `seconds`.
-
-    What the client sends arrives `seconds` later, however many pieces it comes in, and a new
-    connection carries nothing for another round trip: its handshake.
-    """
-    host, port = url.removeprefix("http://").split(":")
-    listening = socket.create_server(("127.0.0.1", 0))
-
-    def accept() -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                client, _ = listening.accept()
-                opened = time.monotonic()
-                server = socket.create_connection((host, int(port)))
-                pieces: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
-                for target, words in (
-                    (take, (client, pieces, opened, seconds)),
-                    (deliver, (server, pieces)),
-                    (pump, (server, client)),
-                ):
-                    threading.Thread(target=target, args=words, daemon=True).start()
-
-    threading.Thread(target=accept, daemon=True).start()
-    try:
-        yield f"http://127.0.0.1:{listening.getsockname()[1]}"
-    finally:
-        listening.close()
-
-
-def take(
-    source: socket.socket,
-    pieces: queue.SimpleQueue[tuple[float, bytes]],
-    opened: float,
-    seconds: float,
-) -> None:
-    """Note when each piece would have arrived: sent after the handshake, one trip under way."""
-    data = b"-"
-    with contextlib.suppress(OSError):
-        while data:
-            data = source.recv(1 << 16)
-            sent = max(time.monotonic(), opened + seconds)
-            pieces.put((sent + seconds, data))
-
-
-def deliver(target: socket.socket, pieces: queue.SimpleQueue[tuple[float, bytes]]) -> None:
-    with contextlib.suppress(OSError), target:
-        while True:
-            moment, data = pieces.get()
-            time.sleep(max(0.0, moment - time.monotonic()))
-            if not data:
-                return
-            target.sendall(data)
-
-
-def pump(source: socket.socket, target: socket.socket) -> None:
-    with contextlib.suppress(OSError), source, target:
-        while data := source.recv(1 << 16):
-            target.sendall(data)
+def requirements_files(cases: str, folder: Path) -> list[Path]:
+    for name, requirement in CASES.items():
+        (folder / f"{name}.in").write_text(requirement)
+    named = filter(None, cases.split(","))
+    return [folder / f"{case}.in" if case in CASES else Path(case).absolute() for case in named]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--cases", default=",".join(CASES))
-    parser.add_argument("--rtts", default="0,20,100")
+    parser.add_argument("--live-cases", default="poetry")
+    parser.add_argument("--parts", default=",".join([*PARTS, "page"]))
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--tools", default="uv,pip,nab")
-    parser.add_argument("--no-node", action="store_true")
-    parser.add_argument("--no-ranges", action="store_true")
+    parser.add_argument("--rtt-ms", default="50")
+    parser.add_argument("--recording", default=Path.home() / ".cache" / "dpip-bench" / "index")
     args = parser.parse_args()
-    if not DATA.is_dir():
-        raise SystemExit("the recorded index is not here: set DPIP_BENCH_DATA")
-    for case in args.cases.split(","):
-        if not (DATA / "inputs" / f"{case}.in").is_file():
-            raise SystemExit(f"no input {case!r} was recorded")
-    index = Index()
-    try:
-        with tempfile.TemporaryDirectory(prefix="dpip-bench-") as made:
-            room = Path(made)
-            times, others = compare(args, index, room, ranges=False)
-            if not args.no_ranges:
-                more_times, more_others = compare(args, index, room, ranges=True)
-                times, others = times + more_times, others + more_others
-            if not args.no_node:
-                more_times, more_others = through_node(args, index, room)
-                times, others = times + more_times, others + more_others
-                times += uv_through_node(args, index, room)
-    finally:
-        index.close()
-    print_rows(times)
-    print()
-    print_rows(others)
+    parts = args.parts.split(",")
+    with tempfile.TemporaryDirectory(prefix="dpip-bench-") as made:
+        folder = Path(made)
+        (folder / "sitecustomize.py").write_text(NAME_SERVER)
+        certificate, bundle = certificate_for(["localhost"], folder), folder / "trusted.pem"
+        bundle.write_bytes(trusted(os.environ.get("SSL_CERT_FILE", ""), certificate))
+        words = [sys.executable, "-m", "benchmarks.recorded_index", args.recording, certificate]
+        with subprocess.Popen(
+            [*words, args.rtt_ms], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        ) as server:
+            assert server.stdout is not None
+            print(f"Recorded index, {args.rtt_ms} ms away:\n")
+            bench = Bench(server.stdout.readline().strip(), folder, bundle)
+            report(bench, requirements_files(args.cases, folder), parts, args.rounds)
+        if args.live_cases:
+            print("Live index:\n")
+            bench = Bench(pip_indexes(load().url).index_url.rstrip("/") + "/", folder, bundle)
+            report(bench, requirements_files(args.live_cases, folder), parts, 1)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,115 @@
+"""A distant company mirror: TLS, a delay, no metadata files, no validators for pages.
+
+    python -m benchmarks.recorded_index FOLDER CERTIFICATE RTT_MS
+
+Pages and files are replayed from FOLDER. What is missing there is recorded first, from the index
+that pip is configured with. A response takes one round trip, the first on a connection three (TCP
+and TLS). The server prints its URL, and stops when its standard input is closed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import socket
+import ssl
+import sys
+import weakref
+from collections import defaultdict
+from pathlib import Path
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from dpip.node.tools.pip_config import pip_indexes
+from dpip.settings import load
+from dpip.simple.client.upstream import Upstream
+from dpip.simple.json_codec import decode_project, encode_project
+from dpip.simple.render import compress
+from dpip.simple.repository import ProjectNotFound
+
+PAGE_HEADERS = {"Content-Type": "application/vnd.pypi.simple.v1+json", "Content-Encoding": "gzip"}
+FILE_HEADERS = {"Content-Type": "application/octet-stream", "Cache-Control": "max-age=31536000"}
+
+
+class RecordedIndex:
+    def __init__(self, folder: Path, url: str, round_trip: float) -> None:
+        configured = pip_indexes(load().url)
+        self._upstream = Upstream(configured.index_url, configured.connection)
+        self._folder = folder
+        self._url = url
+        self._round_trip = round_trip
+        self._connections: weakref.WeakSet[object] = weakref.WeakSet()
+        self._recording: defaultdict[Path, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._pages: dict[str, bytes] = {}
+        self._origins: dict[str, str] = {}
+
+    async def page(self, request: web.Request) -> web.Response:
+        name = request.match_info["name"]
+        await self._delay(request)
+        if name not in self._pages:
+            project = decode_project(await self._recorded_page(name))
+            self._origins |= {file.filename: file.url for file in project.files}
+            files = tuple(
+                replace(file, url=f"{self._url}/files/{file.filename}", core_metadata=None)
+                for file in project.files
+            )
+            self._pages[name] = compress(encode_project(dataclasses.replace(project, files=files)))
+        return web.Response(body=self._pages[name], headers=PAGE_HEADERS)
+
+    async def file(self, request: web.Request) -> web.FileResponse:
+        name = request.match_info["name"]
+        await self._delay(request)
+        if name not in self._origins:
+            raise web.HTTPNotFound
+        path = self._folder / name
+        async with self._recording[path]:
+            if not path.exists():
+                _save(path, await self._upstream.read(self._origins[name], 2**31))
+        return web.FileResponse(path, headers=FILE_HEADERS)
+
+    async def close(self) -> None:
+        await self._upstream.aclose()
+
+    async def _recorded_page(self, name: str) -> bytes:
+        path = self._folder / f"{name}.json"
+        if not path.exists():
+            try:
+                _save(path, encode_project(await self._upstream.project(name)))
+            except ProjectNotFound:
+                raise web.HTTPNotFound from None
+        return path.read_bytes()
+
+    async def _delay(self, request: web.Request) -> None:
+        trips = 1 if request.task in self._connections else 3
+        self._connections.add(request.task)
+        await asyncio.sleep(trips * self._round_trip)
+
+
+def _save(path: Path, data: bytes) -> None:
+    partial = path.with_name(f".{path.name}")
+    partial.parent.mkdir(parents=True, exist_ok=True)
+    partial.write_bytes(data)
+    partial.replace(path)
+
+
+async def serve(folder: str, certificate: str, rtt_ms: str) -> None:
+    listener = socket.create_server(("127.0.0.1", 0))
+    url = f"https://localhost:{listener.getsockname()[1]}"
+    index = RecordedIndex(Path(folder), url, float(rtt_ms) / 1000)
+    application = web.Application()
+    application.router.add_get("/simple/{name:[a-z0-9-]+}/", index.page)
+    application.router.add_get("/files/{name}", index.file)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate)
+    runner = web.AppRunner(application, shutdown_timeout=1)
+    await runner.setup()
+    await web.SockSite(runner, listener, ssl_context=context).start()
+    print(f"{url}/simple/", flush=True)
+    await asyncio.to_thread(sys.stdin.read)
+    await runner.cleanup()
+    await index.close()
+
+
+if __name__ == "__main__":
+    asyncio.run(serve(*sys.argv[1:]))
