@@ -99,13 +99,14 @@ class Bench:
     def __init__(self, index: str, folder: Path, certificates: Path) -> None:
         self.index = index
         self._folder = folder
-        own = ("PIP_", "UV_", "DPIP_", "SSL_")
+        own = ("PIP_", "UV_", "DPIP_", "SSL_", "PYTHON")
         self._environ = {k: v for k, v in os.environ.items() if not k.startswith(own)} | {
             **dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), str(certificates)),
             "CURL_CA_BUNDLE": str(certificates),
             "PIP_CONFIG_FILE": os.devnull,
             "PIP_DISABLE_PIP_VERSION_CHECK": "1",
             "PIP_INDEX_URL": index,
+            "DPIP_INDEX_URL": index,
             "PYTHONPATH": str(folder),
             "UV_NO_CONFIG": "1",
             "UV_PYTHON": sys.executable,

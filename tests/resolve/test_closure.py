@@ -172,7 +172,7 @@ def test_xz_is_sent_once_it_is_compressed(index: FixtureIndex) -> None:
     async def both() -> list[tuple[str, bytes]]:
         app, asked = application(index), protocol.encode(protocol.closure_request(request("app")))
         first = await app.respond(asked, {"xz", "gzip"})
-        await asyncio.gather(*app._packing)
+        await asyncio.gather(*app._tasks)
         return [first, await app.respond(asked, {"xz"}), await app.respond(asked, {"gzip"})]
 
     (one, plain), (two, small), (three, again) = asyncio.run(both())

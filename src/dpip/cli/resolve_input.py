@@ -377,6 +377,14 @@ def find_default_index(node: str | None) -> DefaultIndex:
     )
 
 
+def own_index(words: CommandInputs, args: argparse.Namespace) -> str:
+    """Return the index that would be used without a node."""
+    from dpip import settings
+    from dpip.node.tools.pip_config import upstream_of
+
+    return args.index_url or words.inputs.index_url or upstream_of(settings.load()).index_url
+
+
 def running_node() -> str | None:
     """Return the URL of the running node, with a token if reading requires one."""
     from dpip import settings

@@ -28,7 +28,7 @@ from dpip.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.http.mounts import send_json
 from dpip.node.tools.pip_config import PipMissing, public_index
-from dpip.node.tools.proxy import AS_UPSTREAM
+from dpip.node.tools.proxy import AS_UPSTREAM, STARTED
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.repository import FileNotFound, ProjectNotFound, StoredPage
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -129,7 +129,8 @@ class UpstreamHosts:
             with contextlib.suppress(DpipError):
                 await self._index.pages.page("pip")
         urls = {record.url for name in names for record in self._catalog.files(name)}
-        return {_origin(url) for url in urls if url.startswith("http")}
+        starts = {"/".join(url.split("/", 3)[:3]) for url in urls}
+        return {_origin(url) for url in starts if url.startswith("http")}
 
 
 class AsUpstream:
@@ -169,6 +170,7 @@ class AsUpstream:
             if not location:
                 await send_json(send, 200, await self._hosts.describe())
             elif (component := self._hosts.project_in(location)) is not None:
+                scope = self._unless_confirmed(scope, component.removesuffix("/"))
                 await self._page_responses.project(scope, send, component)
             elif found := _JSON.fullmatch(location):
                 await self._json({**scope, "path": f"/{found[1]}"}, receive, send)
@@ -179,6 +181,17 @@ class AsUpstream:
             await send_error(send, error, status=421)
         except NotOnThisIndex as error:
             await send_error(send, error, status=403)
+
+    def _unless_confirmed(self, scope: Scope, name: str) -> Scope:
+        """Remove pip's demand to ask upstream, if that was done for this install already."""
+        try:
+            started = float(header(scope, STARTED.encode()) or "")
+        except ValueError:
+            return scope
+        if self._catalog.confirmed_at(name) < started:
+            return scope
+        refresh = (b"cache-control", b"max-age=0")
+        return {**scope, "headers": [each for each in scope["headers"] if each != refresh]}
 
     async def _file_path(self, scope: Scope, location: str) -> str:
         """Return where the node has the file that a host has at `location`."""

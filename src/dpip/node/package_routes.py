@@ -13,6 +13,7 @@ from dpip.node.access.private_packages import ProjectAccessControl, PublicPages
 from dpip.node.as_upstream import AsUpstream, UpstreamHosts
 from dpip.node.http.mounts import LazyApplication
 from dpip.peers.downloads.serve_stored import StoredFiles
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.integrity import IntegrityApplication
 from dpip.simple.server.server import SimpleApplication
 
@@ -75,12 +76,20 @@ def packages(
             serve=serve_files,
             read_metadata=read_metadata,
             is_private=index.is_private,
-            # A rule that hides a file also holds for its host.
-            may_pass_on=lambda: (
-                for_readers and not settings.offline and not index.filtered.has_rules
-            ),
+            may_pass_on=lambda: for_readers and is_unrestricted(),
         )
 
+    def is_unrestricted() -> bool:
+        # A rule that hides a file also holds for its host.
+        return not settings.offline and not index.filtered.has_rules
+
+    def plain_upstream() -> str:
+        is_only_source = index.routes().sources == {DEFAULT_SOURCE} and not index.following.indexes
+        return index.upstream.url if is_only_source and is_unrestricted() else ""
+
+    resolver = partial(
+        _resolver, confirmed_at=stored.catalog.confirmed_at, plain_upstream=plain_upstream
+    )
     return {
         "simple": simple,
         "files": serve_files,
@@ -103,9 +112,9 @@ def packages(
         ),
         "resolve": ProjectAccessControl(
             readers,
-            full=LazyApplication(lambda: _resolver(index.pages, files, index.origin)),
+            full=LazyApplication(lambda: resolver(index.pages, files, index.origin)),
             public=LazyApplication(
-                lambda: _resolver(
+                lambda: resolver(
                     public_pages,
                     access.public_files(files),
                     partial(index.origin, for_reader=False),
@@ -147,9 +156,21 @@ def _uploads(settings: Settings, stored: Stores, index: Index) -> Application:
 
 
 def _resolver(
-    pages: Page, files: FileSource, origin: Callable[[str, str], Origin | None]
+    pages: Page,
+    files: FileSource,
+    origin: Callable[[str, str], Origin | None],
+    *,
+    confirmed_at: Callable[[str], float],
+    plain_upstream: Callable[[], str],
 ) -> Application:
     # Without a builder: a node never runs code from an index. Clients build sdists themselves.
     from dpip.resolve.closure.server import ClosureApplication
 
-    return ClosureApplication(pages=pages, files=files, validator=pages.validator, origin=origin)
+    return ClosureApplication(
+        pages=pages,
+        files=files,
+        validator=pages.validator,
+        origin=origin,
+        confirmed_at=confirmed_at,
+        plain_upstream=plain_upstream,
+    )

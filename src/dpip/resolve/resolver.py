@@ -6,6 +6,7 @@ files. It also resolves the requirements of isolated builds, see `metadata/build
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from functools import cached_property, partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
@@ -17,7 +18,7 @@ from dpip.http.transport import Transport
 from dpip.resolve.search.requirement_chain import with_requirement_chain
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
     from dpip.http.connection_settings import ConnectionSettings
@@ -134,14 +135,28 @@ class Resolver:
         """Revalidate pages, each given by index and project name, in parallel."""
         return self.facts.run_all(partial(self.indexes.check, index, name) for index, name in pages)
 
+    @contextmanager
+    def on_index(self, url: str) -> Iterator[Resolver]:
+        """Yield a resolver with the same cache and settings for another index."""
+        config = msgspec.structs.replace(self.config, indexes=(url,))
+        other = Resolver(config, self.cache, self._directory, self.now, self._progress)
+        try:
+            yield other
+        finally:
+            other.stop()
+
     def close(self) -> None:
-        """Stop requests and builds, close connections, write the cache."""
+        """Stop, and write the cache."""
+        self.stop()
+        self.cache.close()
+
+    def stop(self) -> None:
+        """Stop requests and builds, and close connections."""
         if "facts" in self.__dict__:
             self.facts.close()
         if "processes" in self.__dict__:
             self.processes.stop()
         self.transport.close()
-        self.cache.close()
 
     # -- parts, created on first use
 

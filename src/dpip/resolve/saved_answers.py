@@ -51,13 +51,14 @@ def resolve(
     names: Iterable[str] = (),
     *,
     node_term: float = 0.0,
+    own_index: Callable[[], str] | None = None,
     say: Callable[[str], Any] = lambda _line: None,
 ) -> ResolveResult:
     """Resolve a request, with the help of a node if possible.
 
     A node cannot help with several indexes or with --find-links. `say` gets one line if a node
     fails. A node's facts alone do not prove that there is no solution, because the index may have
-    more. `names` are pages to prefetch if no node is used.
+    more. `names` are pages to prefetch if no node is used. For `own_index` see `client.resolve`.
     """
     single_index = len(resolver.config.indexes) == 1 and not resolver.config.find_links
     if node is not None and single_index and protocol.is_supported(request):
@@ -65,7 +66,7 @@ def resolve(
         from dpip.resolve.search.result import Solution
 
         try:
-            found = client.resolve(resolver, node, request)
+            found = client.resolve(resolver, node, request, own_index)
         except DpipError as error:
             say(f"cannot resolve through the node, using the index: {error.message}")
         else:
@@ -115,7 +116,7 @@ def _is_unchanged(
     """Return whether the state of the node's index is still the same."""
     from dpip.resolve.closure import client
 
-    if node is None or without_credentials(node) != url:
+    if not state or node is None or without_credentials(node) != url:
         return False
     try:
         return client.fetch_closure(resolver, node, request, state).same

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+import threading
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,6 +20,8 @@ from dpip.errors import DpipError, PortTaken
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
+
+    from dpip.node.tools.proxy import NodeAccess
 
 LOCAL = frozenset(
     {"cache", "check", "completion", "config", "debug", "freeze", "hash", "help", "inspect"}
@@ -31,6 +34,7 @@ _OWN_TLS = (
     *("--cert", "--client-cert", "--trusted-host", "--allow-insecure-host"),
 )
 """Variables and options that give a tool TLS settings which the node does not have."""
+LOOK_AHEAD = frozenset({"download", "install"})
 NO_NODE = "--no-node"
 """The option that runs a command with the user's own settings."""
 
@@ -122,14 +126,25 @@ def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator
         sys.stderr.write(f"dpip: no node ({error.message}): {otherwise}\n")
         yield os.environ
         return
-    node = NodeAccess(url, Owner(loaded.home).token())
+    is_install = tuple(command[1:3]) == ("-m", "pip") and not LOOK_AHEAD.isdisjoint(command)
+    node = NodeAccess(url, Owner(loaded.home).token(), time.time() if is_install else None)
+    known = [*found["urls"], f"{url}/simple/"]
     directory = loaded.home.absolute() / "tools"
     extra = None
     has_own_tls = any(word.startswith(_OWN_TLS) for word in (*os.environ, *command))
     if loaded.cache_extra_indexes and not has_own_tls:
-        known = [*found["urls"], f"{url}/simple/"]
         extra = extra_indexes(command, Path.cwd(), os.environ, known)
     with through_node(
         node, found["origins"], directory, os.environ, has_routes=found["has_routes"], extra=extra
     ) as environ:
+        if is_install:
+            threading.Thread(target=_look_ahead, args=(command, node, known), daemon=True).start()
         yield environ
+
+
+def _look_ahead(command: Sequence[str], node: NodeAccess, indexes: Sequence[str]) -> None:
+    # Whatever goes wrong here, the output is that of pip alone.
+    with contextlib.suppress(Exception):
+        from dpip.node.tools.look_ahead import look_ahead
+
+        look_ahead(command, node, indexes)

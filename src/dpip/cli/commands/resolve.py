@@ -271,9 +271,12 @@ def _resolve(args: argparse.Namespace, kept: Cached) -> int:
             if again is not None:
                 kept.store.put_answer(kept.asked.key, again)
                 return _give(again, kept, args)
+        # The home's own node shares processor and network with us, so a race would gain nothing.
+        may_race = args.node and not (args.offline or args.download)
         answered = saved_answers.resolve(
             engine, request, node, words.names(),
             node_term=kept.node_term, say=partial(_warn, args),
+            own_index=partial(resolve_input.own_index, words, args) if may_race else None,
         )  # fmt: skip
         progress.clear()
         return _tell(answered, request, engine, kept._replace(node=words.node), args)

@@ -134,6 +134,11 @@ class Catalog:
         is_current = row[0] == RENDERER_VERSION
         return record if is_current else replace(record, etag=None, last_modified=None)
 
+    def confirmed_at(self, name: str) -> float:
+        """Return when the index last responded about a page; 0 if it never did."""
+        record = self.page_record(name)
+        return record.confirmed_at if record else 0.0
+
     def page(self, name: str) -> StoredPage | None:
         """Return the stored page of a project."""
         queued = self._queued.get(name)

@@ -49,6 +49,8 @@ EXTRA_INDEXES = "dpip-extra-indexes"
 """Header with `ProxiedIndexes` as JSON; see `node/extra_indexes.py`."""
 INDEX_AUTHORIZATION = "dpip-index-authorization"
 """Header with the credentials that a tool has sent to the host of an extra index."""
+STARTED = "dpip-started"
+"""Header with `NodeAccess.started`, in seconds since the epoch."""
 USER = "dpip"
 MAX_CONNECTIONS = 512
 HEAD_TIMEOUT = 10.0
@@ -76,6 +78,8 @@ class NodeAccess(NamedTuple):
 
     url: str
     token: str
+    started: float | None = None
+    """When a single install began. Pages that upstream has confirmed since then are current."""
 
 
 class ProxiedIndexes(NamedTuple):
@@ -301,6 +305,8 @@ def _for_node(proxy: Proxy, place: Origin, request: bytes) -> bytes:
     prefix = "" if place == origin(node.url) else f"/upstream/{urlsplit(_url(place)).netloc}"
     added = f"host: {urlsplit(node.url).netloc}\r\nauthorization: Bearer {node.token}"
     added += f"\r\n{AS_UPSTREAM}: 1"
+    if node.started is not None:
+        added += f"\r\n{STARTED}: {node.started}"
     if place in proxy.extra:
         added += f"\r\n{EXTRA_INDEXES}: {json.dumps(proxy.extra[place])}"
         if credentials := _AUTHORIZATION.search(request):

@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 
 MAX_CONCURRENT = 50
+BATCH_DELAY = 0.02
+"""Seconds to wait for further facts before the solver runs again."""
 MAX_PAGE_BYTES = 64 * 2**20
 """Size of the cache of parsed pages in bytes. The largest recorded request reads 50 MB."""
 PAGE_OVERHEAD = 1000
@@ -62,25 +64,12 @@ class NodeFacts:
         self.records: LRUCache[str, Dependencies | UnavailableFact] = LRUCache(MAX_RECORDS)
         """By `key_of`, because two files may have the same name."""
 
-    async def fetch(self, needed: FactRequest) -> dict[str, UnavailableFact]:
-        """Read facts; return those that cannot be read at the moment, by URL.
-
-        Raises DpipError if upstream is needed and unreachable. Permanent failures are cached; other
-        files are tried again by the next request.
-        """
-        files = [*needed.metadata, *needed.ahead]
-        records = asyncio.gather(*map(self._record, files))
-        _, failed = await asyncio.gather(self._pages(needed.projects), records)
-        return {file.url: each for file, each in zip(files, failed, strict=True) if each}
-
-    async def _pages(self, names: Iterable[str]) -> None:
-        await asyncio.gather(*map(self._page, names))
-
     async def etags(self, known: dict[str, str]) -> dict[str, str]:
         """Return the current ETags of projects."""
-        return dict(zip(known, await asyncio.gather(*map(self._page, known)), strict=True))
+        return dict(zip(known, await asyncio.gather(*map(self.load_page, known)), strict=True))
 
-    async def _page(self, name: str) -> str:
+    async def load_page(self, name: str) -> str:
+        """Put a page into `projects`; return its ETag. Raises DpipError if upstream fails."""
         cached = self.projects.get(name)
         if cached is not None and self._validator and await self._validator(name) == cached[0]:
             return cached[0]
@@ -100,7 +89,8 @@ class NodeFacts:
             self.projects.put(name, (stored.etag, page_parser.project(page)), weight)
         return stored.etag
 
-    async def _record(self, file: CandidateFile) -> UnavailableFact | None:
+    async def load_record(self, file: CandidateFile) -> UnavailableFact | None:
+        """Put a file's dependencies into `records`, or return why that fails at the moment."""
         if self.records.get(key_of(file)) is not None:
             return None
         try:
@@ -138,6 +128,39 @@ class NodeFacts:
         if text is None:
             return UnavailableFact("build-failed", NEEDS_BUILD)
         return records.from_metadata(core_metadata.parse(text, filename), filename)
+
+
+class PendingFacts:
+    """The facts that are being read for one search. A slow one does not delay the others."""
+
+    def __init__(self, sources: NodeFacts) -> None:
+        self._sources = sources
+        self._tasks: dict[str, asyncio.Task[object]] = {}
+        """By project name, or by the URL of a file."""
+
+    async def fetch(self, needed: FactRequest) -> dict[str, UnavailableFact]:
+        """Read facts until one is there; return the files that cannot be read now, by URL.
+
+        Raises DpipError if upstream is needed and unreachable.
+        """
+        for name in needed.projects:
+            if name not in self._tasks:
+                self._tasks[name] = asyncio.create_task(self._sources.load_page(name))
+        for file in (*needed.metadata, *needed.ahead):
+            if file.url not in self._tasks:
+                self._tasks[file.url] = asyncio.create_task(self._sources.load_record(file))
+        keys = dict.fromkeys([*needed.projects, *(file.url for file in needed.metadata)])
+        if tasks := [self._tasks[key] for key in keys]:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(tasks, timeout=BATCH_DELAY)
+        results = {key: self._tasks.pop(key).result() for key in keys if self._tasks[key].done()}
+        return {url: each for url, each in results.items() if isinstance(each, UnavailableFact)}
+
+    def close(self) -> None:
+        """Stop reading, and ignore the errors of facts that were not needed."""
+        for task in self._tasks.values():
+            task.cancel()
+        asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
 
 def _static_metadata(archive: StoredArchive, filename: str) -> bytes | None:

@@ -9,15 +9,18 @@ requirements; the client builds it and finds out.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gzip
+import time
 from hashlib import blake2b
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 import msgspec
 
 from dpip.errors import DpipError
 from dpip.resolve.closure import protocol
-from dpip.resolve.closure.recorder import LRUCache, NodeFacts, RecordingFacts
+from dpip.resolve.closure.recorder import LRUCache, NodeFacts, PendingFacts, RecordingFacts
 from dpip.resolve.search.result import NeedMore, Solution
 from dpip.resolve.search.session import Session
 from dpip.simple.repository import FileNotFound
@@ -25,7 +28,7 @@ from dpip.simple.server.asgi import BadRequest, MethodNotAllowed, send_error, se
 from dpip.simple.server.page_responses import reader_for
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Set
+    from collections.abc import Awaitable, Callable, Coroutine, Set
 
     from dpip.resolve.search.request import ResolveRequest
     from dpip.resolve.search.result import Outcome
@@ -33,6 +36,9 @@ if TYPE_CHECKING:
     from dpip.simple.server.asgi import Receive, Scope, Send
 
 MAX_CACHED_RESPONSES = 256
+MAX_CONFIRMING = 8
+"""Pages that are confirmed at once. Those that pip is waiting for must not queue behind them."""
+_PATHS = {protocol.PATH, protocol.ORIGINS_PATH, protocol.MISSING_PATH, protocol.UPSTREAM_PATH}
 
 
 class ClosureApplication:
@@ -40,7 +46,8 @@ class ClosureApplication:
 
     `validator` returns the ETag of a fresh page, if that is cheaper than reading the page. `origin`
     returns where a file comes from by its key and name, or None if the caller must not know.
-    `read_page` replaces `pages.page`.
+    `read_page` replaces `pages.page`. `confirmed_at` returns when upstream last confirmed a page,
+    and `plain_upstream` the response to `protocol.UPSTREAM_PATH`.
     """
 
     def __init__(
@@ -51,25 +58,34 @@ class ClosureApplication:
         validator: Callable[[str], Awaitable[str | None]] | None = None,
         origin: Callable[[str, str], protocol.Origin | None] = lambda _key, _filename: None,
         read_page: Callable[[str], Awaitable[StoredPage]] | None = None,
+        confirmed_at: Callable[[str], float] = lambda _name: 0.0,
+        plain_upstream: Callable[[], str] = lambda: "",
     ) -> None:
         self._origin = origin
+        self._confirmed_at = confirmed_at
+        self._plain_upstream = plain_upstream
         self._pages = pages
         self._files = files
         self._sources = NodeFacts(read_page or pages.page, files, validator)
         self._responses: LRUCache[bytes, CachedClosure] = LRUCache(MAX_CACHED_RESPONSES)
-        self._packing: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._confirming = asyncio.Semaphore(MAX_CONFIRMING)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
         try:
             path = scope["path"]
-            if path not in {protocol.PATH, protocol.ORIGINS_PATH}:
+            if path not in _PATHS:
                 raise FileNotFound(f"there is nothing at {path[:200]!r}")
             if scope["method"] != "POST":
                 raise MethodNotAllowed("use POST")
             asked = await _body(receive)
             if path == protocol.PATH:
                 encoding, body = await self._for(scope).respond(asked, _accepted(scope))
+            elif path == protocol.MISSING_PATH:
+                encoding, body = "identity", protocol.encode(await self._missing(asked))
+            elif path == protocol.UPSTREAM_PATH:
+                encoding, body = "identity", protocol.encode(self._plain_upstream())
             else:
                 encoding, body = "gzip", await asyncio.to_thread(self._origins, asked)
         except DpipError as error:
@@ -91,6 +107,32 @@ class ClosureApplication:
             raise BadRequest(f"invalid list of files: {error}") from None
         return gzip.compress(protocol.encode([self._origin(*file) for file in files]), 1)
 
+    async def _missing(self, body: bytes) -> list[tuple[str, str]]:
+        """Return the files of a solution that are not stored, and start to confirm its pages."""
+        started = time.time()
+        _, outcome = await self._run(_decode(body)[1])
+        pins = outcome.pins if isinstance(outcome, Solution) else ()
+        missing = []
+        for pin in sorted(pins, key=lambda pin: -(pin.file.size or 0)):
+            if self._confirmed_at(pin.name) < started:
+                self._in_background(self._confirm(pin.name))
+            path, filename = urlsplit(pin.file.url).path, pin.file.filename
+            key = path.split("/")[-2]
+            if self._files.whole(key, filename) is None:
+                origin = self._origin(key, filename)
+                missing.append((path, origin.url if origin else ""))
+        return missing
+
+    async def _confirm(self, name: str) -> None:
+        with contextlib.suppress(DpipError):
+            async with self._confirming:
+                await self._pages.confirmed(name)
+
+    def _in_background(self, work: Coroutine[None, None, None]) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
     def _for(self, scope: Scope) -> ClosureApplication:
         """Return the application that reads pages as current as a request asks for.
 
@@ -103,13 +145,7 @@ class ClosureApplication:
 
     async def respond(self, body: bytes, accepted: Set[str] = frozenset()) -> tuple[str, bytes]:
         """Return the response to a JSON body, as content encoding and bytes. Raises BadRequest."""
-        try:
-            request = protocol.decode_request(body)
-            resolve_request = protocol.resolve_request(request)
-        except (msgspec.DecodeError, DpipError) as error:
-            raise BadRequest(f"invalid closure request: {error}") from None
-        if not protocol.is_supported(resolve_request):
-            raise BadRequest("a closure request cannot contain URLs")
+        request, resolve_request = _decode(body)
         key = blake2b(msgspec.json.encode(msgspec.structs.replace(request, state=""))).digest()
         cached = self._responses.get(key)
         if cached is None or await self._sources.etags(cached.etags) != cached.etags:
@@ -126,9 +162,7 @@ class ClosureApplication:
         if "xz" in accepted:
             if cached.xz is not None:
                 return "xz", cached.xz
-            task = asyncio.create_task(cached.pack())
-            self._packing.add(task)
-            task.add_done_callback(self._packing.discard)
+            self._in_background(cached.pack())
         return "gzip", cached.gzip
 
     async def _solve(self, resolve_request: ResolveRequest) -> CachedClosure:
@@ -148,8 +182,9 @@ class ClosureApplication:
     async def _run(self, resolve_request: ResolveRequest) -> tuple[RecordingFacts, Outcome]:
         facts = RecordingFacts(self._sources)
         session = Session(resolve_request, facts, with_hints=False)
-        while isinstance(outcome := await asyncio.to_thread(session.run), NeedMore):
-            facts.failed |= await self._sources.fetch(outcome.needed)
+        with contextlib.closing(PendingFacts(self._sources)) as pending:
+            while isinstance(outcome := await asyncio.to_thread(session.run), NeedMore):
+                facts.failed |= await pending.fetch(outcome.needed)
         return facts, outcome
 
 
@@ -167,6 +202,17 @@ class CachedClosure:
         """Compress the response with xz."""
         if self.xz is None:
             self.xz = await asyncio.to_thread(_to_xz, self.gzip)
+
+
+def _decode(body: bytes) -> tuple[protocol.ClosureRequest, ResolveRequest]:
+    try:
+        request = protocol.decode_request(body)
+        resolve_request = protocol.resolve_request(request)
+    except (msgspec.DecodeError, DpipError) as error:
+        raise BadRequest(f"invalid closure request: {error}") from None
+    if not protocol.is_supported(resolve_request):
+        raise BadRequest("a closure request cannot contain URLs")
+    return request, resolve_request
 
 
 def _to_xz(packed: bytes) -> bytes:
