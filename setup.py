@@ -11,6 +11,7 @@ from setuptools import Extension, setup
 DEPENDENCIES = [
     "aiohttp>=3.14",
     "cryptography>=45",
+    "dnspython>=2.7",
     "filelock>=3.20",
     "msgspec>=0.20",
     "packaging>=26.3",
@@ -20,6 +21,7 @@ DEPENDENCIES = [
     "python-multipart>=0.0.20",
     "truststore>=0.10",
     "uvloop>=0.22; sys_platform != 'win32'",
+    "zlib-ng>=1.0",
     "zstandard>=0.25",
 ]
 

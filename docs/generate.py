@@ -86,7 +86,7 @@ def _first_line(kind: type[DpipError]) -> str:
 
 
 def _default(name: str) -> object:
-    return settings.Settings.__dataclass_fields__[name].default
+    return getattr(settings.Settings(), name)
 
 
 def _attribute_docs(kind: type) -> dict[str, str]:

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 
 DEFAULT_HOST = "127.0.0.1"
 DEFAULT_PORT = 4747
-DEFAULT_INDEX: tuple[str, ...] = ()
-"""Published indexes that a new installation follows. Distributors of dpip may fill this in."""
+DEFAULT_INDEX_FILE = Path(__file__).with_name("default-index.txt")
+"""Written by `make release INDEX=…`: the published index that a new installation follows."""
 THIS_MACHINE = ("127.0.0.0/8", "::1/128")
 ENVIRONMENT_PREFIX = "DPIP_"
 CONFIG_NAME = "config.toml"
@@ -32,6 +32,14 @@ def default_home() -> Path:
     import platformdirs
 
     return Path(platformdirs.user_data_dir("dpip", appauthor=False))
+
+
+def default_index() -> tuple[str, ...]:
+    """Return the published indexes that were built into this distribution of dpip."""
+    try:
+        return tuple(DEFAULT_INDEX_FILE.read_text("utf-8").split())
+    except OSError:
+        return ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,8 +64,10 @@ class Settings:
     """Log level of the node: "debug", "info", "warning" or "error"."""
     first_contact: tuple[str, ...] = ()
     """Peers to connect to at the start: URL or RID@URL, separated by commas."""
-    index: tuple[str, ...] = DEFAULT_INDEX
-    """Published indexes to use before upstream: k51… or k51…@GATEWAY-URL; the first wins."""
+    index: tuple[str, ...] = field(default_factory=default_index)
+    """Published indexes to follow, as `dpip index use` writes them; the first has priority."""
+    dnslink_servers: tuple[str, ...] = ()
+    """DNS servers for DNSLink records: ADDRESS or ADDRESS:PORT. Default: those of the system."""
     public_url: str = ""
     """Base URL at which peers reach this node. Default: the address that it listens on."""
     allowed_hosts: tuple[str, ...] = ()

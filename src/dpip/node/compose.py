@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.ipfs.gateway.server import GatewayApplication
+from dpip.ipfs.names.dnslink import DnsLinks
 from dpip.mirror.files.content_store import rebuild_archive
 from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
 from dpip.mirror.files.files import Files
@@ -201,10 +202,11 @@ def _content(
     settings: Settings, stored: Stores, kubo: KuboConnection | None, access: PackageAccess
 ) -> dict[str, Application]:
     """Build the IPFS gateway, for readers and for everybody else."""
+    dns = None if settings.offline else DnsLinks(settings.dnslink_servers)
 
     def gateway(blocks: Blockstore) -> GatewayApplication:
         return GatewayApplication(
-            kubo.with_fallback(blocks) if kubo else blocks, ipfs_content.records(settings)
+            kubo.with_fallback(blocks) if kubo else blocks, ipfs_content.records(settings), dns=dns
         )
 
     full, public = gateway(stored.leaves), gateway(access.public_blocks)

@@ -6,8 +6,10 @@ import asyncio
 import contextlib
 import logging
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.errors import DpipError
 from dpip.ipfs.errors import IpfsError
 
 if TYPE_CHECKING:
@@ -17,7 +19,9 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
     from dpip.ipfs.connections import Dial
     from dpip.ipfs.gateway.client import GatewayBlockstore
-    from dpip.mirror.published.subscribed import SubscribedIndex
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.protocols import FileFetcher, PageFetcher
+    from dpip.mirror.published.subscribed import PublishedIndex
     from dpip.peers.downloads.peer_blocks import PeerBlockstore
     from dpip.settings import Settings
 
@@ -38,12 +42,35 @@ class FollowedIndexes:
     """The followed indexes in order of priority, and the sources of their blocks."""
 
     settings: Settings
-    indexes: tuple[SubscribedIndex, ...]
+    indexes: tuple[PublishedIndex, ...]
     blocks: Blockstore
     gateways: GatewayBlockstore | None = None
     peer_blocks: PeerBlockstore | None = None
-    roots: dict[CID, CID] = field(default_factory=dict)
+    roots: dict[str, CID] = field(default_factory=dict)
     """The last known root of each index, by its name."""
+
+    def before(
+        self, pages: PageFetcher, files: FileFetcher, catalog: Catalog
+    ) -> tuple[PageFetcher, FileFetcher]:
+        """Return upstream's pages and files with the followed indexes in front of them."""
+        if not self.indexes:
+            return pages, files
+        from dpip.mirror.pages.sources import FilesByScheme
+        from dpip.mirror.published import merged
+        from dpip.mirror.published.indexes import Subscription
+        from dpip.mirror.published.subscribed import SCHEME, OrderedIndexes
+
+        files = FilesByScheme(files, SCHEME, self.indexes[0])
+        for text, index in zip(self.settings.index[::-1], self.indexes[::-1], strict=True):
+            subscription = Subscription.parse(text)
+            if subscription.only:
+                pages = OrderedIndexes([index, pages])
+                continue
+            saved = merged.SavedListings(subscription.folder(self.settings.home))
+            timeout = merged.PublisherTimeout()
+            pages = merged.MergedPages(index, pages, saved, catalog, timeout)
+            files = merged.MergedFiles(index, files, saved, timeout)
+        return pages, files
 
     async def refresh(self) -> None:
         """Search for new heads once."""
@@ -55,11 +82,11 @@ class FollowedIndexes:
         """Call `doubt` with each project that a new head has changed since the last call."""
         for index in self.indexes:
             new = await asyncio.to_thread(_root, index)
-            old = self.roots.get(index.name)
+            old = self.roots.get(index.label)
             if old is not None and new is not None and old != new:
                 await self._doubt(old, new, doubt)
             if new is not None:
-                self.roots[index.name] = new
+                self.roots[index.label] = new
 
     async def _doubt(self, old: CID, new: CID, doubt: Doubt) -> None:
         from dpip.ipfs.traverse import changed_entries
@@ -106,17 +133,18 @@ def open_followed_indexes(
     from dpip.ipfs.wrappers import CachedBlockstore, FailoverBlockstore, SingleFlight
     from dpip.mirror.files.content_store import mapped
     from dpip.mirror.published.indexes import Subscription
-    from dpip.mirror.published.subscribed import SubscribedIndex
+    from dpip.mirror.published.subscribed import PublishedIndex, SubscribedIndex
+    from dpip.node.background.refresh_heads import linked_root
     from dpip.node.ipfs_content import records
     from dpip.peers.downloads.peer_blocks import PeerBlockstore
 
     subscriptions = [Subscription.parse(text) for text in settings.index]
-    addresses = dict.fromkeys(url for one in subscriptions for url in one.gateways)
+    addresses = dict.fromkeys(url for one in subscriptions for url in one.urls)
     gateways = peer_blocks = None
     if not settings.offline:
         if addresses:
             gateways = GatewayBlockstore([GatewayClient(url) for url in addresses])
-        names = [parse_name(one.name).encode("k") for one in subscriptions]
+        names = [one.name for one in subscriptions if one.name]
         peer_blocks = PeerBlockstore(lambda: urls(names), dial)
         stores = [blocks, gateways, peer_blocks, remote_blocks]
         found = [store for store in stores if store is not None]
@@ -126,18 +154,18 @@ def open_followed_indexes(
         if gateways is not None:
             undo.callback(gateways.close)
         indexes = tuple(
-            SubscribedIndex(parse_name(one.name), blocks, heads) for one in subscriptions
+            SubscribedIndex(parse_name(one.name), blocks, heads)
+            if one.name
+            else PublishedIndex(one.domain, blocks, partial(linked_root, settings, one))
+            for one in subscriptions
         )
         undo.pop_all()
     return FollowedIndexes(settings, indexes, blocks, gateways, peer_blocks)
 
 
-def _root(index: SubscribedIndex) -> CID | None:
+def _root(index: PublishedIndex) -> CID | None:
     """Return the root of the newest known head."""
-    from dpip.ipfs.unixfs import dag
-
-    head = index.head()
     try:
-        return None if head is None else dag.split(head.value)[0]
-    except IpfsError:
+        return index.root()
+    except DpipError:
         return None

@@ -2,7 +2,7 @@
 
 project  →  its source in the routing table: default, private, the URL of another index, or
             network (private packages of peers)
-default  =  followed indexes, in order, then upstream, filtered by the rules of a mirror
+default  =  followed indexes, in order, merged with upstream, filtered by the rules of a mirror
 file     →  the index that its project is routed to, else a followed index or upstream,
             depending on the scheme of its URL
 """
@@ -19,7 +19,7 @@ from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
 from dpip.mirror.pages.private import PrivatePages
-from dpip.mirror.pages.sources import PRIVATE, FilesByProject, FilesByScheme, PageSources
+from dpip.mirror.pages.sources import PRIVATE, FilesByProject, PageSources
 from dpip.mirror.pages.uploads import add_private_routes
 from dpip.node.followed_indexes import open_followed_indexes
 from dpip.node.mirroring.filtered_upstream import FilteredUpstream
@@ -143,14 +143,8 @@ class Index:
         self.routes.close()
 
     def _with_followed(self) -> tuple[PageFetcher, FileFetcher]:
-        default = self.filtered
-        indexes = self.following.indexes
-        if not indexes:
-            return default, FilesByProject(self.upstream, self._index_of)
-        from dpip.mirror.published.subscribed import SCHEME, OrderedIndexes
-
-        files = FilesByScheme(self.upstream, SCHEME, indexes[0])
-        return OrderedIndexes([*indexes, default]), FilesByProject(files, self._index_of)
+        pages, files = self.following.before(self.filtered, self.upstream, self._stored.catalog)
+        return pages, FilesByProject(files, self._index_of)
 
     def _index_of(self, project: str) -> ConfiguredUpstream | None:
         return self._routed.get(self.routes().source_of(project))

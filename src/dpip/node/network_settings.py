@@ -101,9 +101,9 @@ def _key(text: str) -> None:
 def head_names(settings: Settings) -> Iterator[CID]:
     """Yield the IPNS names of the indexes that a home publishes or follows."""
     from dpip.ipfs.names.keys import parse_name
-    from dpip.mirror.published.indexes import Subscription
+    from dpip.mirror.published.indexes import ipns_names
 
     published = [path.stem for path in (settings.home / "indexes").glob("k*.sqlite3")]
-    followed = [Subscription.parse(text).name for text in settings.index]
+    followed = ipns_names(settings.index)
     for name in dict.fromkeys([*published, *followed]):
         yield parse_name(name)

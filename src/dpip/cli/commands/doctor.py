@@ -61,6 +61,7 @@ def run(args: argparse.Namespace) -> int:
             "node": node_url,
             "python": str(python),
             "home": str(config.home),
+            "default_index": list(settings.default_index()),
             "tools": [dataclasses.asdict(tool) for tool in tools],
             "findings": [dataclasses.asdict(finding) for finding in findings],
             "missing_offline": missing,
@@ -70,6 +71,8 @@ def run(args: argparse.Namespace) -> int:
     start = "run `dpip node start`" if record.port else "it starts with the first install"
     node = node_url or (record.node if not record.port else None) or f"not running ({start})"
     lines = [f"node:    {node}", f"python:  {python}", f"home:    {config.home}"]
+    shipped = ", ".join(settings.default_index())
+    lines.append(f"default index: {shipped or 'none is shipped with this build'}")
     lines += [*_plain(tools), *_through_dpip(findings), *_offline(missing)]
     sys.stdout.writelines(f"{line}\n" for line in lines)
     return int(failed)

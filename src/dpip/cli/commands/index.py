@@ -2,6 +2,7 @@
 
     dpip index publish                  all packages of this home, under its key `self`
     dpip index use k51…@http://host     use (and trust) an index; the first of several wins
+    dpip index use packages.example.org the same, by a DNSLink record
     dpip index refresh                  look for new versions, in the background
     dpip index list
 
@@ -12,11 +13,12 @@ from __future__ import annotations
 
 import json
 import sys
-import time
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.home import prepare
 
 if TYPE_CHECKING:
     import argparse
@@ -28,12 +30,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     publish = actions.add_parser("publish", help="Publish all stored packages as an index")
     publish.add_argument("--key", default="self", help="Key to sign with (default: self)")
     use = actions.add_parser("use", help="Use a published index before upstream")
-    use.add_argument("index", metavar="INDEX", help="k51…, or k51…@GATEWAY-URL")
+    use.add_argument(
+        "index", metavar="INDEX", help="k51… or a domain name, optionally with @GATEWAY-URL"
+    )
+    use.add_argument(
+        "--only", action="store_true", help="Never ask upstream for the projects in this index"
+    )
     use.add_argument(
         "--first", action="store_true", help="Give it priority over the other published indexes"
     )
     drop = actions.add_parser("drop", help="Stop using a published index")
-    drop.add_argument("index", metavar="INDEX", help="k51…")
+    drop.add_argument("index", metavar="INDEX", help="k51… or a domain name")
     refresh = actions.add_parser(
         "refresh", help="Look for new versions of the published indexes in use"
     )
@@ -53,30 +60,14 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.files.content_store import mapped, opened
-    from dpip.mirror.published.indexes import publish_changes
-    from dpip.node.background import kubo
-    from dpip.node.ipfs_content import keys, records
+    from dpip.mirror.files.content_store import mapped
+    from dpip.node.ipfs_content import keys
+    from dpip.node.mirroring.published_index import publish
 
-    catalog = Catalog(config.home / "catalog.sqlite3")
-    try:
-        with mapped(), opened(config.home) as archives:
-            key = keys(config).find(args.key)
-            done = publish_changes(
-                home=config.home,
-                catalog=catalog,
-                archives=archives,
-                records=records(config),
-                key=key,
-                now=time.time_ns(),
-            )
-    finally:
-        catalog.close()
-    name = key.name.encode("k")
-    if kubo.is_chosen(config):
-        with kubo.jobs(config) as queue:
-            kubo.queue_head(queue, name, done.head)
+    prepare(config.home)
+    with mapped():
+        key = keys(config).find(args.key)
+    name, done = key.name.encode("k"), publish(config, key)
     answer = {
         "name": name,
         "root": str(done.head.root),
@@ -88,24 +79,34 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
 
 
 def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
-    from dpip.cli.commands.config import change
     from dpip.mirror.published.indexes import Subscription
+    from dpip.node.background.refresh_heads import with_key
 
-    wanted = Subscription.parse(args.index)
-    others = [s for s in map(Subscription.parse, config.index) if s.name != wanted.name]
-    followed = [wanted, *others] if args.first else [*others, wanted]
-    change(config.home, "index", ",".join(map(str, followed)))
-    return [str(s) for s in followed], [str(s) for s in followed]
+    wanted = with_key(config, Subscription.parse(args.index))
+    wanted = replace(wanted, only=wanted.only or args.only)
+    if not wanted.name:
+        sys.stderr.write(f"warning: {wanted.domain} is not signed: its content depends on DNS\n")
+    others = [str(s) for s in map(Subscription.parse, config.index) if not s.is_same(wanted)]
+    return _save(config, [str(wanted), *others] if args.first else [*others, str(wanted)])
 
 
 def _drop(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
-    from dpip.cli.commands.config import change
     from dpip.mirror.published.indexes import Subscription
 
-    gone = Subscription.parse(args.index).name
-    kept = [str(s) for s in map(Subscription.parse, config.index) if s.name != gone]
-    change(config.home, "index", ",".join(kept) if kept else None)
-    return kept, kept
+    gone = Subscription.parse(args.index)
+    kept = [str(s) for s in map(Subscription.parse, config.index) if not s.is_same(gone)]
+    return _save(config, kept)
+
+
+def _save(config: settings.Settings, followed: list[str]) -> tuple[Any, list[str]]:
+    from dpip.cli.commands.config import change
+    from dpip.node.process import read_record
+
+    # An empty list is written, too: without the setting, a default index would come back.
+    change(config.home, "index", ",".join(followed))
+    if read_record(config.home) is not None:
+        sys.stderr.write("hint: restart the node to apply this: dpip node stop; dpip node start\n")
+    return followed, followed
 
 
 def _refresh(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
@@ -124,7 +125,12 @@ def _list(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, lis
     from dpip.node.background import refresh_heads as refresh
 
     rows = refresh.heads(config)
-    lines = [f"{row['kind']:<9}  {row['name']}  {row['root'] or 'not fetched yet'}" for row in rows]
+    lines = []
+    for row in rows:
+        domain = row["domain"] if row["domain"] != row["name"] else None
+        columns = [f"{row['kind']:<9}", row["name"], row["root"] or "not fetched yet", domain]
+        lines.append("  ".join(filter(None, [*columns, "(only)" if row["only"] else None])))
+        lines += [f"  refused: {name}: {why}" for name, why in row.get("refused", {}).items()]
     return rows, lines
 
 

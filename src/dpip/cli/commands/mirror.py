@@ -76,6 +76,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def _init_arguments(init: argparse.ArgumentParser) -> None:
     init.add_argument("--index-url", metavar="URL", help="Upstream index to mirror")
+    init.add_argument(
+        "--publish", metavar="KEY", help="Publish the mirror under this key after each sync"
+    )
     for flag, metavar, what in (
         ("--allow", "NAME", "Include this project, or all that match a shell pattern"),
         ("--deny", "NAME", "Exclude this project, or all that match a shell pattern"),
@@ -152,6 +155,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         "uploaded-after": args.uploaded_after,
         "uploaded-before": args.uploaded_before,
         "metadata": _by_field(args.metadata),
+        "publish": args.publish,
     }
     # A zero stays, so that it is refused.
     given = {key: value for key, value in table.items() if value or type(value) is int}
@@ -240,6 +244,7 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
     ]
     if done.from_peers:
         lines[0] += f"; {done.from_peers} from peers, {done.bytes_saved:,} bytes saved"
+    _add_head(config, answer, lines)
     _say(answer, lines, as_json=args.json)
     return 0 if covered.complete and not done.problems else 1
 
@@ -264,10 +269,28 @@ def _status(config: Settings, *, as_json: bool) -> int:
         "missing_files": [asdict(one) for one in missing],
     }
     lines = [*_lines(covered)]
+    _add_head(config, answer, lines)
     lines += [f"failing: {one.name}: {one.problem} ({one.failures} times)" for one in failing]
     lines += [f"missing: {one.filename}" for one in missing]
     _say(answer, lines, as_json=as_json)
     return 0 if covered.complete else 1
+
+
+def _add_head(config: Settings, answer: dict[str, Any], lines: list[str]) -> None:
+    """Add the name and the age of the published index, if the mirror publishes itself."""
+    from dpip.node.mirroring import mirror
+
+    if not (key := mirror.read(config.home).selection.publish):
+        return
+    from dpip.node.mirroring.published_index import head_status
+
+    head = answer["published"] = head_status(config, key)
+    if head is None:
+        lines.append("not published yet")
+    else:
+        hours, minutes = divmod(head["age"] // 60, 60)
+        age = f"{hours} h {minutes} min" if hours else f"{minutes} min"
+        lines.append(f"published as {head['name']}, {age} ago")
 
 
 def _verify(config: Settings, args: argparse.Namespace) -> int:

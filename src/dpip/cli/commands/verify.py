@@ -4,6 +4,9 @@ Lists missing, additional, different and yanked files with their hashes in index
 store. The exit code is 1 if there are differences, and 9 if there are none but something could not
 be compared. An interrupted run over all projects is resumed. With `--provenance`, a file whose
 attestations are invalid counts as a difference.
+
+With `--index`, a published index is compared with upstream instead. The exit code is 0 if every
+file that it lists has upstream's hash.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.errors import UsageError
 
 if TYPE_CHECKING:
     import argparse
@@ -33,6 +37,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "names", nargs="*", metavar="NAME", help="Projects to verify (default: all that are stored)"
     )
     add_home(parser)
+    parser.add_argument(
+        "--index",
+        metavar="INDEX",
+        help="Compare this published index with upstream: k51…[@URL] or a domain name",
+    )
+    parser.add_argument(
+        "--complete", action="store_true", help="With --index, list the files that it lacks"
+    )
     parser.add_argument(
         "--index-url", metavar="URL", help="Upstream index (default: the configured one)"
     )
@@ -64,6 +76,12 @@ def run(args: argparse.Namespace) -> int:
     flags = {"home": args.home, "index_url": args.index_url, "offline": args.offline}
     config = settings.load(flags)
     with_provenance = args.provenance or bool(args.publisher)
+    if args.index is not None:
+        if with_provenance:
+            raise UsageError("--index cannot be used with --provenance or --publisher")
+        return _verify_index(config, args)
+    if args.complete:
+        raise UsageError("--complete requires --index")
     progress = Progress("verifying")
     try:
         report = asyncio.run(
@@ -86,6 +104,38 @@ def run(args: argparse.Namespace) -> int:
     if report.differences or any(one.problems for one in report.attested.values()):
         return 1
     return UNCOMPARED if report.problems else 0
+
+
+def _verify_index(config: settings.Settings, args: argparse.Namespace) -> int:
+    import asyncio
+
+    from dpip.cli.output import Progress, print_result
+    from dpip.node.mirroring.published_index import compare
+    from dpip.simple.names import normalize
+
+    progress = Progress("verifying")
+    try:
+        report = asyncio.run(
+            compare(
+                config,
+                args.index,
+                [normalize(name) for name in args.names],
+                complete=args.complete,
+                progress=lambda state: progress.show(state.total, state.projects),
+            )
+        )
+    finally:
+        progress.clear()
+    for problem in report.problems:
+        sys.stderr.write(f"warning: {problem}\n")
+    lines = [f"missing: {filename}" for filename in report.missing_files or ()]
+    lines += map(_line, report.differences)
+    if report.missing:
+        lines.append(f"upstream has {report.missing} more files of these projects")
+    counted = f"{report.projects} of {report.total} projects, {report.files} files"
+    lines.append(f"{counted}: {len(report.differences) or 'no'} differences")
+    print_result(asdict(report), *lines, as_json=args.json)
+    return 1 if report.differences else UNCOMPARED if report.problems else 0
 
 
 def _lines(report: Report, *, with_provenance: bool) -> list[str]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from ..cid import CID
 from ..errors import InvalidPath, InvalidRecord, IpfsError, LimitExceeded
 from ..names import ipns
+from ..names.dnslink import DnsLinks, is_domain
 from ..names.keys import parse_name
 from ..unixfs import dag
 from .answer import CachePolicy
@@ -35,6 +36,7 @@ class ContentSource:
     store: Blockstore
     records: RecordStore
     clock: Callable[[], int]
+    dns: DnsLinks | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,12 +68,23 @@ def resolve_names(
         if len(ages) == MAX_NAMES:
             raise LimitExceeded(f"chain of more than {MAX_NAMES} IPNS names")
         name, _, rest = target.removeprefix("/ipns/").partition("/")
-        record = _record(source, name, now)
-        ages.append(min(record.ttl, record.expires - now) // ipns.SECOND)
-        target, tail = record.value, (*(part for part in rest.split("/") if part), *tail)
+        target, age = _follow(source, name, now)
+        ages.append(age)
+        tail = (*(part for part in rest.split("/") if part), *tail)
     root, segments = _target(target)
     fresh = CachePolicy(mutable=True, max_age=min(ages), resolved_at=now / ipns.SECOND)
     return root, (*segments, *tail), fresh
+
+
+def _follow(source: ContentSource, name: str, now: int) -> tuple[str, int]:
+    """Return the target of a domain or a key, and the seconds for which it may be cached."""
+    if not is_domain(name):
+        record = _record(source, name, now)
+        return record.value, min(record.ttl, record.expires - now) // ipns.SECOND
+    if source.dns is None:
+        raise InvalidPath(f"cannot resolve /ipns/{name}: this gateway does not use DNS")
+    link = source.dns.resolve(name)
+    return link.value, link.ttl
 
 
 def _record(source: ContentSource, name: str, now: int) -> ipns.Record:

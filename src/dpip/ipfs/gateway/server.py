@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, MutableMapping
 
     from ..blockstore import Blockstore, Location
+    from ..names.dnslink import DnsLinks
     from ..names.records import RecordStore
 
     Message = MutableMapping[str, Any]
@@ -48,7 +49,7 @@ class GatewayApplication:
     """Serves `/ipfs/` and `/ipns/` from a block store. Never fetches missing blocks.
 
     Small responses are cached in `CACHE_SIZE` bytes of memory. `clock` returns nanoseconds since
-    1970.
+    1970. `dns` resolves domain names.
     """
 
     def __init__(
@@ -57,8 +58,9 @@ class GatewayApplication:
         records: RecordStore,
         *,
         clock: Callable[[], int] = time.time_ns,
+        dns: DnsLinks | None = None,
     ) -> None:
-        self._source = ContentSource(store, records, clock)
+        self._source = ContentSource(store, records, clock, dns)
         self._cache = ResponseCache(CACHE_SIZE)
 
     def forget(self) -> None:

@@ -1,6 +1,7 @@
 """Publish this home's index under IPNS names, and parse subscriptions to other indexes.
 
     indexes/<k51…>.sqlite3      state of a published index
+    indexes/followed/<name>/    last known pages and DNSLink of a followed index
     ipns/, keys/                IPNS records and private keys, see `ipfs/names/`
 
 `publish_changes` reads the catalog's changes since the last publication, writes the tree, signs and
@@ -17,11 +18,12 @@ from typing import TYPE_CHECKING
 from dpip.errors import AlreadyRunning, UsageError
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import IpfsError, NotFound
+from dpip.ipfs.names.dnslink import is_domain
 from dpip.ipfs.names.keys import parse_name
 from dpip.mirror.published.publish import Publisher, project_changes
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
     from pathlib import Path
 
     from dpip.ipfs.blockstore import Blockstore
@@ -32,39 +34,74 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.published.publish import ProjectChange, PublishedHead
 
+ONLY = "only:"
 CHANGES_AT_ONCE = 500
 """Number of changes read from the catalog per query."""
 
 
 @dataclass(frozen=True, slots=True)
 class Subscription:
-    """A subscribed index: its IPNS name, and gateways that are known to have it.
+    """A followed index: its IPNS name, its domain or both, and gateways that have it.
 
-    Written as `k51…`, or `k51…@http://host:4747+http://other`.
+    Written as `k51…`, `example.org` or `example.org=k51…`, optionally followed by
+    `@http://host:4747+http://other`. DNS is used only if there is no IPNS name. The prefix `only:`
+    makes the index the only source of its projects.
     """
 
     name: str
     gateways: tuple[str, ...] = ()
+    domain: str = ""
+    only: bool = False
 
     @classmethod
     def parse(cls, text: str) -> Subscription:
         """Parse the written form. Raises UsageError."""
-        given, _, gateways = text.strip().partition("@")
+        text = text.strip()
+        given, _, gateways = text.removeprefix(ONLY).removeprefix("/ipns/").partition("@")
+        domain, _, name = given.partition("=")
+        if not is_domain(domain):
+            domain, name = "", given
         try:
-            name = parse_name(given).encode("k")
+            if name or not domain:
+                name = parse_name(name).encode("k")
         except IpfsError:
             raise UsageError(
                 f"invalid index: {text[:200]!r}",
-                hint="use an IPNS name, k51…, or k51…@GATEWAY-URL",
+                hint="use an IPNS name (k51…) or a domain name, optionally with @GATEWAY-URL",
             ) from None
         urls = tuple(url.rstrip("/") for url in gateways.split("+") if url)
         for url in urls:
             if not url.startswith(("http://", "https://")):
                 raise UsageError(f"invalid gateway: {url!r}", hint="use an http(s) URL")
-        return cls(name, urls)
+        return cls(name, urls, domain.lower(), text.startswith(ONLY))
+
+    @property
+    def label(self) -> str:
+        """The IPNS name, or the domain of an index without one."""
+        return self.name or self.domain
+
+    @property
+    def urls(self) -> tuple[str, ...]:
+        """The gateways to ask. A domain is its own gateway unless others are given."""
+        return self.gateways or ((f"https://{self.domain}",) if self.domain else ())
+
+    def is_same(self, other: Subscription) -> bool:
+        """Return whether both have the same IPNS name or the same domain."""
+        return any({self.name, self.domain} & {other.name, other.domain})
+
+    def folder(self, home: Path) -> Path:
+        """Return the folder for what a home has read of the index."""
+        return home / "indexes" / "followed" / self.label
 
     def __str__(self) -> str:
-        return self.name + (f"@{'+'.join(self.gateways)}" if self.gateways else "")
+        names = "=".join(filter(None, (self.domain, self.name)))
+        gateways = f"@{'+'.join(self.gateways)}" if self.gateways else ""
+        return (ONLY if self.only else "") + names + gateways
+
+
+def ipns_names(subscriptions: Iterable[str]) -> list[str]:
+    """Return the IPNS names in written subscriptions. Raises UsageError."""
+    return [one.name for one in map(Subscription.parse, subscriptions) if one.name]
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +127,7 @@ def publish_changes(
     records: RecordStore,
     key: PrivateKey,
     now: int,
+    only_changed: bool = False,
 ) -> Publication:
     """Publish the changes since the last head of this key; `now` in nanoseconds since 1970.
 
@@ -110,6 +148,7 @@ def publish_changes(
             now,
             cursor=lambda: reading.cursor,
             above=_known_sequence(records, key),
+            only_changed=only_changed,
         )
         pins.replace(f"index {name}", head.root)
         pins.clear(_temporary_pin(name))

@@ -168,19 +168,21 @@ class Publisher:
         *,
         cursor: Callable[[], str] | None = None,
         above: int = 0,
+        only_changed: bool = False,
     ) -> PublishedHead:
         """Write the changes and sign a head, valid from `now` (nanoseconds since 1970).
 
         Unchanged projects are skipped; without changes the head is only signed again. `cursor` is
         called after each batch, and its result stored in the same transaction. `above` is the
-        highest known sequence: another home with the same key may have published.
+        highest known sequence: another home with the same key may have published. With
+        `only_changed`, an unchanged head is kept until it is due for renewal.
         """
         self._blocks = BufferedBlockstore(self._store)
         steps = iter(changes)
         while True:
             with self._transaction():
                 if not self._step(steps, cursor):
-                    return self._finish(now, above)
+                    return self._finish(now, above, only_changed=only_changed)
 
     def renew(self, now: int, above: int = 0) -> PublishedHead | None:
         """Sign the head again if less than half of its lifetime is left, else return None."""
@@ -224,11 +226,14 @@ class Publisher:
         )
         return link
 
-    def _finish(self, now: int, above: int) -> PublishedHead:
+    def _finish(self, now: int, above: int, *, only_changed: bool) -> PublishedHead:
         """Add pending projects to the root, and sign it."""
         (raw,) = self._row("SELECT root FROM head")
         pending = self._database.execute("SELECT 1 FROM pending LIMIT 1").fetchone()
         if raw is not None and pending is None:
+            head = self.head() if only_changed else None
+            if head is not None and not ipns.republish_due(head.record, now, LIFETIME):
+                return head
             return self._sign(CID(raw), now, above)
         root = self._write_root(CID(raw) if raw is not None else None)
         self._database.execute("DELETE FROM pending")

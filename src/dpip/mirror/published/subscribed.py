@@ -12,6 +12,7 @@ import contextlib
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from itertools import islice
 from typing import TYPE_CHECKING, Protocol, TypeVar
 from urllib.parse import quote, unquote
 
@@ -21,8 +22,9 @@ from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, NotFound, Unavailab
 from dpip.ipfs.unixfs import dag, files
 from dpip.mirror.protocols import PageFilter
 from dpip.mirror.published.tree import JSON_PAGE, PAGE
-from dpip.simple import json_codec, root
+from dpip.simple import html_codec, json_codec, root
 from dpip.simple.client.upstream import Fetched, FileStream, Range, Validators
+from dpip.simple.model import is_valid_name
 from dpip.simple.repository import (
     FileNotFound,
     ProjectNotFound,
@@ -39,12 +41,14 @@ if TYPE_CHECKING:
     from dpip.ipfs.names.ipns import Record
     from dpip.ipfs.names.records import RecordStore
     from dpip.mirror.protocols import PageFetcher
-    from dpip.simple.model import ProjectEntry
+    from dpip.simple.model import File, ProjectEntry
 
 
 T = TypeVar("T")
 READ_AHEAD = 8
 """Blocks of a file that are fetched in parallel."""
+MAX_PAGE = 64 * 2**20
+MAX_PROJECTS = 5_000_000
 SCHEME = "ipfs://"
 
 
@@ -70,33 +74,51 @@ def store_newest_head(heads: RecordStore, name: CID, finder: HeadFinder) -> None
             heads.put(name, raw, time.time_ns())
 
 
-class SubscribedIndex:
+class PublishedIndex:
     """A published index as a PageFetcher and FileFetcher.
 
-    `store` reads missing blocks from the network; `heads` stores the newest record.
+    `store` reads missing blocks from the network. `target` returns the current path of the root,
+    `/ipfs/…`, or None. `label` names the index in messages.
     """
 
-    def __init__(self, name: CID, store: Blockstore, heads: RecordStore) -> None:
-        self.name = name
+    def __init__(self, label: str, store: Blockstore, target: Callable[[], str | None]) -> None:
+        self.label = label
         self._store = store
-        self._heads = heads
+        self._target = target
         self._threads = ThreadPoolExecutor(2 * READ_AHEAD, thread_name_prefix="subscribed")
 
     async def aclose(self) -> None:
         """Cancel running requests."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
-    def head(self) -> Record | None:
-        """Return the newest known head, even if it is expired, or None."""
-        try:
-            return self._heads.get(self.name)
-        except NotFound:
-            return None
+    def root(self) -> CID:
+        """Return the current root directory. Raises NoHead and UpstreamInvalid."""
+        target = self._target()
+        if target is None:
+            raise NoHead(f"no head is known for the index {self.label}")
+        with _map_errors(UpstreamInvalid):
+            return dag.split(target)[0]
 
-    def refresh(self, finder: HeadFinder) -> Record | None:
-        """Look for a newer head and store it; return the newest one."""
-        store_newest_head(self._heads, self.name, finder)
-        return self.head()
+    async def directories(self) -> list[str]:
+        """Return the names of all projects, including those that the root page leaves out."""
+
+        def read() -> list[str]:
+            links = dag.entries(self._store, dag.load(self._store, self.root()))
+            names = [link.name for link in islice(links, MAX_PROJECTS + 1)]
+            if len(names) > MAX_PROJECTS:
+                raise UpstreamInvalid(f"the index has more than {MAX_PROJECTS} projects")
+            return sorted(name for name in names if name != PAGE and is_valid_name(name))
+
+        return await self._run(read)
+
+    async def listed_files(self, name: str) -> list[File]:
+        """Return the files on both pages of a project: nodes read JSON, pip reads HTML."""
+        folder = f"{SCHEME}{self.root()}/{name}"
+        as_json = json_codec.decode_project(await self.read(f"{folder}/{JSON_PAGE}", MAX_PAGE))
+        as_html = html_codec.decode_project(
+            await self.read(f"{folder}/{PAGE}", MAX_PAGE), name=name
+        )
+        return [*as_json.files, *as_html.files]
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a project's page from the current head."""
@@ -105,7 +127,7 @@ class SubscribedIndex:
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the names on the root page."""
         reader = root.HtmlListReader()
-        url = f"{SCHEME}{self._root()}/{PAGE}"
+        url = f"{SCHEME}{self.root()}/{PAGE}"
         async with self.open_file(url) as listing:
             async for chunk in listing.chunks:
                 for entry in reader.feed(chunk):
@@ -151,18 +173,14 @@ class SubscribedIndex:
         data = await self._run(lambda: b"".join(files.read(self._store, cid, start, stop)))
         return Range(data, start, size)
 
-    def _root(self) -> CID:
-        head = self.head()
-        if head is None:
-            raise NoHead(f"no head is known for the index {self.name.encode('k')}")
-        return dag.split(head.value)[0]
-
     def _page(self, name: str, known: Validators | None) -> Fetched:
-        project_root = f"{self._root()}/{name}"
+        project_root = f"{self.root()}/{name}"
         cid = self._resolve(f"{SCHEME}{project_root}/{JSON_PAGE}")
         validators = Validators(etag=f'"{cid}"')
         if known is not None and known.etag == validators.etag:
             return Fetched(None, validators)
+        if files.size(self._store, cid) > MAX_PAGE:
+            raise UpstreamInvalid(f"the page of {name!r} is larger than {MAX_PAGE} bytes")
         raw = b"".join(files.read(self._store, cid))
         # Absolute links use the CID of the project's directory, so that they stay valid if
         # a newer head arrives between the requests for the page and the file.
@@ -205,6 +223,29 @@ class SubscribedIndex:
     async def _run(self, work: Callable[[], T], *, missing: type[DpipError] = FileNotFound) -> T:
         with _map_errors(missing):
             return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+
+
+class SubscribedIndex(PublishedIndex):
+    """The index at the newest record of an IPNS name in `heads`."""
+
+    def __init__(self, name: CID, store: Blockstore, heads: RecordStore) -> None:
+        super().__init__(
+            name.encode("k"), store, lambda: head.value if (head := self.head()) else None
+        )
+        self.name = name
+        self._heads = heads
+
+    def head(self) -> Record | None:
+        """Return the newest known head, even if it is expired, or None."""
+        try:
+            return self._heads.get(self.name)
+        except NotFound:
+            return None
+
+    def refresh(self, finder: HeadFinder) -> Record | None:
+        """Look for a newer head and store it; return the newest one."""
+        store_newest_head(self._heads, self.name, finder)
+        return self.head()
 
 
 @contextlib.contextmanager

@@ -15,6 +15,7 @@ uploaded-after = "2024-01-01T00:00:00Z"   # also: uploaded-before
 status = ["active", "deprecated"]
 changelog = true                  # follow upstream's changelog where it has one
 metadata = { license = "MIT*" }   # rules over core metadata, see `metadata_rules`
+publish = "self"                  # the key under which each sync publishes its changes
 """
 
 from __future__ import annotations
@@ -67,6 +68,7 @@ KINDS: dict[str, type | tuple[type, ...]] = {
     "status": list,
     "metadata": dict,
     "changelog": bool,
+    "publish": str,
 }
 
 
@@ -85,6 +87,7 @@ class MirrorConfig:
     platforms: tuple[str, ...] = ()
     metadata: MetadataRules | None = None
     changelog: bool = True
+    publish: str = ""
 
 
 def parse_config(table: Mapping[str, Any], read_text: Callable[[str], str]) -> MirrorConfig:
@@ -110,6 +113,7 @@ def parse_config(table: Mapping[str, Any], read_text: Callable[[str], str]) -> M
         platforms=tuple(table.get("platforms", ())),
         metadata=parse_rules(table.get("metadata", {})),
         changelog=table.get("changelog", True),
+        publish=table.get("publish", ""),
     )
 
 

@@ -19,7 +19,7 @@ from dpip.ipfs.kubo.rpc import Kubo
 from dpip.ipfs.traverse import difference, walk
 from dpip.ipfs.wrappers import FailoverBlockstore
 from dpip.mirror.files.content_store import mapped
-from dpip.mirror.published.indexes import Subscription
+from dpip.mirror.published.indexes import ipns_names
 from dpip.node.ipfs_content import records
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ class KuboConnection:
 
     def __init__(self, settings: Settings, blocks: Blockstore) -> None:
         self._kubo = client(settings)
-        names = [Subscription.parse(text).name for text in settings.index]
+        names = ipns_names(settings.index)
         self._follower = NameFollower(self._kubo, names, records(settings))
         self._stack = contextlib.ExitStack()
         self._jobs = self._stack.enter_context(jobs(settings))

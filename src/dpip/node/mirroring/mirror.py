@@ -137,7 +137,8 @@ def scope_of(configured: ConfiguredMirror, worklist: SyncQueue) -> MirrorScope:
 
 
 def _scope(configured: ConfiguredMirror, closure: Closure) -> MirrorScope:
-    rules = fingerprint(configured.table, configured.texts, closure)
+    table = {key: value for key, value in configured.table.items() if key != "publish"}
+    rules = fingerprint(table, configured.texts, closure)
     return MirrorScope(configured.selection, closure, rules)
 
 
@@ -282,7 +283,15 @@ async def sync(
     ) as work:
         done = await work.run()
         done.from_peers, done.bytes_saved = savings.total.files, savings.total.saved
-        return done, work.coverage()
+        coverage = work.coverage()
+    if key := read(settings.home).selection.publish:
+        from dpip.node.mirroring.published_index import publish_mirror
+
+        try:
+            await asyncio.to_thread(publish_mirror, settings, key)
+        except DpipError as error:
+            done.problems.append(f"cannot publish the mirror: {error.message}")
+    return done, coverage
 
 
 def unknown_projects(home: Path) -> list[str]:

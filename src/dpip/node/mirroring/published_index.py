@@ -1,0 +1,189 @@
+"""Publish the index of a home, and compare anybody's published index with upstream."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any
+
+from dpip.errors import DpipError, UsageError
+from dpip.ipfs.errors import NotFound
+from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror.check.differences import Difference
+from dpip.mirror.files.content_store import mapped, opened
+from dpip.mirror.published.indexes import Subscription, publish_changes
+from dpip.mirror.published.publish import LIFETIME
+from dpip.mirror.published.subscribed import NoHead, PublishedIndex
+from dpip.node import ipfs_content
+from dpip.node.background import kubo, refresh_heads
+from dpip.node.followed_indexes import open_followed_indexes
+from dpip.node.routes import routes_of
+from dpip.node.stores import saved_index_url
+from dpip.node.upstream import ConfiguredUpstream
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from dpip.ipfs.names.keys import PrivateKey
+    from dpip.mirror.protocols import PageFetcher
+    from dpip.mirror.published.indexes import Publication
+    from dpip.settings import Settings
+    from dpip.simple.model import File
+
+WORKERS = 6
+
+
+def publish(settings: Settings, key: PrivateKey, *, only_changed: bool = False) -> Publication:
+    """Publish the stored packages. With `only_changed`, an unchanged index keeps its head."""
+    with (
+        opened(settings.home) as archives,
+        contextlib.closing(Catalog(settings.home / "catalog.sqlite3")) as catalog,
+    ):
+        done = publish_changes(
+            home=settings.home,
+            catalog=catalog,
+            archives=archives,
+            records=ipfs_content.records(settings),
+            key=key,
+            now=time.time_ns(),
+            only_changed=only_changed,
+        )
+    if kubo.is_chosen(settings):
+        with kubo.jobs(settings) as queue:
+            kubo.queue_head(queue, key.name.encode("k"), done.head)
+    return done
+
+
+def publish_mirror(settings: Settings, key_name: str) -> None:
+    """Publish what a sync has changed. The key is created at the first time."""
+    keys = ipfs_content.keys(settings)
+    with mapped():
+        try:
+            key = keys.find(key_name)
+        except NotFound:
+            if key_name.startswith("k51"):
+                raise
+            key = keys.generate(key_name)
+    publish(settings, key, only_changed=True)
+
+
+def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:
+    """Return the name of a key and its head, with the age in seconds; None if it has no head."""
+    with mapped():
+        try:
+            name = ipfs_content.keys(settings).find(key_name).name
+            head = ipfs_content.records(settings).get(name)
+        except NotFound:
+            return None
+    age = max(0, time.time_ns() - head.expires + LIFETIME) // 10**9
+    return {"name": name.encode("k"), "root": head.value, "sequence": head.sequence, "age": age}
+
+
+@dataclass(slots=True)
+class IndexComparison:
+    """A published index compared with upstream.
+
+    `missing` counts upstream's files of the same projects that the index lacks; `missing_files`
+    lists them unless it is None. `problems` are what could not be compared.
+    """
+
+    index: str
+    root: str
+    total: int
+    missing_files: list[str] | None = None
+    projects: int = 0
+    files: int = 0
+    missing: int = 0
+    differences: list[Difference] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+
+    def add(self, project: str, listed: Iterable[File], upstream: Iterable[File]) -> None:
+        """Compare the files of a project."""
+        ours = dict.fromkeys((file.filename, file.sha256) for file in listed)
+        theirs = {file.filename: file.sha256 for file in upstream}
+        for name, sha256 in ours:
+            found = Difference("different", project, name, sha256, theirs.get(name), None)
+            if name not in theirs:
+                self.differences.append(replace(found, kind="extra", detail="not listed upstream"))
+            elif theirs[name] is None:
+                self.problems.append(f"{name}: upstream gives no SHA-256")
+            elif theirs[name] != sha256:
+                self.differences.append(replace(found, detail="the hashes disagree"))
+        names = {name for name, _ in ours}
+        self.projects += 1
+        self.files += len(names)
+        self.missing += len(theirs.keys() - names)
+        if self.missing_files is not None:
+            self.missing_files += sorted(theirs.keys() - names)
+
+
+async def compare(
+    settings: Settings,
+    text: str,
+    names: Sequence[str],
+    *,
+    complete: bool,
+    progress: Callable[[IndexComparison], object],
+) -> IndexComparison:
+    """Compare some or all projects at the newest head of an index, without following it."""
+    if settings.offline:
+        raise UsageError("an index cannot be compared with upstream offline")
+    async with contextlib.AsyncExitStack() as stack:
+        index = await _open_newest(settings, Subscription.parse(text), stack)
+        with contextlib.closing(Catalog(settings.home / "catalog.sqlite3")) as catalog:
+            routes, url = routes_of(settings.home, catalog), saved_index_url(settings, catalog)
+        upstream = ConfiguredUpstream(replace(settings, index_url=url))
+        stack.push_async_callback(upstream.aclose)
+        names = names or await index.directories()
+        report = IndexComparison(index.label, str(index.root()), len(names))
+        report.missing_files = [] if complete else None
+        waiting = iter(names)
+
+        async def work() -> None:
+            for name in waiting:
+                if routes.source_of(name) != DEFAULT_SOURCE:
+                    report.problems.append(f"{name}: private or routed, so upstream was not asked")
+                    continue
+                try:
+                    report.add(name, await index.listed_files(name), await _files(upstream, name))
+                except DpipError as error:
+                    report.problems.append(f"{name}: {error.message}")
+                progress(report)
+
+        await asyncio.gather(*(work() for _ in range(WORKERS)))
+    report.differences.sort(key=lambda one: (one.project, one.filename))
+    return report
+
+
+async def _open_newest(
+    settings: Settings, wanted: Subscription, stack: contextlib.AsyncExitStack
+) -> PublishedIndex:
+    """Open an index at its newest head. It stays at that head, whatever is published later."""
+    if not wanted.gateways:
+        followed = [one for one in map(Subscription.parse, settings.index) if one.is_same(wanted)]
+        wanted = replace(wanted, gateways=followed[0].gateways if followed else ())
+    blocks = stack.enter_context(ipfs_content.opened(settings))
+    settings = replace(settings, index=(str(refresh_heads.with_key(settings, wanted)),))
+    following = open_followed_indexes(settings, blocks, lambda _: ())
+    stack.push_async_callback(following.aclose)
+    await following.refresh()
+    try:
+        root = following.indexes[0].root()
+    except NoHead as error:
+        hint = f"name a running gateway that has the index: {wanted.label}@URL"
+        raise NoHead(error.message, hint=hint) from None
+    index = PublishedIndex(wanted.label, following.blocks, lambda: f"/ipfs/{root}")
+    stack.push_async_callback(index.aclose)
+    return index
+
+
+async def _files(upstream: PageFetcher, name: str) -> Sequence[File]:
+    try:
+        page = (await upstream.fetch(name)).project
+    except ProjectNotFound:
+        return ()
+    return page.files if page else ()
