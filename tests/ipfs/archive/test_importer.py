@@ -9,6 +9,7 @@ import zlib
 
 import pytest
 from tests.ipfs.archive import made
+from zlib_ng import zlib_ng
 
 from dpip.ipfs.archive import content, recipe
 from dpip.ipfs.archive.importer import take_apart
@@ -149,6 +150,19 @@ def test_rebuild_detects_a_changed_encoder(
     monkeypatch.delitem(encoders.ALL, "zlib:6")
     with pytest.raises(Unavailable, match="zlib:6"):
         rebuild(store.get, imported.cid, lambda piece: None)
+
+
+@pytest.mark.process
+def test_archives_written_by_zlib_ng_are_taken_apart(monkeypatch: pytest.MonkeyPatch) -> None:
+    package = {**made.PACKAGE, "long.txt": made.text(1, 600_000)}
+    with monkeypatch.context() as patched:
+        patched.setattr(zlib, "compressobj", zlib_ng.compressobj)
+        patched.setattr(zlib, "compress", zlib_ng.compress)
+        archives = {"zlib-ng:9": made.sdist(package), "zlib-ng:6": made.wheel(package, level=6)}
+    for encoder, archive in archives.items():
+        store, imported = made.round_trip(archive)
+        assert encoder in read_about(store.get, imported.cid).encoders
+        assert imported.compressed_size == 0
 
 
 def test_recipe_has_size_and_hash() -> None:

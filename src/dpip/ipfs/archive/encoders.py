@@ -3,8 +3,8 @@
 The DEFLATE standard defines how to read a stream, not how to write one, so the output depends on
 the program and level. A recipe names the encoder of each stream. Nearly all archives made by Python
 can be reproduced with zlib at level 6 (wheels) or 9 (sdists). GNU gzip finds the same matches as
-zlib but splits blocks differently, so large `.gz` files need that program. Streams of other
-encoders (Rust, zlib-ng) are stored compressed.
+zlib but splits blocks differently, so large `.gz` files need that program. Some Python builds
+(Fedora, Windows) use zlib-ng. Streams of other encoders, such as Rust's, are stored compressed.
 
 An encoder is used only if it reproduced the stream when the archive was imported, and a rebuilt
 archive is valid only if its SHA-256 is right. `probe` detects that an encoder on this machine has
@@ -74,6 +74,28 @@ class Zlib:
 
 
 @dataclass(frozen=True, slots=True)
+class ZlibNg:
+    """The zlib-ng library, which finds other matches than zlib."""
+
+    level: int
+
+    @property
+    def name(self) -> str:
+        """Family and level."""
+        return f"zlib-ng:{self.level}"
+
+    def encode(self, content: memoryview) -> Iterator[bytes]:
+        """Yield the compressed stream of `content`."""
+        from zlib_ng import zlib_ng
+
+        deflater = zlib_ng.compressobj(self.level, zlib.DEFLATED, -zlib.MAX_WBITS)
+        for at in range(0, len(content), PIECE):
+            if piece := deflater.compress(content[at : at + PIECE]):
+                yield piece
+        yield deflater.flush()
+
+
+@dataclass(frozen=True, slots=True)
 class GnuGzip:
     """The GNU gzip program on this machine."""
 
@@ -107,9 +129,10 @@ def _gnu_gzip() -> str | None:
 
 LEVELS = (6, 9, 1, 2, 3, 4, 5, 7, 8)
 ZLIB = tuple(Zlib(level) for level in LEVELS)
+ZLIB_NG = (ZlibNg(9), ZlibNg(6))
 UNUSUAL = (Zlib(6, 9), Zlib(9, 9), Zlib(9, 8, zlib.Z_FILTERED), Zlib(0))
 GNU_GZIP = tuple(GnuGzip(level) for level in (6, 9, 1))
-_EVERY: tuple[Encoder, ...] = (*ZLIB, *UNUSUAL, *GNU_GZIP)
+_EVERY: tuple[Encoder, ...] = (*ZLIB, *ZLIB_NG, *UNUSUAL, *GNU_GZIP)
 ALL: dict[str, Encoder] = {one.name: one for one in _EVERY}
 """All encoders by name."""
 
@@ -190,7 +213,7 @@ class Search:
         usual: Iterable[Encoder] = ZLIB
         if kind == "gzip" and large:
             usual = (*ZLIB[:2], *GNU_GZIP, *ZLIB[2:])
-        for encoder in (*usual, *UNUSUAL):
+        for encoder in (*usual, *ZLIB_NG, *UNUSUAL):
             if encoder is not last:
                 yield encoder
 
@@ -208,7 +231,7 @@ def reproduces(encoder: Encoder, content: memoryview, stream: memoryview) -> boo
 def _begins(encoder: Encoder, content: memoryview, stream: memoryview) -> bool:
     """Return whether the encoder reproduces the start of `stream`."""
     # External programs write nothing before they have read all data, so they only get a part.
-    sample = content if isinstance(encoder, Zlib) else content[:PROBE]
+    sample = content[:PROBE] if isinstance(encoder, GnuGzip) else content
     written = bytearray()
     for piece in encoder.encode(sample):
         written += piece
