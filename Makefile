@@ -59,6 +59,14 @@ test-slow: $(STAMP)
 	$(BIN)/python -m pytest -q -m slow $(SOAK)
 	cd koinode && ../$(BIN)/python -m pytest -n auto -q -m slow
 
+# koinode as its users get it: installed into an empty environment, and tested without dpip or src/.
+.PHONY: test-koinode-alone
+test-koinode-alone:
+	work=$$(mktemp -d) && trap 'rm -rf "$$work"' EXIT && \
+	cp -R koinode "$$work" && $(PYTHON) -m venv "$$work/venv" && cd "$$work/koinode" && \
+	../venv/bin/python -m pip install --quiet --no-compile '.[config,test]' && rm -rf src build && \
+	../venv/bin/python -m pytest -q
+
 test-outside: $(STAMP)
 	$(BIN)/python -m pytest -q -m outside
 

@@ -231,7 +231,7 @@ def bench_ingest(rounds: int) -> list[Row]:
                 scale = 4 if release == OURS else 1
                 found.append(ingested(node, events * scale, size, connections))
                 node.stop()
-        rows += ingest_rows(what, seen[OURS], seen[PEER], "" if connections > 1 else "≥ 10")
+        rows += ingest_rows(what, seen[OURS], seen[PEER], "" if connections > 1 else "≥ 5")
     return rows
 
 

@@ -39,8 +39,8 @@ from koinode.config import (
     PollerConfig,
     ServerConfig,
 )
-from koinode.core import FullNode, PartialNode
-from koinode.errors import InvalidNode
+from koinode.core import Coordinator, FullNode, PartialNode
+from koinode.errors import AlreadyRunning, InvalidConfig, InvalidNode
 from koinode.infra import CompType, depends_on, provides
 from koinode.nodes import component
 from koinode.processor.default_handlers import coordinator_handlers
@@ -79,6 +79,11 @@ def nodes() -> Iterator[ExitStack]:
     """Closes the nodes whose `close` a test pushes."""
     with ExitStack() as stack:
         yield stack
+
+
+def configure(root: Path, text: str) -> Path:
+    (root / "config.yaml").write_text(text)
+    return root
 
 
 def made(nodes: ExitStack, kind: type[Any], root: Path, **first_contact: Any) -> Any:
@@ -447,3 +452,50 @@ def test_the_password_of_the_key_comes_from_the_environment(
     node.config.save_to_yaml()
     assert b"ENCRYPTED" in (tmp_path / "priv_key.pem").read_bytes()
     assert "secret" not in (tmp_path / "config.yaml").read_text("utf-8")
+
+
+def test_a_directory_runs_one_node_at_a_time(nodes: ExitStack, tmp_path: Path) -> None:
+    first = made(nodes, Coordinator, configure(tmp_path, "server: {port: 0}"))
+    first.start()
+    saved = (tmp_path / "config.yaml").read_text()
+    second = made(nodes, Coordinator, tmp_path)
+    with pytest.raises(AlreadyRunning):
+        second.start()
+    assert (tmp_path / "config.yaml").read_text() == saved
+    first.stop()
+    second.start()
+
+
+def test_the_configured_path_is_served(nodes: ExitStack, tmp_path: Path) -> None:
+    node = made(nodes, Coordinator, configure(tmp_path, "server: {port: 0, path: /hub}"))
+    node.start()
+    with urllib.request.urlopen(f"{node.identity.profile.base_url}/node") as response:
+        assert str(node.identity.rid) in response.read().decode()
+
+
+def test_responses_are_not_delayed(nodes: ExitStack, tmp_path: Path) -> None:
+    node = made(nodes, Coordinator, configure(tmp_path, "server: {port: 0}"))
+    with node.server._listen() as listener, socket.create_connection(listener.getsockname()):
+        accepted = nodes.enter_context(listener.accept()[0])
+        assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+
+
+def test_a_stale_base_url_causes_a_warning(
+    nodes: ExitStack, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    node = made(nodes, Coordinator, tmp_path)
+    node.config.server.port = 0
+    node.start()
+    assert "peers will connect to http://127.0.0.1:8080/koi-net" in caplog.text
+
+
+def test_unknown_settings_stay_in_the_file(nodes: ExitStack, tmp_path: Path) -> None:
+    made(nodes, Coordinator, configure(tmp_path, "server: {port: 0, tls: 1}\nmine: 2")).start()
+    saved = (tmp_path / "config.yaml").read_text()
+    assert "tls: 1" in saved
+    assert "mine: 2" in saved
+
+
+def test_an_invalid_port_is_reported_by_name(tmp_path: Path) -> None:
+    with pytest.raises(InvalidConfig, match=r"config\.yaml: server\.port"):
+        Coordinator(root_dir=configure(tmp_path, "server: {port: 99999}"))

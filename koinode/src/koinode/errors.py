@@ -82,6 +82,12 @@ class UnreadableState(KoiError):
     slug = "unreadable-state"
 
 
+class AlreadyRunning(KoiError):
+    """Another node is running with the same files."""
+
+    slug = "already-running"
+
+
 class QueueFull(KoiError):
     """The queue is full; the sender should retry later."""
 

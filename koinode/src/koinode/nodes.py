@@ -33,6 +33,7 @@ from .errors import InvalidNode
 from .infra import COMPONENT_TYPE, DEPENDS_ON, CompType
 from .node import NodeInterface
 from .processor.default_handlers import STANDARD_HANDLERS, coordinator_handlers, default_handlers
+from .store import RunLock
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -192,6 +193,8 @@ class BaseNode:
         component that depends on a part of the node itself, such as "kobj_worker" or "server",
         starts after the node.
         """
+        if self._started:
+            return
         self.shutdown_signal.clear()
         first, later = self._start_order()
         inbound = [self._parts[name] for name in INBOUND if name in self._parts][-1:]
@@ -202,7 +205,14 @@ class BaseNode:
         pollers = [one for one in inbound if one not in server]
         self.pipeline.install()
         try:
-            for part in (*first, *server, self.node, *pollers, *later):
+            for part in (
+                RunLock(self.node.store.path),
+                *first,
+                *server,
+                self.node,
+                *pollers,
+                *later,
+            ):
                 self._started.append(part)
                 part.start()
         except BaseException:
@@ -210,7 +220,10 @@ class BaseNode:
             raise
         self.config.save_to_yaml()
         self.log.info("%s", self.identity.rid)
-        self.log.info("listening at %s", self.identity.profile.base_url or "no address: polling")
+        if url := self.identity.profile.base_url:
+            self.log.info("listening at %s", url)
+        else:
+            self.log.info("polling for events")
 
     def stop(self) -> None:
         """Stop the started components in reverse order. Queued events stay queued."""

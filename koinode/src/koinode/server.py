@@ -36,6 +36,7 @@ logger = logging.getLogger(__name__)
 LARGEST_BODY = 16 << 20
 MOST_AT_ONCE = 256
 BODY_SECONDS = 30.0
+STOP_SECONDS = 3  # for requests in progress, so that no client can keep a node from stopping
 SMALL_BODY = 64 << 10
 
 NOT_FOUND = Reply(404, b'{"detail":"Not Found"}')
@@ -198,6 +199,7 @@ def server(
     import uvicorn
 
     given: dict[str, Any] = {"log_level": "warning", "access_log": False, "lifespan": "on"}
+    given["timeout_graceful_shutdown"] = STOP_SECONDS
     config = uvicorn.Config(App(node), host=host, port=port, **{**given, **options})
 
     class Server(uvicorn.Server):

@@ -18,11 +18,43 @@ import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from .errors import UnreadableState
+from .errors import AlreadyRunning, UnreadableState
 from .schema import MISSING, VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+
+class RunLock:
+    """Keeps a second node from running on a database, where it would take the first one's events.
+
+    The lock is a transaction on an empty SQLite file: that works on every platform, and the
+    operating system releases it when the process is killed.
+    """
+
+    def __init__(self, database: str) -> None:
+        self._database = database
+        self._connection: sqlite3.Connection | None = None
+
+    def start(self) -> None:
+        """Take the lock; raise AlreadyRunning or UnreadableState."""
+        path = f"{self._database}.lock"
+        try:
+            self._connection = sqlite3.connect(path, timeout=0, check_same_thread=False)
+            self._connection.executescript("PRAGMA journal_mode=OFF; BEGIN EXCLUSIVE")
+        except sqlite3.Error as error:
+            self.stop()
+            if error.sqlite_errorcode != sqlite3.SQLITE_BUSY:
+                raise UnreadableState(f"{path}: {error}") from None
+            raise AlreadyRunning(
+                f"another node is using {self._database}; stop it, or use another directory"
+            ) from None
+
+    def stop(self) -> None:
+        """Release the lock."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
 
 
 class Change:

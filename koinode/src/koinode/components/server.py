@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from ..errors import InvalidConfig
 from ..processor.knowledge_object import KnowledgeSource
 from ..protocol.consts import PREFIX
+from ..server import STOP_SECONDS
 from ..server import app as protocol_app
 from .interfaces import ThreadedComponent
 
@@ -57,7 +58,8 @@ class NodeServer(ThreadedComponent):
 
     def application(self) -> Any:
         """Return the ASGI application that is served."""
-        protocol = protocol_app(self.node, lifespan=False)
+        prefix = (self.config.server.path or PREFIX).rstrip("/")
+        protocol = protocol_app(self.node, prefix=prefix, lifespan=False)
         if "router" in vars(self):
             self.app.include_router(self.router)
         if "app" not in vars(self):
@@ -71,6 +73,7 @@ class NodeServer(ThreadedComponent):
 
         listener = self._listen()
         options: dict[str, Any] = {"lifespan": "off", "log_config": None, "access_log": False}
+        options["timeout_graceful_shutdown"] = STOP_SECONDS
         self.server = uvicorn.Server(uvicorn.Config(self.application(), **options))
         self._listener = listener
         super().start()
@@ -96,15 +99,28 @@ class NodeServer(ThreadedComponent):
         profile = self.config.koi_net.node_profile
         derived = profile.base_url == server.url
         wanted = server.port
-        for port in range(wanted, wanted + MOST_PORTS if derived else wanted + 1):
+        if not derived and (profile.base_url or "").startswith(f"http://{server.host}:"):
+            # The first start writes base_url into the file, where it outlives a change of the port.
+            self.log.warning(
+                "this node listens at %s, but peers will connect to %s; unless that is a proxy,"
+                " remove koi_net.node_profile.base_url from config.yaml",
+                server.url,
+                profile.base_url,
+            )
+        family = socket.AF_INET6 if ":" in server.host else socket.AF_INET
+        for port in range(wanted, min(wanted + (MOST_PORTS if derived else 1), 1 << 16)):
             try:
-                listener = socket.create_server((server.host, port), backlog=2048)
+                listener = socket.create_server((server.host, port), family=family, backlog=2048)
             except OSError as error:
                 problem = error
                 continue
+            # Connections inherit this. asyncio does not set it on sockets from create_server, and
+            # without it every response waits 40 ms for the acknowledgement of its headers.
+            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             server.port = listener.getsockname()[1]
             if server.port != wanted:
-                self.log.info("port %d is taken, using %d", wanted, server.port)
+                if wanted:
+                    self.log.info("port %d is taken, using %d", wanted, server.port)
                 profile.base_url = self.node.identity.profile.base_url = server.url
             return listener
         raise InvalidConfig(f"cannot listen on {server.host}:{wanted}: {problem}")

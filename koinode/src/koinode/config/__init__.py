@@ -58,19 +58,20 @@ class ServerConfig(BaseModel):
     """The address of the web server; set `base_url` if there is a proxy in front of it."""
 
     host: str = "127.0.0.1"
-    port: int = 8000
+    port: int = Field(default=8000, ge=0, le=65535)
     path: str | None = "/koi-net"
 
     @property
     def url(self) -> str:
         """The base URL of the protocol's endpoints."""
-        return f"http://{self.host}:{self.port}{self.path or ''}"
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"http://{host}:{self.port}{self.path or ''}"
 
 
 class PollerConfig(BaseModel):
     """The polling interval of a partial node, in seconds."""
 
-    polling_interval: float = 5
+    polling_interval: float = Field(default=5, ge=0)
 
 
 class NodeContact(BaseModel):
@@ -197,7 +198,7 @@ class BaseNodeConfig(BaseModel):
         path = self._file_path
         held = yaml.load(path.read_text("utf-8")) if path.exists() else None
         if isinstance(held, dict):
-            _update(held, data)
+            _update(held, data, self)
             data = held
         text = StringIO()
         yaml.dump(data, text)
@@ -262,13 +263,18 @@ class NodeConfig(FullNodeConfig):
         return config
 
 
-def _update(held: dict[str, Any], data: dict[str, Any]) -> None:
-    """Copy values into a loaded document in place, which keeps its comments."""
-    for key in [key for key in held if key not in data and key != "env"]:
-        del held[key]
+def _update(held: dict[str, Any], data: dict[str, Any], section: object) -> None:
+    """Copy values into a loaded document in place, which keeps its comments.
+
+    `data` is the dump of `section`. A key that a model lacks is an unknown setting, and stays in
+    the file; a key that a dict lacks was removed by the program.
+    """
+    if not isinstance(section, BaseModel):
+        for key in [key for key in held if key not in data]:
+            del held[key]
     for key, value in data.items():
         if isinstance(value, dict) and isinstance(held.get(key), dict):
-            _update(held[key], value)
+            _update(held[key], value, getattr(section, key, None))
         elif key not in held or held[key] != value:
             held[key] = value
 
