@@ -51,6 +51,11 @@ FAILURE_SECONDS = 0.5
 MOST_FETCHES = 10_000
 """The number of objects whose missing parts are being fetched; further ones are dropped."""
 GATHER_SECONDS = 0.002  # one wake-up and one commit for a burst of events
+STREAM_SECONDS = 0.025
+"""Replaces GATHER_SECONDS while events keep arriving. Whenever the worker runs, it competes with
+the server for the database and the interpreter, so fewer and longer runs are cheaper."""
+STREAM_EVENTS = 8
+"""The number of objects, with no idle time of STREAM_SECONDS between them, that make a stream."""
 _STANDARD = frozenset(id(handler) for handler in STANDARD_HANDLERS)
 
 
@@ -298,6 +303,7 @@ class ProcessorInterface:
         if use_kobj_processor_thread:
             self.worker_thread = self._worker()
         self._changed = threading.Condition()
+        self._flush_requested = threading.Event()
         self._turn = threading.RLock()
         self._returned: deque[tuple[_Job, Any]] = deque()
         self._aside: dict[RID, deque[Item]] = {}
@@ -416,6 +422,7 @@ class ProcessorInterface:
         if self._busy_thread == threading.get_ident():
             return
         if self._working:
+            self._flush_requested.set()
             with self._changed:
                 self._changed.wait_for(lambda: self._inbox.size == 0 or self._stopping, timeout)
             return
@@ -441,6 +448,7 @@ class ProcessorInterface:
             self._commit()
 
     def _work(self) -> None:
+        streak = 0
         while not self._stopping:
             try:
                 with self._turn:
@@ -453,12 +461,22 @@ class ProcessorInterface:
                 self.problem = str(error) or type(error).__name__
                 time.sleep(FAILURE_SECONDS)
                 busy = False
-            if not busy:
-                with self._changed:
-                    if not self._returned and not self._inbox.waiting and not self._stopping:
-                        self._changed.notify_all()
-                        self._changed.wait(1.0)
-                time.sleep(GATHER_SECONDS)
+            if busy:
+                streak += 1
+                continue
+            if self._wait_for_work() > STREAM_SECONDS:
+                streak = 0
+            self._flush_requested.wait(GATHER_SECONDS if streak < STREAM_EVENTS else STREAM_SECONDS)
+            self._flush_requested.clear()
+
+    def _wait_for_work(self) -> float:
+        """Wait up to a second for an object to process; return the seconds waited."""
+        started = time.monotonic()
+        with self._changed:
+            if not self._returned and not self._inbox.waiting and not self._stopping:
+                self._changed.notify_all()
+                self._changed.wait(1.0)
+        return time.monotonic() - started
 
     def _wait_for_returned(self) -> bool:
         """Wait for responses of other nodes; return whether there is work to do."""
