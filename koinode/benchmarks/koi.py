@@ -106,7 +106,7 @@ def listings(node: Node) -> Iterator[tuple[str, Callable[[], float]]]:
 
 
 def fan_out(node: Node, count: int, kind: str) -> float:
-    """Return the seconds until `count` subscribers have heard of a new node."""
+    """Return the seconds until `count` subscribers have received a new node."""
     crowd = Crowd(count)
     if kind == "POLL":
         crowd.peers = [raw.Peer(name=f"p{n}") for n in range(count)]
@@ -120,7 +120,7 @@ def fan_out(node: Node, count: int, kind: str) -> float:
 
 
 def subscribe(node: Node, peers: list[raw.Peer], kind: str) -> None:
-    """Introduce everybody first, so that nobody is told of the others; then ask for nodes."""
+    """Introduce all peers before any subscribes, so that the introductions cause no events."""
     for peer in peers:
         peer.broadcast(node.url, node.rid, peer.introduction())
     for peer in peers:
@@ -283,7 +283,7 @@ def bench_million(count: int) -> None:
 
 
 def bench_fan_out(counts: tuple[int, ...]) -> list[Row]:
-    """Milliseconds until every subscriber has heard of one new node."""
+    """Milliseconds until every subscriber has received one new node."""
     rows = []
     for kind in ("POLL", "WEBHOOK"):
         for count in counts:

@@ -88,7 +88,7 @@ def _answered(one: socket.socket) -> None:
 
 
 def main() -> None:
-    """Do what the module says."""
+    """Send the requests and print the timings."""
     host, port, connections = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
     requests = read(sys.stdin.buffer.read())
     before = time.process_time()

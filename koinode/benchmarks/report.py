@@ -1,4 +1,4 @@
-"""How every benchmark here speaks: ours, the peer's, the ratio, the budget.
+"""The result table of a benchmark: both measurements, their ratio and the budget.
 
 Machines are noisy, so a benchmark alternates the runs of ours and of the peer, quotes
 medians, and states ratios. `print_rows` writes a Markdown table to standard output.

@@ -1,4 +1,4 @@
-"""A coordinator: the node that others contact first, and learn of each other from."""
+"""A coordinator: the node that others contact first, to discover each other."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A full node behind routes of your own, with FastAPI: a place to start from.
+"""Template for a full node with custom FastAPI routes.
 
-It speaks protocol 1.0. For the signed wire, and for speed, let `koinode.server` be the
+It speaks protocol 1.0. For signed messages, and for speed, let `koinode.server` be the
 server: see the coordinator example.
 """
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """Where a node lives, what it is called, and whom it contacts first."""
+    """The name, directory, port and first contact of a node."""
 
     name: str
     home: Path
@@ -48,7 +48,7 @@ def parse(name: str, *, port: int = 8000, first_contact: str | None = None) -> O
 
 
 def made(make: Callable[[Options], NodeInterface], options: Options) -> NodeInterface:
-    """Return the node, or end the program and say in one line why there is none."""
+    """Return the node, or exit with a one-line error message."""
     try:
         return make(options)
     except KoiError as error:
@@ -57,11 +57,11 @@ def made(make: Callable[[Options], NodeInterface], options: Options) -> NodeInte
 
 def _name(text: str) -> str:
     if not text or "+" in text:
-        raise argparse.ArgumentTypeError("a name is text without '+'")
+        raise argparse.ArgumentTypeError("the name must not be empty or contain '+'")
     return KoiNetNode(text, "0").name
 
 
 def _port(text: str) -> int:
     if not text.isdecimal() or not 0 < int(text) < 65536:
-        raise argparse.ArgumentTypeError("a port is a number from 1 to 65535")
+        raise argparse.ArgumentTypeError("the port must be a number from 1 to 65535")
     return int(text)

@@ -1,4 +1,4 @@
-"""A partial node: a place to start from."""
+"""Template for a partial node."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A full node behind routes of your own, with FastAPI, on both wires: a place to start from.
+"""Template for a full node with custom FastAPI routes, for plain and signed messages.
 
-Where nothing of your own happens in the routes, `app.mount("/koi-net", server.app(node))` does
+If the routes need no custom code, `app.mount("/koi-net", server.app(node))` does
 the same in one line, and faster.
 """
 
@@ -99,7 +99,7 @@ async def fetch_bundles(http: Request) -> Response:
 
 @routes.get("/node")
 async def who_is_here() -> Response:
-    """Say who this node is, so that nodes of this library need only its URL."""
+    """Return this node's bundle, so that nodes of this library need only its URL."""
     return answered(node.identity.bundle.to_json())
 
 

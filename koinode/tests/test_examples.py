@@ -64,12 +64,12 @@ def test_a_coordinator_and_a_partial_node(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [
-        (["--port", "99999"], "a port is a number from 1 to 65535"),
-        (["--port", "-1"], "a port is a number from 1 to 65535"),
-        (["--name", "a+b"], "a name is text without '+'"),
-        (["--name", ""], "a name is text without '+'"),
+        (["--port", "99999"], "the port must be a number from 1 to 65535"),
+        (["--port", "-1"], "the port must be a number from 1 to 65535"),
+        (["--name", "a+b"], "the name must not be empty or contain '+'"),
+        (["--name", ""], "the name must not be empty or contain '+'"),
         (["--first-contact", "nonsense"], "not the base URL of a node: 'nonsense'"),
-        (["--first-contact", "orn:koi-net.node:a+b"], "a first contact is URL or RID@URL"),
+        (["--first-contact", "orn:koi-net.node:a+b"], "the first contact must be URL or RID@URL"),
         (["--home", "/dev/null/x"], "argument --home"),
     ],
 )

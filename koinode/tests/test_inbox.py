@@ -119,14 +119,14 @@ def test_a_header_that_is_no_number_counts_for_nothing(text: str) -> None:
 
 
 def test_the_oldest_signatures_are_dropped(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "MOST_SEEN", 20)
+    monkeypatch.setattr(module, "MAX_SEEN", 20)
     for number in range(40):
         assert queue.inbox.accept_token(b"%016d" % number)
     assert queue.store.row("SELECT count(*) FROM seen")[0] <= 20
 
 
 def test_one_sender_cannot_fill_the_queue(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "MOST_OF_ONE_SENDER", 2)
+    monkeypatch.setattr(module, "MAX_PER_SENDER", 2)
     objects = [KnowledgeObject(RID.from_string("orn:a.b:c"), sender=KoiNetNode("x", "1"))]
     queue.inbox.add(objects * 2)
     with pytest.raises(QueueFull):
@@ -138,7 +138,7 @@ def test_one_sender_cannot_fill_the_queue(queue: Queue, monkeypatch: pytest.Monk
 
 
 def test_strangers_share_one_quota(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "MOST_OF_STRANGERS", 100)
+    monkeypatch.setattr(module, "MAX_UNTRUSTED_BYTES", 100)
     friend = KoiNetNode("x", "1")
     queue.inbox.is_stranger = lambda sender: sender != friend
     queue.add("a", "b", "c")

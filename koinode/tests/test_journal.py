@@ -111,7 +111,7 @@ def test_a_disowned_cursor_means_nothing() -> None:
     journal = Journal(Store(":memory:"))
     cursor = start(journal)
     assert journal.page(cursor).known
-    journal.disown()
+    journal.invalidate_cursors()
     assert not journal.page(cursor).known
 
 

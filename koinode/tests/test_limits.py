@@ -30,7 +30,7 @@ def test_a_full_queue_sends_senders_away(tmp_path: Path, monkeypatch: pytest.Mon
         url, rid = str(node.identity.profile.base_url), str(node.identity.rid)
         assert peer.broadcast(url, rid, peer.introduction()).status == 200
         until(lambda: node.cache.exists(RID.from_string(peer.rid)))
-        monkeypatch.setattr(inbox, "MOST_QUEUED", -1)
+        monkeypatch.setattr(inbox, "MAX_QUEUED", -1)
         event = raw.event("NEW", "orn:test.note:1", {"v": 1})
         busy = peer.broadcast(url, rid, [event])
         assert (busy.status, busy.headers["retry-after"]) == (503, "5")
@@ -41,7 +41,7 @@ def test_a_full_queue_sends_senders_away(tmp_path: Path, monkeypatch: pytest.Mon
 
 def test_a_full_database_takes_nothing_new(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What is known may still change, and what this node says itself is always kept."""
-    monkeypatch.setattr(interface, "LOOK_EVERY", 1)
+    monkeypatch.setattr(interface, "CHECK_EVERY", 1)
     node = make(tmp_path / "node", most_bytes=1)
     node.start()
     known, own, new = note(1), note(2), note(3)
@@ -58,7 +58,7 @@ def test_a_full_database_takes_nothing_new(tmp_path: Path, monkeypatch: pytest.M
 
 def test_a_lane_keeps_the_newest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that never polls again costs a bounded amount, and loses what is oldest."""
-    monkeypatch.setattr(outboxes, "MOST_PER_LANE", 500)
+    monkeypatch.setattr(outboxes, "MAX_PER_LANE", 500)
     store = Store(tmp_path / "x.sqlite3")
     outbox = outboxes.Outbox(store)
     event = Event.from_rid(EventType.FORGET, PEER).signed_form()

@@ -81,7 +81,7 @@ def test_a_message_that_waited_counts_only_once(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("place", "spool"),
     [("3 16 0", b"rubbish" * 100), (None, HEADER + body(1, "ab"))],
-    ids=["damaged", "of a database that is gone"],
+    ids=["damaged", "of a database that no longer exists"],
 )
 def test_a_file_that_cannot_be_used_is_named_and_kept(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, place: str | None, spool: bytes

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from importlib.resources import files
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -10,7 +11,6 @@ from hypothesis import HealthCheck, settings
 from schemathesis import Case
 from schemathesis import checks as check
 from tests.interop.child import OURS, Child
-from tests.interop.peers import ROOT
 from tests.interop.subjects import Subject
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ CHECKS = [
     check.response_headers_conformance,
     check.unsupported_method,
 ]
-schema = schemathesis.openapi.from_path(ROOT / "src" / "koinode" / "openapi.json")
+schema = schemathesis.openapi.from_path(str(files("koinode") / "openapi.json"))
 
 
 @pytest.fixture(scope="module")

@@ -97,7 +97,7 @@ def test_an_edge_does_not_become_one_between_others(node: NodeInterface) -> None
     for ends in ((A, C), (A, B)):
         profile = EdgeProfile(*ends, EdgeType.WEBHOOK, EdgeStatus.APPROVED, [NOTE])
         node.graph.apply(rid, to_plain(profile), told_by=C)
-    assert not node.graph.tells(A, B, NOTE)
+    assert not node.graph.delivers(A, B, NOTE)
 
 
 def test_a_promise_counts_and_a_wish_does_not(node: NodeInterface) -> None:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 SOURCE = Path(koinode.__file__).parent
-MOST_MODULES = 12
+MAX_MODULES = 12
 
 
 def modules_until_handled(home: Path) -> Iterator[str]:
@@ -50,4 +50,4 @@ def modules_until_handled(home: Path) -> Iterator[str]:
 
 def test_an_event_reaches_its_handler_through_few_modules(tmp_path: Path) -> None:
     found = list(modules_until_handled(tmp_path))
-    assert len(found) <= MOST_MODULES, found
+    assert len(found) <= MAX_MODULES, found

@@ -16,7 +16,7 @@ from koinode import (
     NodeInterface,
     RIDType,
 )
-from koinode.network.upkeep import DOUBT_PAUSE, LONGEST, SOON
+from koinode.network.upkeep import LONGEST, RECHECK_PAUSE, SOON
 from koinode.protocol.edge import EdgeStatus
 from koinode.testing import Ring
 
@@ -62,7 +62,7 @@ def test_the_author_is_heard_by_who_has_a_note_from_somebody_else(
             write(ring, ring[-1], 2)
         ring.settle()
         for _ in range(2):  # it is asked for at the first, and waited for until the second
-            ring.advance(DOUBT_PAUSE)
+            ring.advance(RECHECK_PAUSE)
             ring.settle()
         assert held(ring) == [None if forgets else {"version": 2}] * 4
 
@@ -214,7 +214,7 @@ def test_a_note_whose_end_was_heard_first_is_forgotten(tmp_path: Path) -> None:
         )
         late.processor.flush_kobj_queue()
         assert late.cache.read(RID_1) is not None
-        ring.advance(DOUBT_PAUSE)
+        ring.advance(RECHECK_PAUSE)
         late.network.runner.turn()  # it asks, and the relay has not heard of the end yet
         gone = Event.from_manifest(EventType.FORGET, note.manifest)
         relay.processor.handle(

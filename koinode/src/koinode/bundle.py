@@ -90,7 +90,7 @@ def in_utc(time: datetime) -> datetime:
     try:
         return time.replace(tzinfo=UTC) if time.tzinfo is None else time.astimezone(UTC)
     except OverflowError:
-        raise InvalidContents("a time beyond the calendar") from None
+        raise InvalidContents("the timestamp is out of range") from None
 
 
 def plain_contents(contents: Any) -> dict[str, Any]:
@@ -98,5 +98,5 @@ def plain_contents(contents: Any) -> dict[str, Any]:
     dumped = contents.model_dump(mode="json") if hasattr(contents, "model_dump") else contents
     found = msgspec.json.decode(wire_form(dumped))
     if not isinstance(found, dict):
-        raise InvalidContents("contents are a JSON object")
+        raise InvalidContents("contents must be a JSON object")
     return found

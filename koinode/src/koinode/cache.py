@@ -15,7 +15,7 @@ import msgspec
 
 from .bundle import Bundle, Manifest
 from .canonical import numberless_form, wire_form
-from .earlier import take_cache
+from .migration import import_cache
 from .model import decode
 from .rid import RID
 from .store import Store
@@ -81,7 +81,7 @@ class Cache:
         self.store = store or Store(self.directory_path / FILE_NAME, sync=sync)
         if store is None:
             try:
-                take_cache(self)
+                import_cache(self)
             except BaseException:
                 # An open transaction would lock the database for the next attempt.
                 self.store.abandon()
@@ -180,7 +180,7 @@ class Tombstones:
     def __init__(self, store: Store) -> None:
         self._store = store
 
-    def bury(
+    def add(
         self, rid: RID, stamp: datetime, *, sender: str = EVERYBODY, later: bool = False
     ) -> None:
         """Reject manifests up to `stamp` from now on.

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 
-def write_whole(path: Path, data: bytes) -> None:
+def write_atomically(path: Path, data: bytes) -> None:
     """Replace a file atomically and flush it to disk; only the owner may read it."""
     import tempfile  # takes a tenth of the import time of this library
 

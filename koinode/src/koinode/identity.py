@@ -11,7 +11,7 @@ import msgspec
 
 from .bundle import Bundle
 from .errors import KoiError, UnreadableKey, UnreadableState
-from .files import write_whole
+from .files import write_atomically
 from .model import decode, to_plain
 from .protocol.node import NodeProfile
 from .rid import KoiNetNode
@@ -95,8 +95,8 @@ class NodeIdentity:
     def _check_key(self, place: Path) -> None:
         if self.rid.id != key_id(self.key.public_text):
             raise UnreadableKey(
-                f"{place} is not the key of {self.rid}: bring that key back, or remove"
-                f" {self.file_path} to be a new node"
+                f"{place} is not the key of {self.rid}: restore that key, or remove"
+                f" {self.file_path} to create a new identity"
             )
 
     def _kept_rid(self) -> KoiNetNode | None:
@@ -118,6 +118,6 @@ class NodeIdentity:
         )
         try:
             if not self.file_path.exists() or self.file_path.read_bytes() != text:
-                write_whole(self.file_path, text)
+                write_atomically(self.file_path, text)
         except OSError as error:
             raise UnreadableState(f"cannot write {self.file_path}: {error}") from None

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 NO_CURSOR = "-"
 ROWS = 500
 """Rows in one page."""
-MOST_ERAS = 1000
+MAX_ERAS = 1000
 _LAST = "(SELECT seq FROM sqlite_sequence WHERE name='bundle')"
 _BEGIN = f"INSERT INTO era (name, first) VALUES (?, {_LAST} + 1)"
 
@@ -73,7 +73,7 @@ class Page(msgspec.Struct, frozen=True):
         """Parse the contents that a peer sent. Raises InvalidContents."""
         found = convert(contents, cls)
         if len(found.changed) + len(found.forgotten) > 10 * ROWS:
-            raise InvalidContents("a page of the journal that is too long")
+            raise InvalidContents("the journal page is too long")
         return found
 
 
@@ -86,10 +86,10 @@ class Journal:
         with store.change() as connection:
             connection.execute(_BEGIN, (self.era,))
             connection.execute(
-                "DELETE FROM era WHERE id <= (SELECT max(id) FROM era) - ?", (MOST_ERAS,)
+                "DELETE FROM era WHERE id <= (SELECT max(id) FROM era) - ?", (MAX_ERAS,)
             )
 
-    def disown(self) -> None:
+    def invalidate_cursors(self) -> None:
         """Invalidate all cursors, because the objects that peers may see have changed."""
         with self._store.change() as connection:
             connection.execute("DELETE FROM era")

@@ -13,7 +13,7 @@ from .identity import NodeIdentity
 from .network.interface import NetworkInterface
 from .network.upkeep import Upkeep
 from .processor.default_handlers import default_handlers, subscribe, types_of_interest
-from .processor.interface import MOST_BYTES, ProcessorInterface
+from .processor.interface import MAX_BYTES, ProcessorInterface
 from .protocol.event import EventType
 from .rid import KoiNetNode
 
@@ -86,7 +86,7 @@ class NodeInterface:
         key_path: str | Path | None = None,
         key_password: str | None = None,
         keyless: bool = False,
-        most_bytes: int = MOST_BYTES,
+        most_bytes: int = MAX_BYTES,
         sync: bool = False,
         clock: Callable[[], datetime] = utc_now,
         transport: Transport | None = None,
@@ -144,7 +144,7 @@ class NodeInterface:
         self.network.upkeep = Upkeep(self)
 
     def start(self) -> None:
-        """Resume the work of the last run; without neighbours, call the first contact."""
+        """Resume the work of the last run; without peers, call the first contact."""
         self.graph.generate()
         self.processor.start()
         self.processor.handle(bundle=self.identity.bundle)

@@ -165,7 +165,9 @@ class BaseNode:
             return self._parts[name]
         factory = factories[name]
         if name in above:
-            raise InvalidNode(f"components need each other: {' -> '.join((*above, name))}")
+            raise InvalidNode(
+                f"circular dependency between components: {' -> '.join((*above, name))}"
+            )
         kind = getattr(factory, COMPONENT_TYPE, None)
         if kind == CompType.OBJECT or not callable(factory):
             self._parts[name] = factory
@@ -268,7 +270,7 @@ class BaseNode:
             if name not in self._custom:
                 return True
             if name in above:
-                raise InvalidNode(f"components start after each other: {' -> '.join(above)}")
+                raise InvalidNode(f"circular start order of components: {' -> '.join(above)}")
             if name not in after:
                 start = getattr(self._parts[name], "start", None)
                 needs = getattr(start, DEPENDS_ON, ())

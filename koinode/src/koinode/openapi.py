@@ -32,7 +32,7 @@ _ENDPOINTS: list[_Endpoint] = [
     (
         consts.BROADCAST_EVENTS_PATH,
         "Broadcast events",
-        "Tell this node what happened elsewhere. Answers null once the events are durable.",
+        "Send events to this node. Returns null once the events are durable.",
         EventsPayload,
         None,
         {"events": []},
@@ -40,7 +40,7 @@ _ENDPOINTS: list[_Endpoint] = [
     (
         consts.POLL_EVENTS_PATH,
         "Poll events",
-        "Take the events queued for the asking node; they stay queued until its next poll.",
+        "Return the events queued for the polling node; they stay queued until its next poll.",
         PollEvents,
         EventsPayload,
         {"rid": _NODE, "limit": 0},
@@ -118,7 +118,7 @@ def _operation(schemas: dict[Any, Any], endpoint: _Endpoint) -> dict[str, Any]:
             "400": _response("The signed message was refused", schemas[ErrorResponse]),
             "413": _response("The body is too large", _DETAIL),
             "422": _response("The body is malformed", _ref("ValidationError")),
-            "503": _response("Too much waits already; come back later", _DETAIL),
+            "503": _response("The queue is full; retry later", _DETAIL),
         },
     }
 
@@ -126,7 +126,7 @@ def _operation(schemas: dict[Any, Any], endpoint: _Endpoint) -> dict[str, Any]:
 def _node(schemas: dict[Any, Any]) -> dict[str, Any]:
     return {
         "operationId": "who_is_there",
-        "summary": "Who is there",
+        "summary": "Identify the node",
         "description": "Return this node's own bundle, so that a URL is enough for first contact. "
         "An addition to the protocol; other libraries answer 404.",
         "responses": {"200": _response("The node's bundle", schemas[Bundle])},

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from .rid import RID
     from .store import Store
 
-MOST_PER_LANE = 100_000
+MAX_PER_LANE = 100_000
 BATCH_EVENTS = 200
 BATCH_BYTES = 1 << 20
 
@@ -55,7 +55,7 @@ class Outbox:
         seq = connection.execute(_NEXT, (target,)).fetchall()[0][0]
         connection.execute("INSERT INTO outbox VALUES (?, ?, ?)", (target, seq, event))
         if seq % 1000 == 0:
-            oldest = (target, seq - MOST_PER_LANE)
+            oldest = (target, seq - MAX_PER_LANE)
             connection.execute("DELETE FROM outbox WHERE target=? AND seq<=?", oldest)
 
     def targets(self) -> list[str]:
@@ -105,7 +105,7 @@ class Outbox:
         A poll confirms the events returned before; if the client reports the last event that it
         `received`, the poll confirms only the events up to that one.
         """
-        most = min(limit, MOST_PER_LANE) if limit > 0 else MOST_PER_LANE
+        most = min(limit, MAX_PER_LANE) if limit > 0 else MAX_PER_LANE
         with self._store.lock:
             handed, _ = self._lane(target)
             confirmed = handed if received is None else received

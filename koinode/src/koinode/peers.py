@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from .rid import RID, KoiNetNode
 
-MOST_PEERS = 10_000
+MAX_PEERS = 10_000
 INTRODUCTION_SECONDS = 10.0
 """The time that a peer may need to process an introduction."""
 
@@ -86,11 +86,11 @@ class Peers:
             found = self._peers.get(name)
             if found is None:
                 found = self._peers[name] = Peer()
-                self._drop_strangers()
+                self._evict()
             return found
 
-    def _drop_strangers(self) -> None:
-        for name in list(self._peers)[: len(self._peers) - MOST_PEERS]:
+    def _evict(self) -> None:
+        for name in list(self._peers)[: len(self._peers) - MAX_PEERS]:
             if self._peers[name].url:
                 self._peers.move_to_end(name)
             else:

@@ -75,7 +75,7 @@ class Responder:
         if self._node.inbox.add(kobjs, token=opened.token, batch=batch):
             self._node.processor.wake()
         else:
-            logger.info("a copy of an earlier message of %s was ignored", opened.sender)
+            logger.info("ignored a duplicate message from %s", opened.sender)
         return ACCEPTED
 
     def answer(self, path: str, body: bytes, headers: Mapping[str, str]) -> Reply:
@@ -149,9 +149,9 @@ def asking(node: NodeInterface, opened: Opened[PollEvents]) -> KoiNetNode:
     if who is None:
         raise MalformedMessage("rid: field required")
     if opened.sender is None and who in node.graph.keyed:
-        raise Refused(ErrorType.InvalidSignature, f"{who} signs what it asks")
+        raise Refused(ErrorType.InvalidSignature, f"{who} must sign its requests")
     if opened.token and not node.inbox.accept_token(opened.token):
-        raise Refused(ErrorType.InvalidSignature, "this poll was answered before")
+        raise Refused(ErrorType.InvalidSignature, "this poll is a replay")
     return who
 
 
@@ -161,7 +161,7 @@ def refusal(error: Exception) -> Reply:
         case Refused():
             return Reply(400, ErrorResponse(ErrorType(error.code)).to_json())
         case QueueFull():
-            return Reply(503, _detail("busy", "too much waits already"), {"retry-after": "5"})
+            return Reply(503, _detail("busy", "the queue is full"), {"retry-after": "5"})
         case MalformedMessage() | ValueError() | RecursionError():
             return Reply(422, _detail("value_error", str(error)))
     # An unexpected error: log the details, but do not send them.

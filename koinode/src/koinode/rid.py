@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from typing import Self
 
 NAMESPACE_SCHEMES = frozenset({"orn", "urn"})
-MOST_DYNAMIC_TYPES = 4096
+MAX_DYNAMIC_TYPES = 4096
 _HEX = frozenset("0123456789abcdef")
 
 _declared: dict[str, RIDType] = {}
@@ -53,7 +53,7 @@ class RIDType(type):
     def from_string(cls, text: str) -> RIDType:
         """Return the type named `scheme` or `scheme:namespace`; raise InvalidRid otherwise."""
         if not isinstance(text, str):
-            raise InvalidRid(f"a RID type is text, not {type(text).__name__}")
+            raise InvalidRid(f"a RID type must be a string, not {type(text).__name__}")
         return _declared.get(text) or _from_rid_lib(text) or _dynamic(text)
 
     @classmethod
@@ -106,7 +106,7 @@ def type_string(scheme: str | None, namespace: str | None) -> str:
     return f"{scheme}:{namespace}" if namespace else scheme
 
 
-@lru_cache(maxsize=MOST_DYNAMIC_TYPES)
+@lru_cache(maxsize=MAX_DYNAMIC_TYPES)
 def _dynamic(text: str) -> RIDType:
     scheme, colon, namespace = text.partition(":")
     spaced = scheme in NAMESPACE_SCHEMES
@@ -195,7 +195,7 @@ class RID(metaclass=RIDType):
     def from_string(text: str) -> RID:
         """Parse a RID; raise InvalidRid. The result is an instance of its type's class."""
         if not isinstance(text, str):
-            raise InvalidRid(f"a RID is text, not {type(text).__name__}")
+            raise InvalidRid(f"a RID must be a string, not {type(text).__name__}")
         scheme, colon, rest = text.partition(":")
         kind = scheme
         if scheme in NAMESPACE_SCHEMES:
@@ -293,7 +293,7 @@ class KoiNetNode(ORN):
     def _split(reference: str) -> tuple[str, str]:
         name, plus, rest = reference.partition("+")
         if not plus or "+" in rest:
-            raise InvalidRid(f"a node's reference is <name>+<id>, not {reference[:100]!r}")
+            raise InvalidRid(f"a node's reference must be <name>+<id>, not {reference[:100]!r}")
         return name, rest
 
     @property

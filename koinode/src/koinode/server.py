@@ -34,7 +34,7 @@ T = TypeVar("T")
 logger = logging.getLogger(__name__)
 
 LARGEST_BODY = 16 << 20
-MOST_AT_ONCE = 256
+MAX_CONCURRENT = 256
 BODY_SECONDS = 30.0
 STOP_SECONDS = 3  # for requests in progress, so that no client can keep a node from stopping
 SMALL_BODY = 64 << 10
@@ -125,7 +125,7 @@ class App:
         return await self._answer(path, body, scope)
 
     async def _answer(self, path: str, body: bytes, scope: Scope) -> Reply:
-        if self._running >= MOST_AT_ONCE:
+        if self._running >= MAX_CONCURRENT:
             return BUSY
         self._running += 1
         try:
@@ -200,6 +200,7 @@ def server(
 
     given: dict[str, Any] = {"log_level": "warning", "access_log": False, "lifespan": "on"}
     given["timeout_graceful_shutdown"] = STOP_SECONDS
+    given["proxy_headers"] = False  # the app never reads the address of a client
     config = uvicorn.Config(App(node), host=host, port=port, **{**given, **options})
 
     class Server(uvicorn.Server):

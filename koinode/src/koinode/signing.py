@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import (
 )
 
 from .errors import UnreadableKey
-from .files import write_whole
+from .files import write_atomically
 from .rid import KoiNetNode
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ class PrivateKey:
         pem = self._key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption
         )
-        write_whole(path, pem)
+        write_atomically(path, pem)
 
     def sign(self, message: bytes) -> str:
         """Return the signature of a message, in base64."""

@@ -95,7 +95,7 @@ def test_answers_that_are_too_large_are_not_read_to_the_end(
 ) -> None:
     node, liar = pair
     ask = partial(node.network.request_handler.fetch_rids, KoiNetNode(liar.rid.split(":", 2)[2]))
-    monkeypatch.setattr("koinode.network.transport.MOST_READ", 10_000)
+    monkeypatch.setattr("koinode.network.transport.MAX_READ", 10_000)
     liar.misbehave = lambda _: (200, b" " * 20_000)
     for _ in range(3):
         with pytest.raises(UnusableAnswer, match="too large"):

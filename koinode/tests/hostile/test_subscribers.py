@@ -156,7 +156,7 @@ def test_a_subscriber_that_was_away_hears_what_it_missed(victim: Subject) -> Non
 def test_objects_that_a_provider_never_delivers_take_limited_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("koinode.processor.interface.MOST_FETCHES", 3)
+    monkeypatch.setattr("koinode.processor.interface.MAX_FETCHES", 3)
     with full_node(tmp_path, allow_unsigned=False) as node, FullPeer() as peer:
         assert node.identity.profile.base_url is not None
         address = node.identity.profile.base_url, str(node.identity.rid)

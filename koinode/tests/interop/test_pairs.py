@@ -74,7 +74,7 @@ def meets(pair: Pair) -> None:
             assert kind == ("WEBHOOK" if two.kind == "full" else "POLL")
 
 
-def tells(pair: Pair) -> None:
+def delivers(pair: Pair) -> None:
     """News of a third node reaches the joiner, by webhook or poll.
 
     Partial nodes of 1.3 and 2.1 poll once for each edge that they share with a node and
@@ -129,7 +129,7 @@ def test_they_join_us(stack: ExitStack, tmp_path: Path, release: str, kind: str)
     with stack:
         pair = Pair(stack, tmp_path, OURS, release, kind)
         meets(pair)
-        tells(pair)
+        delivers(pair)
         transfers(pair)
         assert pair.coordinator.alive()
         assert pair.joiner.alive()
@@ -143,7 +143,7 @@ def test_we_join_them(stack: ExitStack, tmp_path: Path, release: str, kind: str)
         meets(pair)
         if release == B12:
             return
-        tells(pair)
+        delivers(pair)
         transfers(pair)
         assert pair.coordinator.alive()
 

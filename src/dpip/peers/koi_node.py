@@ -251,7 +251,7 @@ class KoiNode:
             node.network.cursors.clear()
         journal = node.network.response_handler.journal
         if terms.shows_more(before) and journal is not None:
-            journal.disown()
+            journal.invalidate_cursors()
         save_terms(self._database, terms)
 
     def _stop(self) -> None:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ..node import NodeInterface
 
 START_SECONDS = 10.0
-MOST_PORTS = 100
+MAX_PORTS = 100
 
 
 @dataclass
@@ -108,7 +108,7 @@ class NodeServer(ThreadedComponent):
                 profile.base_url,
             )
         family = socket.AF_INET6 if ":" in server.host else socket.AF_INET
-        for port in range(wanted, min(wanted + (MOST_PORTS if derived else 1), 1 << 16)):
+        for port in range(wanted, min(wanted + (MAX_PORTS if derived else 1), 1 << 16)):
             try:
                 listener = socket.create_server((server.host, port), family=family, backlog=2048)
             except OSError as error:
@@ -128,7 +128,7 @@ class NodeServer(ThreadedComponent):
 
 @dataclass
 class NodePoller(ThreadedComponent):
-    """Polls the neighbours of a partial node every `poller.polling_interval` seconds."""
+    """Polls the peers of a partial node every `poller.polling_interval` seconds."""
 
     node: NodeInterface
     config: PartialNodeConfig

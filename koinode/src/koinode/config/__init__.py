@@ -31,7 +31,7 @@ except ImportError as error:  # pragma: no cover (only without the extra)
     raise ImportError(f"{error}; run: pip install 'koinode[config]'") from error
 
 from ..errors import InvalidConfig
-from ..files import write_whole
+from ..files import write_atomically
 from ..protocol.node import NodeProfile, NodeProvides, NodeType
 from ..rid import KoiNetEdge, KoiNetNode, RIDType
 
@@ -204,7 +204,7 @@ class BaseNodeConfig(BaseModel):
         yaml.dump(data, text)
         path.parent.mkdir(parents=True, exist_ok=True)
         if not path.exists() or path.read_text("utf-8") != text.getvalue():
-            write_whole(path, text.getvalue().encode())
+            write_atomically(path, text.getvalue().encode())
 
     @contextmanager
     def mutate(self) -> Iterator[Self]:

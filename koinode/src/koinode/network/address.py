@@ -60,7 +60,7 @@ class AddressPolicy:
         if any(one in network for one in (address, meant) for network in self.allowed):
             return
         if _is_never_called(meant):
-            raise ForbiddenAddress(f"{host} is {address}, which is never called")
+            raise ForbiddenAddress(f"{host} is {address}, which is a forbidden address")
         if _is_inside(meant) and not self.local:
             raise ForbiddenAddress(f"{host} is {address}, inside this node's own network")
 
@@ -79,7 +79,7 @@ def endpoint(url: str) -> tuple[str, int]:
         raise ForbiddenAddress("not the base URL of a node")
     # HTTP clients normalise host names differently, and may read such a name as an IP address.
     if literal(parts.hostname) is None and not _NAME.fullmatch(parts.hostname):
-        raise ForbiddenAddress(f"not the name of a host: {parts.hostname[:100]!r}")
+        raise ForbiddenAddress(f"invalid host name: {parts.hostname[:100]!r}")
     return parts.hostname, port
 
 

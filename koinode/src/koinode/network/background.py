@@ -81,7 +81,7 @@ class Background:
         loop = self._running()
         if threading.current_thread() is self._thread:
             work.close()
-            raise KoiError("a blocking call from the network thread would wait for itself")
+            raise KoiError("a blocking call from the network thread would deadlock")
         return asyncio.run_coroutine_threadsafe(work, loop).result()
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> None:

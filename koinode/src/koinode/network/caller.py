@@ -132,20 +132,20 @@ class Caller:
         if known is not None and known.rid is None:
             return Endpoint(url)
         if known is not None and known.rid is not None and self.envelopes.key_of(known.rid):
-            return await self._met(Endpoint(url, known.rid, self.identity.signs))
+            return await self._reintroduce(Endpoint(url, known.rid, self.identity.signs))
         answer = await self.transport.send(url + NODE_PATH, None, {}, self.timeout)
         endpoint = Endpoint(url)
         if answer.status == 200:
             endpoint = self._identified(url, answer.body)
         if not (endpoint.signed or self.envelopes.allow_unsigned):
             raise UnreachablePeer(
-                f"{url} does not say which node it is; give the first contact as RID@URL"
+                f"{url} does not publish its RID; give the first contact as RID@URL"
             )
         self.peers.record(url).rid = endpoint.rid
         self.peers.record(url).url = url
-        return await self._met(endpoint)
+        return await self._reintroduce(endpoint)
 
-    async def _met(self, endpoint: Endpoint) -> Endpoint:
+    async def _reintroduce(self, endpoint: Endpoint) -> Endpoint:
         """Introduce this node again to a peer that had sent a FORGET for itself."""
         if endpoint.signed and self._peer(endpoint).state is PeerState.FORGOTTEN:
             await self.introduce(endpoint)

@@ -34,7 +34,7 @@ logger = logging.getLogger(__name__)
 AT_ONCE = 100
 FIRST_PAUSE = 0.5
 LONGEST_PAUSE = 300.0
-MOST_PAGES = 100_000
+MAX_PAGES = 100_000
 
 
 class CatchUp:
@@ -87,7 +87,7 @@ class CatchUp:
         page = await self._page(peer, self._cursors.get(node, rid_types))
         if page is None or not page.known:
             await self._compare(peer, node, rid_types)
-        for _ in range(MOST_PAGES):
+        for _ in range(MAX_PAGES):
             if page is None:
                 return
             await self._read(peer, node, rid_types, page)
@@ -108,7 +108,7 @@ class CatchUp:
         except (UnusableAnswer, ValueError) as error:
             if getattr(error, "code", "") == ErrorType.UnknownNode:
                 raise
-            logger.debug("%s keeps no journal: %s", peer.url, error)
+            logger.debug("%s has no journal: %s", peer.url, error)
         return None
 
     async def _read(
@@ -117,9 +117,9 @@ class CatchUp:
         changed = [manifest for manifest in page.changed if type(manifest.rid) in rid_types]
         await self._fetch(peer, node, self._wanted(changed))
         gone = [one for one in page.forgotten if type(one.rid) in rid_types]
-        self._accept([found for one in gone for found in self._farewell(node, one)])
+        self._accept([found for one in gone for found in self._forget_event(node, one)])
 
-    def _farewell(self, node: KoiNetNode, gone: Forgotten) -> list[KnowledgeObject]:
+    def _forget_event(self, node: KoiNetNode, gone: Forgotten) -> list[KnowledgeObject]:
         """Return a FORGET for an object, unless the cache holds a newer version of it.
 
         An object that is not in the cache may still be in the queue, before this FORGET.

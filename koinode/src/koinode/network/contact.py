@@ -38,7 +38,7 @@ class Contact:
         name, _, url = text.rpartition("@")
         rid = RID.from_string(name or text)
         if not isinstance(rid, KoiNetNode) or "://" not in url:
-            raise InvalidRid(f"a first contact is URL or RID@URL, not {text!r}")
+            raise InvalidRid(f"the first contact must be URL or RID@URL, not {text!r}")
         return cls(url.rstrip("/"), rid)
 
 
@@ -52,9 +52,9 @@ async def introduce(contact: Contact, caller: Caller, runner: Runner) -> None:
         except Exception as error:  # any other error must not end the retries
             fault = None if isinstance(error, KoiError) else error
             is_signed = contact.rid is None and getattr(error, "status", 0) == 422
-            hint = " (it may take signed messages only: give it as RID@URL)" if is_signed else ""
+            hint = " (it may require signed messages: give it as RID@URL)" if is_signed else ""
             logger.warning(
-                "first contact failed, again in %.1f s: %s%s", pause, error, hint, exc_info=fault
+                "first contact failed, retrying in %.1f s: %s%s", pause, error, hint, exc_info=fault
             )
             await runner.sleep(pause)
             pause = min(pause * 2, LONGEST_PAUSE)
@@ -62,7 +62,7 @@ async def introduce(contact: Contact, caller: Caller, runner: Runner) -> None:
             return
 
 
-async def meet_successor(url: str, caller: Caller) -> list[KnowledgeObject]:
+async def contact_successor(url: str, caller: Caller) -> list[KnowledgeObject]:
     """Introduce this node to the node now at a URL; return the objects that describe that node."""
     peer = await caller.discover(url)
     if peer.rid is None or not peer.signed:

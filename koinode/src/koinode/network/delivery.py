@@ -143,12 +143,12 @@ class Delivery:
         peer = self._caller.peers.record(target)
         if pause > FIRST_PAUSE and not peer.problem:
             peer.problem = str(error) or type(error).__name__
-            logger.warning("cannot deliver events to %s, which wait for it: %s", target, error)
+            logger.warning("cannot deliver events to %s, keeping them queued: %s", target, error)
         else:
-            logger.debug("cannot deliver to %s, again in %.1f s: %s", target, pause, error)
+            logger.debug("cannot deliver to %s, retrying in %.1f s: %s", target, pause, error)
         if absence < LONGEST_ABSENCE:
             return False
-        logger.warning("%s is forgotten: it was away for %d days", target, absence.days)
+        logger.warning("removed %s: it was unreachable for %d days", target, absence.days)
         self._outbox.drop(target)
         self.on_gone(target)
         return True
@@ -167,7 +167,7 @@ class Delivery:
         try:
             await self._send(target, batch)
         except UnusableAnswer as error:
-            await self._take_apart(target, batch, error)
+            await self._handle_rejection(target, batch, error)
             return True
         self._outbox.confirm(target, batch.last)
         return True
@@ -186,7 +186,9 @@ class Delivery:
         headers = {} if peer.signed else {SEQUENCE_HEADER: sequence}
         await self._caller.post(peer, BROADCAST_EVENTS_PATH, body, headers)
 
-    async def _take_apart(self, target: KoiNetNode, batch: Batch, error: UnusableAnswer) -> None:
+    async def _handle_rejection(
+        self, target: KoiNetNode, batch: Batch, error: UnusableAnswer
+    ) -> None:
         if error.code == ErrorType.UnknownNode:
             if await self._caller.introduce_if_due(await self._caller.peer(target, None), error):
                 return
@@ -197,7 +199,7 @@ class Delivery:
         if error.status not in _FAULTY or error.code == ErrorType.InvalidTarget:
             raise UnreachablePeer(str(error)) from None
         if batch.first == batch.last:
-            logger.warning("%s refuses an event, dropped: %s", target, error)
+            logger.warning("dropped an event that %s rejected: %s", target, error)
             self._outbox.confirm(target, batch.last)
             return
         self._outbox.attempt(target, (batch.first + batch.last) // 2, "")

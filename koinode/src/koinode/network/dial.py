@@ -32,7 +32,7 @@ def dialer(addresses: Addresses, look_up: LookUp | None = None) -> Dial:
             for *_, where in infos:
                 address = literal(where[0])
                 if address is None:
-                    raise ForbiddenAddress(f"{host} is {where[0]!r}, which is no address")
+                    raise ForbiddenAddress(f"{host} is {where[0]!r}, which is not an IP address")
                 addresses.check_address(address, host, port)
         except ForbiddenAddress as error:
             raise PermissionError(str(error)) from None

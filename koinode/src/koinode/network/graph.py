@@ -166,7 +166,7 @@ class NetworkGraph:
             rid = self.edge_between(source, target)
         return None if rid is None else self._edges.get(rid)
 
-    def tells(self, source: KoiNetNode, target: KoiNetNode, kind: RIDType) -> bool:
+    def delivers(self, source: KoiNetNode, target: KoiNetNode, kind: RIDType) -> bool:
         """Return whether a vouched-for, approved edge carries a type from one node to another."""
         edge = self.vouched_edge(source, target)
         return edge is not None and edge.status == EdgeStatus.APPROVED and kind in edge.rid_types

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from ..bundle import utc_now
 from ..cache import Cache, store_of
-from ..earlier import claim, take_queues
 from ..errors import KoiError, UnreachablePeer
 from ..journal import Cursors, Journal
+from ..migration import claim, import_queues
 from ..model import decode
 from ..outbox import Outbox
-from ..processor.old_spool import take_spool
+from ..processor.old_spool import import_spool
 from ..protocol.api_models import (
     BundlesPayload,
     EventsPayload,
@@ -31,7 +31,7 @@ from ..rid import RID, KoiNetNode, RIDType
 from .address import AddressPolicy
 from .caller import RECEIVED_HEADER, SEQUENCE_HEADER, Caller, Endpoint
 from .catch_up import CatchUp
-from .contact import Contact, introduce, meet_successor
+from .contact import Contact, contact_successor, introduce
 from .delivery import Delivery
 from .graph import NetworkGraph
 from .request_handler import RequestHandler
@@ -101,15 +101,15 @@ class NetworkInterface:
         self.envelopes = Envelopes(identity, self.graph, allow_unsigned=allow_unsigned)
         self.outbox = Outbox(self.store)
         claim(self.store, identity.profile)
-        take_queues(file_path, self.store, self.outbox)
-        take_spool(self.store)
+        import_queues(file_path, self.store, self.outbox)
+        import_spool(self.store)
         self.runner = runner or _background()
         self.transport = transport or HttpTransport(
             AddressPolicy.for_node(identity.profile.base_url, allowed=tuple(allowed_networks))
         )
         self.caller = Caller(identity, self.graph, self.envelopes, self.transport, self.runner)
         self.peers = self.caller.peers
-        self.caller.on_replaced = self._look_again
+        self.caller.on_replaced = self._rediscover
         self._looking = False
         self.first_contact = None
         self.contact: Contact | None = None
@@ -138,33 +138,33 @@ class NetworkInterface:
             self.transport.policy = self.transport.policy.naming(self.contact.url)
 
     def start(self) -> None:
-        """Deliver events of an earlier run; without neighbours, call the first contact."""
+        """Deliver events of an earlier run; without peers, call the first contact."""
         self.delivery.wake_all()
         if self.contact is not None or self.graph.get_neighbors():
             self.runner.spawn(self._prepare())
         if self.contact is not None and not self.graph.get_neighbors():
             self.runner.spawn(introduce(self.contact, self.caller, self.runner))
 
-    def _look_again(self, url: str) -> None:
+    def _rediscover(self, url: str) -> None:
         """Contact the node that replaced the first contact, if only a URL was configured."""
         contact = self.contact
         if contact is None or contact.rid is not None or contact.url != url or self._looking:
             return
         if not self._successor(url):
             self._looking = True
-            self.runner.spawn(self._meet(url))
+            self.runner.spawn(self._contact_successor(url))
 
     def _successor(self, url: str | None) -> bool:
         """Return whether another node is known at the URL of an unreachable node."""
         return bool(url) and self.caller.node_at(str(url)) is not None
 
-    async def _meet(self, url: str) -> None:
+    async def _contact_successor(self, url: str) -> None:
         try:
-            found = await meet_successor(url, self.caller)
+            found = await contact_successor(url, self.caller)
             if found and self.on_found is not None:
                 self.on_found(found)
         except KoiError as error:
-            logger.info("cannot meet who is at %s now: %s", url, error)
+            logger.info("cannot contact the new node at %s: %s", url, error)
         finally:
             self._looking = False
 
@@ -310,11 +310,11 @@ class NetworkInterface:
             del self._wanted[node]
 
     def poll_neighbors(self) -> list[Event]:
-        """Poll the neighbours, or else the first contact, and return their events."""
+        """Poll the peers, or else the first contact, and return their events."""
         return [event for _, events in self.poll() for event in events]
 
     def poll(self) -> list[tuple[KoiNetNode | None, list[Event]]]:
-        """Poll all neighbours that queue events for this node, and skip those that fail."""
+        """Poll all peers that queue events for this node, and skip those that fail."""
         return self.runner.call(self._poll_all())
 
     async def _poll_all(self) -> list[tuple[KoiNetNode | None, list[Event]]]:

@@ -13,7 +13,7 @@ from .address import Address, AddressPolicy, literal
 
 DEFAULT_TIMEOUT = 10.0
 LookUp = Callable[[str, int], Awaitable[list[str]]]
-MOST_READ = 512 << 20
+MAX_READ = 512 << 20
 """The total size of the responses that are being read at the same time."""
 
 
@@ -94,8 +94,8 @@ class HttpTransport:
             async for part in response.content.iter_any():
                 parts.append(part)
                 self._reading += len(part)
-                if self._reading > MOST_READ:
-                    raise UnusableAnswer(f"{response.url}: the answer is too large")
+                if self._reading > MAX_READ:
+                    raise UnusableAnswer(f"{response.url}: the response is too large")
             return b"".join(parts)
         finally:
             self._reading -= sum(map(len, parts))

@@ -43,17 +43,17 @@ FIRST_READING = timedelta(seconds=20)
 """When the journal of a new provider is read for the second time."""
 LONGEST = timedelta(minutes=5)
 """The longest interval between two reads of the same journal."""
-MOST_AT_ONCE = 10
+MAX_CONCURRENT = 10
 """The maximum number of providers handled in one check."""
-DOUBT_PAUSE = 1.0
+RECHECK_PAUSE = 1.0
 """Seconds before a provider is asked about a change that another node reported."""
 
 
 @dataclass(slots=True)
 class Turn:
-    """The schedule of one provider; `tells`: it has approved this node's subscription."""
+    """The schedule of one provider; `is_subscribed`: it has approved this node's subscription."""
 
-    tells: bool
+    is_subscribed: bool
     at: datetime
     pause: timedelta
 
@@ -63,7 +63,7 @@ class Turn:
 
     def passed(self, now: datetime) -> None:
         """Schedule the next check. Without a subscription, the interval has no upper limit."""
-        self.pause = min(self.pause * 2, LONGEST) if self.tells else self.pause * 2
+        self.pause = min(self.pause * 2, LONGEST) if self.is_subscribed else self.pause * 2
         self.at = now + self.pause
 
 
@@ -93,7 +93,7 @@ class Upkeep:
                     self.look()
                     self.problem = ""
                 except Exception as error:  # a later check may succeed
-                    logger.exception("cannot keep up with providers")
+                    logger.exception("cannot synchronize with providers")
                     self.problem = str(error) or type(error).__name__
         finally:
             self._begun = False
@@ -101,39 +101,39 @@ class Upkeep:
     def look(self) -> None:
         """Handle the providers that are due."""
         node, now = self._node, self._node.processor.now()
-        telling = set(node.graph.get_neighbors("in", EdgeStatus.APPROVED))
+        subscribed = set(node.graph.get_neighbors("in", EdgeStatus.APPROVED))
         turns = {}
         for provider in providers(node):
             turn = self._turns.get(provider)
-            if turn is None or turn.tells != (provider in telling):
-                is_lost = turn is not None and turn.tells
-                pause = FIRST_READING if provider in telling else SOON
-                turn = Turn(provider in telling, now if is_lost else now + pause, pause)
+            if turn is None or turn.is_subscribed != (provider in subscribed):
+                is_lost = turn is not None and turn.is_subscribed
+                pause = FIRST_READING if provider in subscribed else SOON
+                turn = Turn(provider in subscribed, now if is_lost else now + pause, pause)
             turns[provider] = turn
         self._turns = turns
         due = [one for one, turn in turns.items() if turn.is_due(now)]
-        for provider in sorted(due, key=lambda one: turns[one].at)[:MOST_AT_ONCE]:
+        for provider in sorted(due, key=lambda one: turns[one].at)[:MAX_CONCURRENT]:
             turns[provider].passed(now)
-            if turns[provider].tells:
+            if turns[provider].is_subscribed:
                 read_journal(node, provider)
             else:
-                ask_to_tell(node, provider)
+                resubscribe(node, provider)
 
-    def doubt(self, provider: KoiNetNode) -> None:
+    def recheck(self, provider: KoiNetNode) -> None:
         """Read a provider's journal soon, because another node reported a change of its objects.
 
-        May be called from any thread. Several reports within `DOUBT_PAUSE` cause one read.
+        May be called from any thread. Several reports within `RECHECK_PAUSE` cause one read.
         """
         if provider not in self._doubted:
             self._doubted.add(provider)
-            self._node.network.runner.spawn(self._make_sure(provider))
+            self._node.network.runner.spawn(self._recheck_later(provider))
 
-    async def _make_sure(self, provider: KoiNetNode) -> None:
-        await self._node.network.runner.sleep(DOUBT_PAUSE)
+    async def _recheck_later(self, provider: KoiNetNode) -> None:
+        await self._node.network.runner.sleep(RECHECK_PAUSE)
         self._doubted.discard(provider)
         read_journal(self._node, provider)
         turn = self._turns.get(provider)
-        if turn is None or turn.tells:  # the provider may not have received the change yet
+        if turn is None or turn.is_subscribed:  # the provider may not have received the change yet
             self._turns[provider] = Turn(True, self._node.processor.now() + SOON, SOON)
 
 
@@ -165,7 +165,7 @@ def read_journal(node: NodeInterface, provider: KoiNetNode) -> None:
     node.network.catch_up(provider, types_to_read(node, provider))
 
 
-def ask_to_tell(node: NodeInterface, provider: KoiNetNode) -> None:
+def resubscribe(node: NodeInterface, provider: KoiNetNode) -> None:
     """Propose this node's subscription to a provider again."""
     edge = node.graph.edge_between(provider, node.identity.rid)
     held = None if edge is None else node.cache.read(edge)

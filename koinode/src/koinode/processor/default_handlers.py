@@ -206,16 +206,16 @@ def basic_network_output_filter(processor: Processor, kobj: KnowledgeObject) -> 
         mine = mine or kobj.rid == me.rid
     kind = type(kobj.rid)
     if mine or kind in me.profile.provides.event:
-        speakers = _other_speakers(kobj, me.rid)
+        speakers = _other_senders(kobj, me.rid)
         for subscriber in graph.get_neighbors("out", allowed_type=kind):
-            if not any(graph.tells(speaker, subscriber, kind) for speaker in speakers):
+            if not any(graph.delivers(speaker, subscriber, kind) for speaker in speakers):
                 kobj.network_targets.add(subscriber)
     if kobj.sender is not None:
         kobj.network_targets.discard(kobj.sender)
     return kobj
 
 
-def _other_speakers(kobj: KnowledgeObject, me: KoiNetNode) -> set[KoiNetNode]:
+def _other_senders(kobj: KnowledgeObject, me: KoiNetNode) -> set[KoiNetNode]:
     """Return the nodes that also send this event: its sender, and both ends of an edge."""
     if kobj.sender is None:
         return set()

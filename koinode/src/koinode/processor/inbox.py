@@ -28,13 +28,13 @@ if TYPE_CHECKING:
 
     from ..store import Store
 
-MOST_QUEUED = 200_000
-MOST_OF_ONE_SENDER = 50_000
-MOST_OF_STRANGERS = 16 << 20
+MAX_QUEUED = 200_000
+MAX_PER_SENDER = 50_000
+MAX_UNTRUSTED_BYTES = 16 << 20
 """The size of the queue, in bytes, from which on messages of unknown senders are refused."""
 LOADED_AT_ONCE = 100
 LONGEST_NUMBERED = 200
-MOST_SEEN = 500_000
+MAX_SEEN = 500_000
 """The number of stored signatures, which serve to recognise copies of messages."""
 
 
@@ -112,7 +112,7 @@ class Inbox:
                     return False
             rows = [(encode(kobj), kobj.sender) for kobj in kobjs]
             if kobjs:
-                self._check_room(kobjs[0].sender, len(rows))
+                self._check_capacity(kobjs[0].sender, len(rows))
             with self._store.change(later=later) as connection:
                 if token:
                     self._note(connection, token)
@@ -129,11 +129,11 @@ class Inbox:
                     self._of_sender[sender] += 1
         return True
 
-    def _check_room(self, sender: KoiNetNode | None, more: int) -> None:
+    def _check_capacity(self, sender: KoiNetNode | None, more: int) -> None:
         mine = self._of_sender[sender] + more if sender else 0
-        full = self.size + more > MOST_QUEUED or mine > MOST_OF_ONE_SENDER
-        if full or (self._bytes > MOST_OF_STRANGERS and self.is_stranger(sender)):
-            raise QueueFull(f"{self.size} objects wait to be processed")
+        full = self.size + more > MAX_QUEUED or mine > MAX_PER_SENDER
+        if full or (self._bytes > MAX_UNTRUSTED_BYTES and self.is_stranger(sender)):
+            raise QueueFull(f"{self.size} objects are queued; retry later")
 
     def accept_token(self, token: bytes) -> bool:
         """Store the signature of a message without events; return False for a copy."""
@@ -151,9 +151,9 @@ class Inbox:
     def _note(self, connection: sqlite3.Connection, token: bytes) -> None:
         connection.execute("INSERT INTO seen VALUES (?, ?)", (token, int(time.time())))
         self._seen += 1
-        if self._seen > MOST_SEEN:
+        if self._seen > MAX_SEEN:
             oldest = "SELECT token FROM seen ORDER BY at LIMIT ?"
-            connection.execute(f"DELETE FROM seen WHERE token IN ({oldest})", (MOST_SEEN // 10,))
+            connection.execute(f"DELETE FROM seen WHERE token IN ({oldest})", (MAX_SEEN // 10,))
             self._seen = connection.execute("SELECT count(*) FROM seen").fetchone()[0]
 
     # Processing

@@ -43,12 +43,12 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-MOST_BYTES = 16 << 30
+MAX_BYTES = 16 << 30
 COMMIT_EVERY = 256
-MOST_TYPES = 10_000
-LOOK_EVERY = 256
+MAX_TYPES = 10_000
+CHECK_EVERY = 256
 FAILURE_SECONDS = 0.5
-MOST_FETCHES = 10_000
+MAX_FETCHES = 10_000
 """The number of objects whose missing parts are being fetched; further ones are dropped."""
 GATHER_SECONDS = 0.002  # one wake-up and one commit for a burst of events
 STREAM_SECONDS = 0.025
@@ -132,7 +132,7 @@ class _Effects:
             keyed=self._keyed,
         )
         if not self.policy.admits(kobj, facts):
-            self._doubt(kobj, record)
+            self._recheck_source(kobj, record)
             return False
         if record is None and kobj.event_type == EventType.FORGET:
             self._note_early_forget(kobj)
@@ -144,9 +144,9 @@ class _Effects:
         ):
             # Another node has forgotten this version; the sender may not have received the FORGET.
             self._ask_again(kobj.sender)
-        return record is not None or not self._no_room()
+        return record is not None or not self._is_full()
 
-    def _doubt(self, kobj: KnowledgeObject, record: Record | None) -> None:
+    def _recheck_source(self, kobj: KnowledgeObject, record: Record | None) -> None:
         """If another node reports a change of an object, query the node that introduced it.
 
         The introducer need not be the author. It may have forwarded the object, and does not
@@ -166,11 +166,11 @@ class _Effects:
     def _ask_again(self, node: KoiNetNode | None) -> None:
         """Read a node's journal soon, and again later, when it may have received the change."""
         if self._network.upkeep is not None and node is not None:
-            self._network.upkeep.doubt(node)
+            self._network.upkeep.recheck(node)
 
-    def _no_room(self) -> bool:
+    def _is_full(self) -> bool:
         """Return whether the database has reached its size limit; checks it only now and then."""
-        if self._looked % LOOK_EVERY == 0:
+        if self._looked % CHECK_EVERY == 0:
             self._full = self._store.size > self._most_bytes
         self._looked += 1
         return self._full
@@ -179,7 +179,7 @@ class _Effects:
         if kobj.manifest is not None and not isinstance(kobj.rid, KoiNetNode):
             sender = ANONYMOUS if kobj.sender is None else str(kobj.sender)
             stamp = kobj.manifest.timestamp
-            self._tombstones.bury(kobj.rid, stamp, sender=sender, later=True)
+            self._tombstones.add(kobj.rid, stamp, sender=sender, later=True)
 
     def record(self, rid: RID) -> Record | None:
         """Return the cached metadata of an object, without its contents."""
@@ -233,7 +233,7 @@ class _Effects:
                 cache.delete(bundle.rid, later=True)
             else:
                 cache.delete(bundle.rid)
-            self._tombstones.bury(bundle.rid, bundle.manifest.timestamp, later=True)
+            self._tombstones.add(bundle.rid, bundle.manifest.timestamp, later=True)
         elif isinstance(cache, Cache):
             source = None
             if kobj.source == KnowledgeSource.External:
@@ -278,7 +278,7 @@ class ProcessorInterface:
         *,
         policy: Policy | None = None,
         clock: Callable[[], datetime] = utc_now,
-        most_bytes: int = MOST_BYTES,
+        most_bytes: int = MAX_BYTES,
     ) -> None:
         self.cache = cache
         self.network = network
@@ -502,7 +502,7 @@ class ProcessorInterface:
         return True
 
     def _job(self, item: Item) -> _Job:
-        if self._arranged != self.handlers or len(self._by_type) > MOST_TYPES:
+        if self._arranged != self.handlers or len(self._by_type) > MAX_TYPES:
             self._arranged = list(self.handlers)
             self._by_type.clear()
         kind = type(item.kobj.rid)
@@ -539,7 +539,7 @@ class ProcessorInterface:
 
     def _drive(self, job: _Job, value: Any) -> None:
         effect = self._advance(job, value)
-        while isinstance(effect, Fetch) and len(self._aside) >= MOST_FETCHES:
+        while isinstance(effect, Fetch) and len(self._aside) >= MAX_FETCHES:
             effect = self._advance(job, None)  # as if the other node did not have the object
         if isinstance(effect, Fetch):
             self._aside.setdefault(job.item.kobj.rid, deque())

@@ -35,7 +35,7 @@ _RECORD = struct.Struct(">II")  # length, CRC-32
 _BODY = struct.Struct(">cQIIH")  # kind, first number, count, skipped, length of the sequence
 
 
-def take_spool(store: Store) -> int:
+def import_spool(store: Store) -> int:
     """Queue the remaining events of the file, and delete it; return how many there were."""
     path = Path(store.path).with_suffix(".spool")
     if not path.exists():
@@ -44,7 +44,7 @@ def take_spool(store: Store) -> int:
     count = 0
     try:
         if place is None:
-            raise UnreadableState("it belongs to a database that is gone")
+            raise UnreadableState("it belongs to a database that no longer exists")
         generation, offset, number = map(int, place[0].split())
         with store.change() as connection:
             for record in _records(path.read_bytes(), generation, offset):
@@ -53,10 +53,10 @@ def take_spool(store: Store) -> int:
         path.unlink()
     except (KoiError, OSError, ValueError, struct.error) as error:
         aside = path.with_suffix(".spool-damaged")
-        logger.warning("%s cannot be taken over and is now %s: %s", path, aside, error)
+        logger.warning("%s cannot be imported and was renamed to %s: %s", path, aside, error)
         path.replace(aside)
     if count:
-        logger.info("took over %d events that waited in %s", count, path)
+        logger.info("imported %d queued events from %s", count, path)
     return count
 
 

@@ -80,12 +80,12 @@ class SourcePolicy:
         if kobj.event_type == EventType.FORGET:
             # The cached version is newer than the one that this FORGET refers to.
             return facts.record is None or stamp >= facts.record.manifest.timestamp
-        if facts.forgotten is None or _speaks_for_itself(kobj, facts) or _subscribes(kobj):
+        if facts.forgotten is None or _is_about_sender(kobj, facts) or _subscribes(kobj):
             return True
         return stamp > facts.forgotten or (stamp == facts.forgotten and _introduces(kobj))
 
     def _authorised(self, kobj: KnowledgeObject, facts: Facts, record: Record) -> bool:
-        if kobj.sender in self.trusted or _speaks_for_itself(kobj, facts):
+        if kobj.sender in self.trusted or _is_about_sender(kobj, facts):
             return True
         if facts.edge is not None and isinstance(kobj.rid, KoiNetEdge):
             ends = {facts.edge.source, facts.edge.target}
@@ -93,7 +93,7 @@ class SourcePolicy:
         return record.source == (ANONYMOUS if kobj.sender is None else str(kobj.sender))
 
 
-def _speaks_for_itself(kobj: KnowledgeObject, facts: Facts) -> bool:
+def _is_about_sender(kobj: KnowledgeObject, facts: Facts) -> bool:
     """Return whether a node sends its own RID; unsigned only if the node has no key."""
     if not isinstance(kobj.rid, KoiNetNode):
         return False

@@ -287,7 +287,7 @@ class Envelopes:
         try:
             profile = convert(event.contents, NodeProfile)
         except InvalidContents:
-            raise Refused(ErrorType.UnknownNode, "the profile is not one") from None
+            raise Refused(ErrorType.UnknownNode, "the profile is invalid") from None
         if not profile.public_key:
             raise Refused(ErrorType.InvalidKey, "the profile has no key")
         return profile.public_key, True

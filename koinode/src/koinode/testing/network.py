@@ -106,15 +106,15 @@ class FakeNetwork:
         self.requests += 1
         request = _Request(url, body, headers, caller)
         if self._happens(self.faults.lost):
-            raise UnreachablePeer(f"{url}: lost (on purpose)")
+            raise UnreachablePeer(f"{url}: lost (simulated)")
         if self._happens(self.faults.late):
             self._late.append(request)
-            raise UnreachablePeer(f"{url}: no answer in {seconds} s (on purpose)")
+            raise UnreachablePeer(f"{url}: no answer in {seconds} s (simulated)")
         if self._happens(self.faults.repeated):
             self._deliver(request)
         answer = self._deliver(request)
         if self._happens(self.faults.unanswered):
-            raise UnreachablePeer(f"{url}: the answer was lost (on purpose)")
+            raise UnreachablePeer(f"{url}: the answer was lost (simulated)")
         return answer
 
     async def prepare(self) -> None:
@@ -140,9 +140,9 @@ class FakeNetwork:
         parts = urlsplit(request.url)
         responder = self._responders.get(parts.netloc)
         if responder is None:
-            raise UnreachablePeer(f"{request.url}: nobody listens")
+            raise UnreachablePeer(f"{request.url}: connection refused")
         if self._sides.get(request.caller, 0) != self._sides.get(parts.netloc, 0):
-            raise UnreachablePeer(f"{request.url}: cut off (on purpose)")
+            raise UnreachablePeer(f"{request.url}: cut off (simulated)")
         path = parts.path.removeprefix(PREFIX)
         reply = _reply(responder, path, request)
         body = reply.body if isinstance(reply.body, bytes) else b"".join(reply.body)

@@ -175,7 +175,7 @@ class NewsHandlers:
         name, graph = project_of(kobj.rid), processor.network.graph
         for node in list(kobj.network_targets):
             is_hidden = name is not None and not self._trust.may_receive(name, node)
-            has_it = kobj.sender is not None and graph.tells(kobj.sender, node, type(kobj.rid))
+            has_it = kobj.sender is not None and graph.delivers(kobj.sender, node, type(kobj.rid))
             if is_hidden or has_it:
                 kobj.network_targets.discard(node)
         return kobj

@@ -156,5 +156,5 @@ def test_a_node_that_lost_its_key_says_so(tmp_path: Path) -> None:
     profile = NodeProfile(node_type=NodeType.PARTIAL)
     NodeInterface("keyed", profile, place, cache_directory_path=cache).close()
     (tmp_path / "identity.pem").unlink()
-    with pytest.raises(UnreadableKey, match="bring that key back"):
+    with pytest.raises(UnreadableKey, match="restore that key"):
         NodeInterface("keyed", profile, place, cache_directory_path=cache)

@@ -40,7 +40,7 @@ class _Queues(msgspec.Struct):
     poll: dict[str, list[Event]] = {}
 
 
-def take_cache(cache: Cache) -> int:
+def import_cache(cache: Cache) -> int:
     """Import the bundle files in the cache's directory; return how many.
 
     The original did not record which node introduced an object, so the source is unknown until
@@ -58,7 +58,7 @@ def take_cache(cache: Cache) -> int:
         if count:
             _take(cache.store, CACHE_TAKEN)
     if count:
-        logger.info("took over %d bundles from the files in %s", count, cache.directory_path)
+        logger.info("imported %d bundles from the files in %s", count, cache.directory_path)
     return count
 
 
@@ -75,7 +75,7 @@ def claim(store: Store, profile: NodeProfile) -> None:
             _take(store, f"{CACHE_TAKEN}, claimed")
 
 
-def take_queues(path: Path | str, store: Store, outbox: Outbox) -> int:
+def import_queues(path: Path | str, store: Store, outbox: Outbox) -> int:
     """Queue the events in a saved queue file for their targets; return how many.
 
     The original rewrites the file at each stop, so a file is imported again if its contents have
@@ -123,7 +123,7 @@ def _bundles(directory: Path) -> Iterator[Bundle]:
         try:
             bundle = decode(path.read_bytes(), Bundle)
         except (MalformedMessage, OSError) as error:
-            logger.warning("%s is not a bundle, left alone: %s", path, error)
+            logger.warning("skipping %s, which is not a bundle: %s", path, error)
             continue
         if bundle.rid == rid:
             yield bundle
