@@ -73,6 +73,7 @@ def test_no_accepted_event_is_lost(killable: Killable, size: int, after: float) 
 
     sender = threading.Thread(target=send)
     sender.start()
+    eventually(lambda: bool(accepted), "the first body is accepted")
     time.sleep(after)
     killable.child.kill()
     stop.set()
