@@ -139,7 +139,9 @@ def test_installed_packages_are_not_requested(index: GatedIndex, running: NodePr
 def test_a_page_is_confirmed_once_for_an_install(index: GatedIndex, running: NodeProcess) -> None:
     def requests_after_asking(name: str, started: float) -> int:
         url = f"{running.url}/upstream/{index.url.removeprefix('http://')}{name}/"
-        urlopen(Request(url, headers={"Cache-Control": "max-age=0", STARTED: str(started)})).close()
+        headers = {"Cache-Control": "max-age=0", STARTED: str(started)}
+        with urlopen(Request(url, headers=headers)) as response:
+            assert response.headers["Cache-Control"] == "no-store"
         return index.count(f"/simple/{name}/")
 
     started = time.time()

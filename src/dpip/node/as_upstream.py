@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from hashlib import blake2b
+from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
@@ -108,16 +108,19 @@ class UpstreamHosts:
         found = _PAGE.fullmatch(location)
         return found and found[1]
 
-    def canonical(self, location: str, url: str) -> str | None:
-        """Return the URL of a file for a page at `location`; None if the page's host has no such.
+    def canonical(self, location: str, urls: dict[str, str]) -> dict[str, str]:
+        """Return the URLs of files by name for a page at `location`, as far as its host has them.
 
         The public index has a file at the same path as most mirrors.
         """
         public = self.public
         if public is None or not location.startswith(f"{urlsplit(public.url).netloc}/"):
-            return url
-        found = _PACKAGES.search(_location(url))
-        return f"https://{public.files}/{found[1]}" if found else None
+            return urls
+        own = f"https://{public.files}/packages/"
+        if all(url.startswith(own) and "?" not in url for url in urls.values()):
+            return urls
+        paths = ((name, _PACKAGES.search(_location(url))) for name, url in urls.items())
+        return {name: f"https://{public.files}/{path[1]}" for name, path in paths if path}
 
     async def _of_files(self) -> set[str]:
         """Return the origins of some files of upstream."""
@@ -128,7 +131,7 @@ class UpstreamHosts:
             names = ["pip"]
             with contextlib.suppress(DpipError):
                 await self._index.pages.page("pip")
-        urls = {record.url for name in names for record in self._catalog.files(name)}
+        urls = {url for name in names for url in self._catalog.file_urls(name).values()}
         starts = {"/".join(url.split("/", 3)[:3]) for url in urls}
         return {_origin(url) for url in starts if url.startswith("http")}
 
@@ -171,6 +174,7 @@ class AsUpstream:
                 await send_json(send, 200, await self._hosts.describe())
             elif (component := self._hosts.project_in(location)) is not None:
                 scope = self._unless_confirmed(scope, component.removesuffix("/"))
+                send = _not_to_store(send) if header(scope, STARTED.encode()) else send
                 await self._page_responses.project(scope, send, component)
             elif found := _JSON.fullmatch(location):
                 await self._json({**scope, "path": f"/{found[1]}"}, receive, send)
@@ -238,11 +242,11 @@ class AsUpstream:
         urls: dict[str, str] = {}
         if not self._is_private(page.name):
             location = scope["path"].removeprefix(PREFIX)
-            for record in self._catalog.files(page.name):
-                url = self._hosts.canonical(location, record.url)
-                if url is None and not writes_no_lock:
-                    self._pass_on(scope, page.name)
-                urls[record.filename] = url or record.url
+            urls = self._catalog.file_urls(page.name)
+            canonical = self._hosts.canonical(location, urls)
+            if len(canonical) < len(urls) and not writes_no_lock:
+                self._pass_on(scope, page.name)
+            urls |= canonical
         elif not (through_proxy and writes_no_lock):
             raise NotOnThisIndex(
                 f"{page.name!r} is private: a lock file must not name this index for it",
@@ -257,13 +261,25 @@ class AsUpstream:
             else:
                 row["url"] = url if through_proxy else PREFIX + _location(url)
         body = msgspec.json.encode(content)
-        etag = f'"{blake2b(body, digest_size=12).hexdigest()}"'
+        etag = f'"{sha256(body).hexdigest()[:24]}"'
         return StoredPage(page.name, body, etag, page.last_serial, page.stale)
 
 
 def _location(url: str) -> str:
     """Return a URL without its scheme, its query and its fragment."""
     return url.partition("://")[2].partition("#")[0].partition("?")[0]
+
+
+def _not_to_store(send: Send) -> Send:
+    """Keep pip from writing a page to its cache, which takes longer than getting it again."""
+
+    async def sending(message: Any) -> None:
+        if "headers" in message:
+            headers = {**dict(message["headers"]), b"cache-control": b"no-store"}
+            message = {**message, "headers": list(headers.items())}
+        await send(message)
+
+    return sending
 
 
 def _origin(url: str) -> str:

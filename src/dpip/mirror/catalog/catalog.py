@@ -315,6 +315,17 @@ class Catalog:
         rows = self._all(f"SELECT {_FILE} FROM files WHERE project=? AND listed=1", project)
         return [FileRecord(*row) for row in rows]
 
+    def file_urls(self, project: str) -> dict[str, str]:
+        """Return the URLs of the files on a project's page by name, much faster than `files`."""
+        queued = self._queued.get(project)
+        if queued is not None and queued.replaces_page:
+            return {file.filename: file.url for file in queued.files.values()}
+        ((text,),) = self._all(
+            "SELECT json_group_object(filename, url) FROM files WHERE project=? AND listed=1",
+            project,
+        )
+        return dict(json.loads(text))
+
     def files_named(self, project: str, filename: str, *, listed: bool) -> list[FileRecord]:
         """Return the files of a project with this name, those on its page first.
 
