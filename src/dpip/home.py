@@ -20,6 +20,7 @@ ENTRIES = frozenset(
         *("archives", "blocks", "builds", "catalog", "config", "indexes", "ipns", "keys", "koi"),
         *("kubo", "mirror", "node", "owner", "private", "refresh", "reserve", "resolve"),
         *("extra-indexes", "setup.json", "tools", "upstream", "verify"),
+        "guard",
         "lost+found",  # a disk of its own
     }
 )

@@ -23,6 +23,9 @@ ENVIRONMENT_PREFIX = "DPIP_"
 CONFIG_NAME = "config.toml"
 MIRROR_NAME = "mirror.toml"
 """The configuration of a mirror, see `dpip.mirror.rules.config`."""
+GUARD_NAME = "guard"
+RULINGS_NAME = f"{GUARD_NAME}/rulings.sqlite3"
+"""Blocks and exceptions, see `dpip.guard.store`."""
 SECRETS = frozenset({"kubo_authorization"})
 """Settings that hold a password or a token. URLs may contain one too."""
 
@@ -85,6 +88,14 @@ class Settings:
     """Peers that may read private packages: RIDs or key hashes, separated by commas."""
     private_readers: tuple[str, ...] = THIS_MACHINE
     """Networks whose clients may read private packages without a token, separated by commas."""
+    cooldown: str = ""
+    """Minimum age of the files on project pages, such as "7 days". Private packages are exempt."""
+    cooldown_exceptions: tuple[str, ...] = ()
+    """Exempt from the cooldown: names, patterns such as acme-*, and URLs of indexes, separated by
+    commas."""
+    osv_feeds: tuple[str, ...] = ()
+    """OSV records for blocking malware and for audits: files, folders or URLs, separated by
+    commas."""
     page_max_age: float = 300.0
     """Seconds for which a cached project page is served without asking upstream, except to clients
     that refresh it."""
@@ -208,6 +219,23 @@ def parse_size(value: str | int) -> int:
     return round(float(number) * scale)
 
 
+_DURATION = r"(\d{1,9}(?:\.\d+)?) *(w(?:eek)?|d(?:ay)?|h(?:our)?|m(?:in|inute)?|s(?:ec|econd)?)s? *"
+_SECONDS = {"w": 7 * 86400, "d": 86400, "h": 3600, "m": 60, "s": 1}
+
+
+def parse_duration(text: str) -> float:
+    """Return the seconds of `7 days`, `1d 12h` or `P7D`; 0 for "" and "0". Raises UsageError."""
+    plain = text.strip().lower()
+    if plain in {"", *_FALSE}:
+        return 0.0
+    # In ISO 8601, an M before the T means months.
+    if found := re.fullmatch(r"p([\dwd]*)(?:t(\w+))?", plain):
+        plain = found[1] + (found[2] or "")
+    if not re.fullmatch(f"(?:{_DURATION})+", plain):
+        raise UsageError(f"invalid duration: {text!r}", hint="use one such as '7 days' or 12h")
+    return sum(float(number) * _SECONDS[unit[0]] for number, unit in re.findall(_DURATION, plain))
+
+
 _NAMES = {"int": "an integer", "float": "a number", "bool": "true or false", "Path": "a path"}
 _TRUE, _FALSE = {"1", "true", "yes", "on"}, {"0", "false", "no", "off"}
 
@@ -238,6 +266,8 @@ def coerce(key: str, value: Any) -> Any:
             "a size such as 500MB or 10GB" if key.endswith("_size") else _NAMES.get(kind, "a list")
         )
         raise UsageError(f"setting {key}: {value!r} is not {expected}") from None
+    if key == "cooldown":
+        parse_duration(str(value))
     if key == "index_url" and value:
         _check_index_url(str(value))
     return str(value) if value is not None else None

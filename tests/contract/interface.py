@@ -91,7 +91,7 @@ def options() -> dict[str, list[str]]:
 
     found: dict[str, list[str]] = {}
     for name, (module, _) in COMMANDS.items():
-        parser = argparse.ArgumentParser()
+        parser = argparse.ArgumentParser(prog=f"dpip {name}")
         if name not in RAW_COMMANDS:
             importlib.import_module(module).add_arguments(parser)
         found |= walk(name, parser)

@@ -40,6 +40,7 @@ class Archive:
     metadata: bytes | None = None
     requires_python: str | None = None
     yanked: str | None = None
+    upload_time: str = "2026-01-02T03:04:05.678901Z"
 
     @property
     def version(self) -> str:
@@ -277,7 +278,7 @@ class FixtureIndex:
         if self.switches.sizes:
             row["size"] = len(archive.content)
         if self.switches.upload_times:
-            row["upload-time"] = "2026-01-02T03:04:05.678901Z"
+            row["upload-time"] = archive.upload_time
         if self.switches.metadata and archive.metadata is not None:
             row["core-metadata"] = {"sha256": hashlib.sha256(archive.metadata).hexdigest()}
         return row

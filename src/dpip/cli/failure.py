@@ -35,6 +35,16 @@ def explain_failure(command: Sequence[str], seconds: float) -> None:
         return
 
 
+def explain_withheld(explanation: str) -> None:
+    """Print why the home's node withholds releases of a project that a failed resolve mentions."""
+    home = settings.load().home
+    words = list(dict.fromkeys(re.findall(r"[a-z0-9][a-z0-9-]{0,60}", explanation)))[:100]
+    with contextlib.suppress(NotRunning):
+        found = control.ask_guard(home, control.running(home).url, f"withheld/{','.join(words)}")
+        if notice := found["notice"]:
+            sys.stderr.write(f"dpip: {notice['message']}; {notice['hint']}\n")
+
+
 def _reasons(command: Sequence[str], seconds: float) -> Iterator[str]:
     """Yield why a command may have failed after some seconds; the most likely reason first."""
     home = settings.load().home

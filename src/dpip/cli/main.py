@@ -39,6 +39,13 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "mirror": ("dpip.cli.commands.mirror", "Mirror an index, or a part of it"),
     "private": ("dpip.cli.commands.private", "Manage uploaded packages and upload tokens"),
     "route": ("dpip.cli.commands.route", "Choose the index that a package comes from"),
+    "block": ("dpip.cli.commands.guard", "Stop serving a package, here and at trusting nodes"),
+    "unblock": ("dpip.cli.commands.guard", "Lift a block"),
+    "allow": ("dpip.cli.commands.guard", "Exempt a release from the cooldown for a while"),
+    "rules": ("dpip.cli.commands.guard", "List blocks and exceptions"),
+    "who-has": ("dpip.cli.commands.guard", "Find the machines that have a package"),
+    "explain": ("dpip.cli.commands.guard", "Show why a release is served or not, and its alarms"),
+    "osv": ("dpip.cli.commands.guard", "Load or export vulnerability and malware records"),
     "peers": ("dpip.cli.commands.peers", "List, add and remove peers (also: dpip koi)"),
     "index": ("dpip.cli.commands.index", "Publish an index over IPFS, or follow one"),
     "verify": ("dpip.cli.commands.verify", "Compare stored packages with the upstream index"),
@@ -58,6 +65,7 @@ _HELP: dict[str, tuple[str, ...]] = {
         *("install", "run", "resolve", "setup", "prefetch", "pack", "doctor"),
     ),
     "Node and peers": ("node", "status", "open", "service", "config", "peers"),
+    "Security": ("block", "unblock", "allow", "rules", "who-has", "explain", "osv"),
     "Mirrors": ("mirror", "verify"),
     "Private packages": ("private", "route"),
     "Advanced": ("index", "pin", "gc", "fsck", "ipfs"),
@@ -179,7 +187,7 @@ def _suggestion(word: str, pip_commands: frozenset[str]) -> str:
 
     owners = []
     for name, (module, _) in COMMANDS.items():
-        parser = Parser()
+        parser = Parser(prog=f"dpip {name}")
         if name not in RAW_COMMANDS and name != "koi":
             importlib.import_module(module).add_arguments(parser)
         if word in subcommands(parser):

@@ -358,14 +358,22 @@ class DefaultIndex(NamedTuple):
 
 
 def find_default_index(node: str | None) -> DefaultIndex:
-    """Return the default index. Raises PipMissing and HomeNotWritable."""
+    """Return the default index; start the node if the home has a cooldown or blocks.
+
+    Raises PipMissing, HomeNotWritable and the errors of starting a node.
+    """
     from dpip import settings
-    from dpip.node.routes import routes_at
+    from dpip.node.routes import is_guarded, routes_at
     from dpip.node.tools.pip_config import connection_settings, upstream_of
 
     if node or (node := running_node()):
         return DefaultIndex(f"{node.rstrip('/')}/simple/", node, connection_settings())
     loaded = settings.load()
+    if is_guarded(loaded):
+        from dpip.node import control
+
+        url = control.ensure_running(loaded).url
+        return find_default_index(running_node() or url)
     found = upstream_of(loaded)
     return DefaultIndex(
         found.index_url,
@@ -412,8 +420,8 @@ def watched_files() -> list[str]:
 
     home = settings.load().home
     pip_files = pip_config.configuration(None, os.environ)
-    databases = ("catalog.sqlite3", "private.sqlite3", "koi/ledger.sqlite3")
-    names = [settings.CONFIG_NAME, RECORD, settings.MIRROR_NAME, *databases]
+    databases = ("catalog.sqlite3", "private.sqlite3", "koi/ledger.sqlite3", settings.RULINGS_NAME)
+    names = [settings.CONFIG_NAME, RECORD, settings.MIRROR_NAME, settings.GUARD_NAME, *databases]
     names += [f"{name}-wal" for name in databases]
     return [*(str(home / name) for name in names), *map(str, pip_files)]
 

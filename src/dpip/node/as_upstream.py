@@ -25,6 +25,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from dpip.errors import DpipError
+from dpip.guard.rules import PackageBlocked
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.http.mounts import send_json
 from dpip.node.tools.pip_config import PipMissing, public_index
@@ -39,7 +40,7 @@ from dpip.simple.server.page_responses import PageResponses
 from dpip.simple.server.server import PAGE_MAX_AGE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from dpip.mirror.catalog.catalog import Catalog, FileRecord
     from dpip.node.http.mounts import Application
@@ -140,7 +141,8 @@ class AsUpstream:
     """ASGI application for `/upstream/`.
 
     `pages` are those that the caller may see; `is_private` says which of them are private. `serve`
-    answers requests for `/files/<key>/<filename>`.
+    answers requests for `/files/<key>/<filename>`. `check_name` raises PackageBlocked for the name
+    of a file that no page lists, if its release is blocked.
     """
 
     def __init__(
@@ -153,6 +155,7 @@ class AsUpstream:
         read_metadata: ReadMetadata,
         is_private: Callable[[str], bool],
         may_pass_on: Callable[[], bool],
+        check_name: Callable[[str], Awaitable[object]],
     ) -> None:
         self._hosts = hosts
         self._pages = pages
@@ -160,6 +163,7 @@ class AsUpstream:
         self._serve = serve
         self._is_private = is_private
         self._may_pass_on = may_pass_on
+        self._check_name = check_name
         self._page_responses = PageResponses(pages, max_age=PAGE_MAX_AGE, view=self._with_links)
         self._json = LegacyJsonApplication(pages, read_metadata, self._with_links)
 
@@ -183,7 +187,7 @@ class AsUpstream:
                 await self._serve({**scope, "path": path}, receive, send)
         except NotForPackages as error:
             await send_error(send, error, status=421)
-        except NotOnThisIndex as error:
+        except (NotOnThisIndex, PackageBlocked) as error:
             await send_error(send, error, status=403)
 
     def _unless_confirmed(self, scope: Scope, name: str) -> Scope:
@@ -211,6 +215,7 @@ class AsUpstream:
                     await read_page(name)
                     record = self._find(name, location)
         if record is None:
+            await self._check_name(filename.removesuffix(METADATA_SUFFIX))
             self._pass_on(scope, name)
             raise FileNotFound(f"no page lists a file {filename!r}")
         return f"/files/{record.key}/{filename}"

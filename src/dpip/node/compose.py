@@ -6,6 +6,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.guard.serving import GuardedBlockstore
 from dpip.ipfs.gateway.server import GatewayApplication
 from dpip.ipfs.names.dnslink import DnsLinks
 from dpip.mirror.files.content_store import rebuild_archive
@@ -17,7 +18,8 @@ from dpip.node.access.access_control import AccessControl
 from dpip.node.access.owner import OpenPage, Owner, is_owner
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.extra_indexes import ExtraIndexes
-from dpip.node.http.mounts import Dispatcher
+from dpip.node.guarding import GuardApplication, Guarding, PeerQuestions
+from dpip.node.http.mounts import Dispatcher, LazyApplication
 from dpip.node.index import Index
 from dpip.node.lifecycle import Node
 from dpip.node.monitoring.metrics import Metrics, RequestMonitor, RequestStats
@@ -38,6 +40,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
+    from dpip.guard.serving import BlockedContent
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.mirror.catalog.catalog import FileRecord
@@ -84,11 +87,15 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         guarded=private_names,
         passes=passes,
     )
+    guarding = Guarding(
+        settings, stored, index, PeerQuestions(directory, passes), lambda: peer.node
+    )
     peer = KoiNode(
         network,
         database,
         catalog=stored.catalog,
         pages=index.sources.pages[DEFAULT_SOURCE],
+        verdicts=guarding.news.handler,
     )
     totals = SavedTotals(stored.catalog)
     peer_downloads = neighbours(
@@ -99,6 +106,8 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     async def on_stored(record: FileRecord) -> None:
         await files.check_metadata(record)
         await provenances.prefetch(record)
+        if record.provenance:
+            guarding.touched.add(record.project)
 
     downloader = _downloader(settings, stored, index, peer_downloads, on_stored)
     used: set[str] = set()
@@ -130,8 +139,18 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     )
     mounts: dict[str, Application] = {
         "koi-net": peer,
-        **packages(settings, stored, index, files, access=access, provenances=provenances),
-        **_content(settings, stored, kubo, access),
+        **packages(
+            settings,
+            stored,
+            index,
+            files,
+            access=access,
+            provenances=provenances,
+            guarding=guarding,
+        ),
+        **_content(settings, stored, kubo, access, guarding.content),
+        "guard": GuardApplication(guarding, access, provenances, partial(is_owner, owner)),
+        "osv": LazyApplication(guarding.audit),
         "routing": access.blocks(routing.full, routing.public),
         "open": OpenPage(owner),
         "healthz": status.health,
@@ -144,6 +163,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
             savings=totals.savings,
             stats=stats,
             supervisor=supervisor,
+            guarding=guarding,
             readiness=readiness,
         ),
         "refusals": Refusals(
@@ -151,6 +171,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
             index,
             is_owner=lambda scope: is_owner(owner, scope),
             untrusted_peer=peer.untrusted_peer,
+            withheld=guarding.withheld,
         ),
         "": status.page,
     }
@@ -167,6 +188,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         extra_indexes=extra_indexes,
         downloader=downloader,
         peer=peer,
+        guarding=guarding,
         neighbours=peer_downloads,
         totals=totals,
         routing=routing,
@@ -199,20 +221,30 @@ def _downloader(
 
 
 def _content(
-    settings: Settings, stored: Stores, kubo: KuboConnection | None, access: PackageAccess
+    settings: Settings,
+    stored: Stores,
+    kubo: KuboConnection | None,
+    access: PackageAccess,
+    blocked: BlockedContent,
 ) -> dict[str, Application]:
     """Build the IPFS gateway, for readers and for everybody else."""
     dns = None if settings.offline else DnsLinks(settings.dnslink_servers)
 
     def gateway(blocks: Blockstore) -> GatewayApplication:
         return GatewayApplication(
-            kubo.with_fallback(blocks) if kubo else blocks, ipfs_content.records(settings), dns=dns
+            GuardedBlockstore(kubo.with_fallback(blocks) if kubo else blocks, blocked),
+            ipfs_content.records(settings),
+            dns=dns,
         )
 
     full, public = gateway(stored.leaves), gateway(access.public_blocks)
     return {
-        "ipfs": access.blocks(CompressedBlocks(full), CompressedBlocks(public), public.forget),
-        "ipns": access.blocks(full, public, public.forget),
+        "ipfs": blocked.before(
+            access.blocks(CompressedBlocks(full), CompressedBlocks(public), public.forget),
+            full.forget,
+            public.forget,
+        ),
+        "ipns": blocked.before(access.blocks(full, public, public.forget)),
     }
 
 

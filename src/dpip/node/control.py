@@ -177,6 +177,17 @@ def indexes(home: Path, url: str) -> dict[str, Any]:
     return found
 
 
+def ask_guard(home: Path, url: str, question: str) -> dict[str, Any]:
+    """Return the JSON of `/guard/<question>`. Raises NotRunning."""
+    from urllib.parse import quote
+
+    found = _get(url, f"/guard/{quote(os.fsencode(question))}", 60.0, _as_owner(home))
+    if "error" in found:
+        hint = found.get("hint") or "if it is of an earlier version, run `dpip node stop`"
+        raise NotRunning(f"the node cannot answer: {found.get('message')}", hint=hint)
+    return found
+
+
 def _as_owner(home: Path) -> dict[str, str]:
     from dpip.node.access.owner import Owner
 

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from dpip.mirror.files.downloads import Downloader
     from dpip.node.background.kubo import KuboConnection
     from dpip.node.extra_indexes import ExtraIndexes
+    from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.ipfs_content import ContentRouting
@@ -65,6 +66,7 @@ class Node:
     extra_indexes: ExtraIndexes
     downloader: Downloader
     peer: KoiNode
+    guarding: Guarding
     neighbours: PeerDownloader
     totals: SavedTotals
     routing: ContentRouting
@@ -93,6 +95,7 @@ class Node:
             start("HTTPS", lambda: server.serve_tls(self.application, self.settings, stop))
         start("peers", lambda: self._join_network(url))
         self.supervisor.include(lambda: self.peer.problems)
+        self.guarding.start(self.supervisor)
         start("catalog repair", lambda: compute_missing_cids(stored.catalog, stored.contents.files))
         start("changes of other processes", self._reload_changes, every=RELOAD_INTERVAL)
         start("private packages", self._reload_private, every=PRIVATE_AGE)
@@ -131,6 +134,7 @@ class Node:
         if self.kubo is not None:
             await asyncio.to_thread(self.kubo.close)
         await asyncio.to_thread(self.peer.close)
+        await asyncio.to_thread(self.guarding.close)
         await asyncio.to_thread(self.stored.close)
 
     async def _join_network(self, url: str) -> None:

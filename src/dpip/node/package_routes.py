@@ -8,6 +8,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.guard.serving import GuardedFiles
 from dpip.mirror.pages.sources import PRIVATE
 from dpip.node.access.private_packages import ProjectAccessControl, PublicPages
 from dpip.node.as_upstream import AsUpstream, UpstreamHosts
@@ -20,20 +21,21 @@ from dpip.simple.server.server import SimpleApplication
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from dpip.guard.serving import GuardedPages
     from dpip.mirror.files.files import Files
     from dpip.mirror.files.provenance import ProvenanceStore
     from dpip.mirror.pages.pages import Pages
     from dpip.node.access.private_packages import PackageAccess
+    from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.stores import Stores
     from dpip.resolve.closure.protocol import Origin
     from dpip.settings import Settings
     from dpip.simple.repository import FileSource
-    from dpip.simple.routing import RoutedPages
     from dpip.simple.server.legacy_json import ReadMetadata
 
-    Page = RoutedPages | PublicPages
+    Page = GuardedPages | PublicPages
 
 
 def packages(
@@ -44,14 +46,15 @@ def packages(
     *,
     access: PackageAccess,
     provenances: ProvenanceStore,
+    guarding: Guarding,
 ) -> dict[str, Application]:
     """Build the applications by the first segment of their path."""
     readers = access.readers
-    public_pages = PublicPages(index.pages, index.is_private)
+    public_pages = PublicPages(guarding.pages, index.is_private)
 
     def by_caller(build: Callable[[Page], Application]) -> Application:
         full, public = (
-            LazyApplication(lambda: build(index.pages)),
+            LazyApplication(lambda: build(guarding.pages)),
             LazyApplication(lambda: build(public_pages)),
         )
         return ProjectAccessControl(readers, full=full, public=public)
@@ -60,10 +63,15 @@ def packages(
         return SimpleApplication(pages=pages, files=files, offline=settings.offline)
 
     simple = ProjectAccessControl(
-        readers, full=simple_server(index.pages), public=simple_server(public_pages)
+        readers, full=simple_server(guarding.pages), public=simple_server(public_pages)
     )
     serve_files = access.files(
-        StoredFiles(simple, files=files, archives=stored.contents, metadata=stored.catalog.metadata)
+        GuardedFiles(
+            StoredFiles(
+                simple, files=files, archives=stored.contents, metadata=stored.catalog.metadata
+            ),
+            guarding.guard,
+        )
     )
 
     hosts = UpstreamHosts(index, stored.catalog)
@@ -77,11 +85,12 @@ def packages(
             read_metadata=read_metadata,
             is_private=index.is_private,
             may_pass_on=lambda: for_readers and is_unrestricted(),
+            check_name=partial(guarding.guard.check, ""),
         )
 
     def is_unrestricted() -> bool:
         # A rule that hides a file also holds for its host.
-        return not settings.offline and not index.filtered.has_rules
+        return not (settings.offline or index.filtered.has_rules or guarding.policy.has_rules)
 
     def plain_upstream() -> str:
         is_only_source = index.routes().sources == {DEFAULT_SOURCE} and not index.following.indexes
@@ -93,11 +102,13 @@ def packages(
     return {
         "simple": simple,
         "files": serve_files,
-        "packages": access.files(LazyApplication(lambda: _legacy_files(simple))),
+        "packages": access.files(
+            LazyApplication(lambda: _legacy_files(GuardedFiles(simple, guarding.guard)))
+        ),
         "pypi": by_caller(_legacy_json),
         "upstream": ProjectAccessControl(
             readers,
-            full=as_upstream(index.pages, files.any_metadata, for_readers=True),
+            full=as_upstream(guarding.pages, files.any_metadata, for_readers=True),
             public=as_upstream(
                 public_pages, access.public_files(files).metadata, for_readers=False
             ),
@@ -112,7 +123,7 @@ def packages(
         ),
         "resolve": ProjectAccessControl(
             readers,
-            full=LazyApplication(lambda: resolver(index.pages, files, index.origin)),
+            full=LazyApplication(lambda: resolver(guarding.pages, files, index.origin)),
             public=LazyApplication(
                 lambda: resolver(
                     public_pages,

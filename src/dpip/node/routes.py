@@ -15,12 +15,14 @@ from dpip.mirror.pages.private import PrivatePackages
 from dpip.mirror.pages.uploads import add_private_routes
 from dpip.peers.access import PeerPrivateNames, add_peer_routes
 from dpip.peers.state import PeerDatabase
-from dpip.settings import MIRROR_NAME
+from dpip.settings import MIRROR_NAME, RULINGS_NAME
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
+
+    from dpip.settings import Settings
 
 
 LOOK_INTERVAL = 0.02
@@ -144,6 +146,16 @@ def has_rules(home: Path) -> bool:
     Package tools must not bypass the node then. Raises HomeNotWritable.
     """
     return (home / MIRROR_NAME).is_file() or routes_at(home).sources != {DEFAULT_SOURCE}
+
+
+def is_guarded(settings: Settings) -> bool:
+    """Return whether a home has a cooldown, OSV feeds or blocks, which only a node applies."""
+    if not (settings.cooldown or settings.osv_feeds or (settings.home / RULINGS_NAME).exists()):
+        return False
+    from dpip.guard.policy import GuardPolicy
+
+    with closing(GuardPolicy(settings)) as policy:
+        return policy.has_rules
 
 
 def routes_of(home: Path, catalog: Catalog) -> Routes:

@@ -14,7 +14,7 @@ from dpip.peers.news.handlers import NewsHandlers
 from dpip.peers.news.importer import NewsImporter
 from dpip.peers.news.publisher import NewsPublisher
 from dpip.peers.news.quota import UnlistedNodeQuota
-from dpip.peers.news.rids import KINDS, IpnsName
+from dpip.peers.news.rids import KINDS, IpnsName, PypiVerdict
 from dpip.peers.news.trust import TrustPolicy, TrustTerms, load_terms, save_terms
 from dpip.peers.state import recover_identity, recover_news, recover_state
 from dpip.simple.server.asgi import send_error
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from dpip.peers.news.trust import BlockedNodes, Trust
     from dpip.peers.state import PeerDatabase
     from dpip.simple.server.asgi import Receive, Scope, Send
+    from koinode import KnowledgeHandler
     from koinode.server import App
 
     Work = Callable[[], Awaitable[object]]
@@ -90,8 +91,15 @@ class KoiNode:
     """The KOI-net node: an ASGI application and background tasks."""
 
     def __init__(
-        self, config: PeerConfig, database: PeerDatabase, *, catalog: Catalog, pages: Pages
+        self,
+        config: PeerConfig,
+        database: PeerDatabase,
+        *,
+        catalog: Catalog,
+        pages: Pages,
+        verdicts: KnowledgeHandler,
     ) -> None:
+        self._verdicts = verdicts
         self._config = config
         self._database = database
         self._catalog = catalog
@@ -229,14 +237,14 @@ class KoiNode:
             cache=cache,
             use_kobj_processor_thread=True,
             first_contact=contact_url(config.contacts[0]) if config.contacts else None,
-            handlers=[*coordinator_handlers, *handlers.handlers],
+            handlers=[*coordinator_handlers, *handlers.handlers, self._verdicts],
             rid_types_of_interest=(KoiNetNode, KoiNetEdge, *KINDS),
             policy=TrustPolicy(config.trust, UnlistedNodeQuota(cache.store)),
             allowed_networks=tuple(config.networks),
             allow_unsigned=config.unsigned,
         )
         node.inbox.is_stranger = lambda sender: not config.trust.is_listed(sender)
-        node.network.undated = frozenset({IpnsName})
+        node.network.undated = frozenset({IpnsName, PypiVerdict})
         node.network.response_handler.audience = config.trust
         return node
 

@@ -1,7 +1,7 @@
 """pip's commands, and other tools, run through the node.
 
 The arguments, the output and the exit code are pip's own. If no node can be started, pip runs with
-the user's settings and a warning. But if the home has private packages, routes or a mirror's rules,
+the user's settings and a warning. But if the home has private packages, routes or other rules,
 the command fails: only a node applies them, and pip would ask the public index for all names.
 `--no-node` runs a command without the node in any case.
 """
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from dpip.node.tools.proxy import NodeAccess
+    from dpip.settings import Settings
 
 LOCAL = frozenset(
     {"cache", "check", "completion", "config", "debug", "freeze", "hash", "help", "inspect"}
@@ -102,7 +103,7 @@ def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator
     """Yield an environment in which tools use the node, which is started if necessary.
 
     Without a node, print a warning that ends with `otherwise` and yield the current environment;
-    but raise the error if the home has private packages, routes or a mirror's rules.
+    but raise the error if the home has private packages, routes or other rules.
     """
     from dpip import settings
     from dpip.node import control
@@ -116,11 +117,11 @@ def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator
         url = control.ensure_running(loaded).url
         found = control.indexes(loaded.home, url)
     except DpipError as error:
-        from dpip.node.routes import has_rules
+        from dpip.node.routes import has_rules, is_guarded
 
         if isinstance(error, PortTaken):
             raise
-        if has_rules(loaded.home):
+        if has_rules(loaded.home) or is_guarded(loaded):
             hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
             raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
         sys.stderr.write(f"dpip: no node ({error.message}): {otherwise}\n")
@@ -134,9 +135,17 @@ def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator
     has_own_tls = any(word.startswith(_OWN_TLS) for word in (*os.environ, *command))
     if loaded.cache_extra_indexes and not has_own_tls:
         extra = extra_indexes(command, Path.cwd(), os.environ, known)
-    with through_node(
-        node, found["origins"], directory, os.environ, has_routes=found["has_routes"], extra=extra
-    ) as environ:
+    with (
+        through_node(
+            node,
+            found["origins"],
+            directory,
+            os.environ,
+            has_routes=found["has_routes"],
+            extra=extra,
+        ) as environ,
+        _guarded(command, loaded, url),
+    ):
         if is_install:
             threading.Thread(target=_look_ahead, args=(command, node, known), daemon=True).start()
         yield environ
@@ -148,3 +157,29 @@ def _look_ahead(command: Sequence[str], node: NodeAccess, indexes: Sequence[str]
         from dpip.node.tools.look_ahead import look_ahead
 
         look_ahead(command, node, indexes)
+
+
+@contextlib.contextmanager
+def _guarded(command: Sequence[str], loaded: Settings, url: str) -> Iterator[None]:
+    """Let a command have its locked files in spite of a cooldown, and print the node's warnings."""
+    from dpip.guard import environments
+    from dpip.node.control import ask_guard
+
+    home, began = loaded.home, time.monotonic()
+    with contextlib.ExitStack() as stack:
+        if hashes := loaded.cooldown and environments.hashes_in_locks(command):
+            stack.enter_context(environments.announce_hashes(home, hashes))
+            ask_guard(home, url, "reload")
+        yield
+    used = environments.used_environments(command, os.environ)
+    folders = environments.remember_environments(home, used)
+    with contextlib.suppress(DpipError):
+        found = ask_guard(home, url, f"warnings/{(time.monotonic() - began) * 1000:.0f}")
+        for message in dict.fromkeys(warning["message"] for warning in found["warnings"]):
+            sys.stderr.write(f"dpip: warning: a locked file was served, but {message}\n")
+        # Tools also install from their own caches, without asking the node.
+        for folder in sorted(folders) if found["has_rules"] else ():
+            for notice in ask_guard(home, url, f"blocked-in/{folder}")["notices"]:
+                sys.stderr.write(f"dpip: warning: installed in {folder}: {notice['message']}\n")
+        if hashes:
+            ask_guard(home, url, "reload")

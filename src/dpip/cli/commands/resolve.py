@@ -347,7 +347,12 @@ def _tell(
 
     outcome = answered.outcome
     if isinstance(outcome, Impossible):
-        return _explain(outcome, args)
+        code = _explain(outcome, args)
+        if kept.node is not None:
+            from dpip.cli.failure import explain_withheld
+
+            explain_withheld(outcome.explanation.text())
+        return code
     if args.download:
         from msgspec.structs import replace
 

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import sys
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.errors import NotRunning
 
 if TYPE_CHECKING:
     import argparse
+
+MOST_ALARMS = 10
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -28,6 +32,8 @@ def run(args: argparse.Namespace) -> int:
     health = control.health(node.url, home)
     facts = {"url": node.url, "pid": node.pid, "home": str(home), **health}
     facts |= control.readiness(home, node.url)
+    with contextlib.suppress(NotRunning):
+        facts |= control.ask_guard(home, node.url, "status")
     sys.stdout.write((json.dumps(facts) if args.json else _described(facts)) + "\n")
     return 0
 
@@ -48,4 +54,16 @@ def _described(facts: dict[str, Any]) -> str:
         lines.append(f"{what}: {files:,} files, {size:,} bytes ({came})")
     saved, wasted = facts.get("bytes_saved", 0), facts.get("bytes_wasted", 0)
     lines.append(f"bandwidth saved: {saved:,} bytes, wasted: {wasted:,} bytes")
-    return "\n".join(line.rstrip() for line in lines)
+    return "\n".join(line.rstrip() for line in [*lines, *_guard_lines(facts)])
+
+
+def _guard_lines(facts: dict[str, Any]) -> list[str]:
+    lines = []
+    if cooldown := facts.get("cooldown"):
+        lines.append(f"cooldown: {cooldown / 86400:.3g} days")
+    if blocks := facts.get("blocks"):
+        lines.append(f"blocks: {blocks:,} (see `dpip rules`)")
+    if alarms := facts.get("alarms"):
+        lines.append(f"alarms: {len(alarms):,} (see `dpip explain NAME`; --json lists all)")
+        lines += [f"  {alarm['kind']}: {alarm['message']}" for alarm in alarms[:MOST_ALARMS]]
+    return lines

@@ -18,6 +18,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.mirror.catalog import schema, tombstones
+from dpip.mirror.catalog.arrivals import record_arrivals
 from dpip.mirror.catalog.database import handle_sqlite_error
 from dpip.mirror.catalog.queued_pages import QueuedPage, QueuedPages
 from dpip.mirror.catalog.read_pool import ReadPool
@@ -191,6 +192,7 @@ class Catalog:
                 " VALUES (?,?,?,x'',?)",
                 (page.name, page.etag, page.last_serial, page.json_gzip),
             )
+            record_arrivals(connection, record.name, queued.files.values(), record.confirmed_at)
             before = _write_files(connection, record.name, queued.files)
             hidden = record.status == QUARANTINED
             tombstones.update_tombstones(

@@ -15,10 +15,10 @@ from dpip.ipfs.database import DatabaseFormat, columns
 from dpip.mirror.catalog import totals
 from dpip.mirror.catalog.database import open_database
 
-VERSION = 7
+VERSION = 8
 TABLES = (
     "projects", "pages", "files", "archives", "metadata", "changes", "routes",
-    "tombstones", "followed", "marks", "provenance",
+    "tombstones", "followed", "marks", "provenance", "arrivals",
 )  # fmt: skip
 
 # `html_gzip` is empty since version 7, because HTML is made from the JSON. Without the column, the
@@ -55,6 +55,10 @@ CREATE TABLE IF NOT EXISTS routes (pattern TEXT PRIMARY KEY, source TEXT NOT NUL
 CREATE TABLE IF NOT EXISTS tombstones (
   project TEXT NOT NULL, filename TEXT NOT NULL, key TEXT NOT NULL, reason TEXT NOT NULL,
   detail TEXT NOT NULL, since REAL NOT NULL, PRIMARY KEY (project, filename)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS quarantined ON tombstones (project) WHERE reason='quarantined';
+CREATE TABLE IF NOT EXISTS arrivals (
+  project TEXT NOT NULL, filename TEXT NOT NULL, at REAL NOT NULL, PRIMARY KEY (project, filename)
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS followed (
   name TEXT PRIMARY KEY, serial INTEGER, checked_at REAL NOT NULL, listed INTEGER NOT NULL,

@@ -29,6 +29,7 @@ from dpip.simple.server.page_responses import ONLY_STORED
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
+    from dpip.guard.serving import GuardedPages
     from dpip.mirror.catalog.catalog import FileRecord
     from dpip.mirror.files.restricted_files import PrivateFiles
     from dpip.node.access.owner import Owner
@@ -80,6 +81,21 @@ class PackageAccess:
         self._trust = trust
         self._guarded = guarded
         self._passes = passes
+
+    @property
+    def private_nodes(self) -> frozenset[str]:
+        """The key hashes of the peers that may read this node's private packages."""
+        return self._trust.allowed
+
+    def is_peer(self, scope: Scope) -> bool:
+        """Return whether a request is signed by a known node that is not blocked."""
+        signer = self._passes.signer(scope)
+        return signer is not None and signer not in self._trust.blocked
+
+    def is_trusted_peer(self, scope: Scope) -> bool:
+        """Return whether a request is signed by a trusted node that is not blocked."""
+        signer = self._passes.signer(scope)
+        return self._trust.trusts(signer) and signer not in self._trust.blocked
 
     def allowed_nodes(self, project: str) -> frozenset[str] | None:
         """Return the key hashes of the peers that may see a project; None if it is public."""
@@ -243,7 +259,7 @@ _SHARING_HEADERS = frozenset({b"cache-control", b"access-control-allow-origin"})
 class PublicPages:
     """A PageSource without the projects for which `hidden` is true."""
 
-    def __init__(self, pages: RoutedPages, hidden: Callable[[str], bool]) -> None:
+    def __init__(self, pages: RoutedPages | GuardedPages, hidden: Callable[[str], bool]) -> None:
         self._pages = pages
         self._hidden = hidden
         self._key = secrets.token_bytes(16)

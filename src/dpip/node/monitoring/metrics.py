@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.files.downloads import Downloader
+    from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
@@ -174,6 +175,7 @@ class Metrics:
     stats: RequestStats
     supervisor: Supervisor
     readiness: Readiness
+    guarding: Guarding
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -248,6 +250,7 @@ class Metrics:
         for name in sorted({*self.supervisor.tasks, *failing}):
             tasks.add_metric([name], name not in failing)
         yield tasks
+        yield from self.guarding.collect()
 
 
 def _download_metrics(totals: DownloadTotals) -> dict[str, tuple[str, int]]:

@@ -29,6 +29,7 @@ from dpip.simple.server.asgi import send_error
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
+    from dpip.guard.rules import Notice
     from dpip.node.index import Index
     from dpip.simple.server.asgi import Receive, Scope, Send
 
@@ -122,7 +123,8 @@ def unsuitable(requests: Iterable[PackageRequest]) -> list[str]:
 class Refusals:
     """The application at `/refusals?seconds=N`: why the caller's last requests failed.
 
-    `untrusted_peer` returns the peer that has reported a project, if it is not trusted.
+    `untrusted_peer` returns the peer that has reported a project, if it is not trusted. `withheld`
+    returns why the guard leaves files out of one of some pages.
     """
 
     def __init__(
@@ -132,7 +134,9 @@ class Refusals:
         *,
         is_owner: Callable[[Scope], bool],
         untrusted_peer: Callable[[str], str | None],
+        withheld: Callable[[list[str]], Notice | None] = lambda _: None,
     ) -> None:
+        self._withheld = withheld
         self._recent = recent
         self._index = index
         self._is_owner = is_owner
@@ -153,7 +157,14 @@ class Refusals:
         await send_json(send, 200, {"refusal": None if found is None else asdict(found)})
 
     async def _reason(self, requests: list[PackageRequest]) -> Refusal | None:
-        for refusal in refused(requests):
+        refusals = refused(requests)
+        # pip also looks for a new version of itself.
+        names = sorted(unsuitable(requests), key=lambda name: name == "pip")
+        if all(refusal.project == "pip" for refusal in refusals) and (
+            notice := await asyncio.to_thread(self._withheld, names)
+        ):
+            return Refusal(notice.project, notice.kind, notice.message, notice.hint)
+        for refusal in refusals:
             return await self._explain(refusal)
         for name in unsuitable(requests)[:MOST_LOOKUPS]:
             if (rule := await self._rule(name)) is not None:

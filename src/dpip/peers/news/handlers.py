@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dpip.ipfs.errors import IpfsError
 from dpip.peers.news.records import BadClaim, is_private, read_file, read_project
-from dpip.peers.news.rids import KINDS, IpnsName, PypiFile, PypiProject, project_of
+from dpip.peers.news.rids import KINDS, IpnsName, PypiFile, PypiProject, PypiVerdict, project_of
 from dpip.peers.news.trust import Verdict
 from koinode import (
     STOP_CHAIN,
@@ -175,6 +175,8 @@ class NewsHandlers:
         name, graph = project_of(kobj.rid), processor.network.graph
         for node in list(kobj.network_targets):
             is_hidden = name is not None and not self._trust.may_receive(name, node)
+            if isinstance(kobj.rid, PypiVerdict) and kobj.rid.is_private:
+                is_hidden = not self._trust.may_read_private(node)
             has_it = kobj.sender is not None and graph.delivers(kobj.sender, node, type(kobj.rid))
             if is_hidden or has_it:
                 kobj.network_targets.discard(node)

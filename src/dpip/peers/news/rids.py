@@ -1,7 +1,7 @@
 """RID types of package news.
 
 `orn:pypi.project:<name>`, `orn:pypi.file:<name>/<filename>` and `orn:ipns.name:<k51…>`. Names must
-be normalized (PEP 503), so that a project has only one RID.
+be normalized (PEP 503), so that a project has only one RID. For verdicts see `guard/news.py`.
 """
 
 from __future__ import annotations
@@ -64,7 +64,25 @@ class IpnsName(ORN):
         super().__init__(name)
 
 
-KINDS: tuple[RIDType, ...] = (PypiProject, PypiFile, IpnsName)
+class PypiVerdict(ORN):
+    """A block, or its end: `orn:pypi.verdict:<key hash>/<public or private>/<subject>`."""
+
+    namespace: ClassVar[str | None] = "pypi.verdict"
+
+    def __init__(self, issuer: str, subject: str, *, is_private: bool) -> None:
+        super().__init__(f"{issuer}/{'private' if is_private else 'public'}/{subject}")
+        self.issuer, self.is_private = issuer, is_private
+
+    @classmethod
+    def from_reference(cls, reference: str) -> PypiVerdict:
+        """Parse `<key hash>/<public or private>/<subject>`."""
+        issuer, audience, subject = reference.split("/")
+        if audience not in {"public", "private"}:
+            raise ValueError("a verdict is either public or private")
+        return cls(issuer, subject, is_private=audience == "private")
+
+
+KINDS: tuple[RIDType, ...] = (PypiProject, PypiFile, IpnsName, PypiVerdict)
 """The RID types that dpip nodes publish and subscribe to."""
 
 

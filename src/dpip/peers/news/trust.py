@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.peers.news.rids import IpnsName, PypiFile, PypiProject, project_of
-from koinode import EventType
+from dpip.peers.news.rids import IpnsName, PypiFile, PypiProject, PypiVerdict, project_of
+from koinode import EventType, KoiNetNode
 from koinode.processor.knowledge_object import KnowledgeObject, KnowledgeSource
 from koinode.processor.policy import Facts, SourcePolicy
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from dpip.peers.news.quota import UnlistedNodeQuota
     from dpip.peers.state import PeerDatabase
-    from koinode import RID, KoiNetNode
+    from koinode import RID
 
 
 class Verdict(enum.Enum):
@@ -72,6 +72,10 @@ class Trust:
             # Records are signed, but only trusted nodes may send those of unknown indexes.
             wanted = self.is_followed(rid.reference) or self.trusts(sender)
             return Verdict.CLAIM if wanted else Verdict.IGNORE
+        if isinstance(rid, PypiVerdict):
+            # Any peer may pass it on: `guard/news.py` checks the signature of its issuer.
+            issuer = KoiNetNode("issuer", rid.issuer) if rid.issuer in self.nodes else None
+            return Verdict.IGNORE if issuer is None or issuer in self.blocked else Verdict.CLAIM
         name = project_of(rid)
         if name is None:
             return Verdict.IGNORE
@@ -106,7 +110,7 @@ class Trust:
 
         def hidden(rid: str) -> bool:
             if not rid.startswith(kinds):
-                return False
+                return rid.startswith(f"{PypiVerdict.text}:") and "/private/" in rid
             name = rid.split(":", 2)[2].partition("/")[0]
             return self.is_private(name) or name in self.private_elsewhere
 
@@ -135,7 +139,7 @@ class TrustPolicy:
             return True
         if kobj.sender in self.trust.blocked or kobj.rid in self.trust.blocked:
             return False
-        if isinstance(kobj.rid, IpnsName):
+        if isinstance(kobj.rid, IpnsName | PypiVerdict):
             wanted = self.trust.judge(kobj.rid, kobj.sender) is Verdict.CLAIM
             return wanted and kobj.event_type != EventType.FORGET
         if not isinstance(kobj.rid, PypiProject | PypiFile):

@@ -6,12 +6,14 @@ standard library.
 The wheels are installed into a directory that is named after the lock's hash and the Python
 version. It is renamed when it is complete, so that killed or concurrent starts leave no partial
 installation. A wheel comes from the archive, dpip's cache, a node on this machine, or the URL in
-the lock, in this order. Its hash is always verified.
+the lock, in this order. Its hash is always verified. A wheel that the node has blocked is not
+installed, wherever it is.
 """
 
 from __future__ import annotations
 
 import hashlib
+import http.client
 import json
 import os
 import shutil
@@ -164,6 +166,8 @@ def _fetch_all(
 
 def _fetch(archive: str, digest: str, entry: dict[str, Any], target: Path, cache: Path) -> None:
     filename = entry["filename"]
+    node = os.environ.get("DPIP_NODE") or NODE
+    _check_not_blocked(f"{node}/files/{digest}/{filename}")
     if entry.get("included"):
         with zipfile.ZipFile(archive) as packed, packed.open(WHEELS + filename) as source:
             _save(source, target, digest)
@@ -173,7 +177,6 @@ def _fetch(archive: str, digest: str, entry: dict[str, Any], target: Path, cache
         with cached.open("rb") as source:
             if _save(source, target, digest):
                 return
-    node = os.environ.get("DPIP_NODE") or NODE
     message = ""
     for url, attempts in ((f"{node}/files/{digest}/{filename}", 1), (entry["url"], ATTEMPTS)):
         for attempt in range(attempts):
@@ -190,6 +193,24 @@ def _fetch(archive: str, digest: str, entry: dict[str, Any], target: Path, cache
                 if isinstance(error, urllib.error.HTTPError) and error.code < 500:
                     break
     raise CannotStart(message)
+
+
+def _check_not_blocked(url: str) -> None:
+    """Raise CannotStart if a node is running and has blocked a wheel."""
+    headers = {"Cache-Control": "only-if-cached"}
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        try:
+            opener.open(
+                urllib.request.Request(url + ".metadata", None, headers), timeout=20
+            ).close()
+        except urllib.error.HTTPError as error:
+            with error:
+                answer = json.loads(error.read(2**16))
+            if answer["error"] == "blocked":
+                raise CannotStart(answer["message"]) from None
+    except (OSError, ValueError, LookupError, TypeError, http.client.HTTPException):
+        return  # no node, or another program on its port
 
 
 def _save(source: Any, target: Path, digest: str) -> bool:

@@ -1,0 +1,234 @@
+"""`dpip block`, `unblock`, `allow`, `rules`, `who-has`, `explain` and `osv`.
+
+Rules are written to the home, so they need no node. A running node has applied them when the
+command returns.
+"""
+
+from __future__ import annotations
+
+import getpass
+import os
+import sys
+import time
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip import settings
+from dpip.cli.arguments import add_home, add_json
+from dpip.cli.output import print_result
+from dpip.errors import NotRunning, UsageError
+from dpip.guard.rules import MAX_REASON, Action, Ruling, Subject, issuer_name, moment, printable
+from dpip.node import control
+
+if TYPE_CHECKING:
+    import argparse
+
+SUBJECT = "NAME[==VERSION]|SHA256"
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options of the command that the parser is for."""
+    command, add, parsers = parser.prog.rpartition(" ")[2], parser.add_argument, [parser]
+    parser.set_defaults(command=command)
+    if command == "osv":
+        actions = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
+        update = actions.add_parser("update", help="Load the feeds in the setting osv_feeds now")
+        update.add_argument("--force", action="store_true", help="Also load unchanged feeds")
+        export = actions.add_parser("export", help="Write a local database for osv-scanner")
+        export.add_argument("directory", type=Path, help="The database directory of osv-scanner")
+        parsers = [update, export]
+    elif command == "rules":
+        add("--log", action="store_true", help="Also list the rules that have ended")
+    elif command == "allow":
+        add("subject", metavar="NAME==VERSION", help="The release")
+        text = "How long the exception lasts, such as 12h (default: 3d); 0 ends it"
+        add("--for", dest="duration", metavar="DURATION", default="3d", help=text)
+    else:
+        add("subject", metavar="PACKAGE", help=f"A project, a release or a file: {SUBJECT}")
+    if command in set(Action):
+        text = "The reason, which is logged and shown to clients"
+        add("--why", metavar="TEXT", required=command != "unblock", default="", help=text)
+    add_home(*parsers)
+    add_json(*parsers)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run one command; returns the exit code."""
+    commands = {
+        **dict.fromkeys(map(str, Action), _rule),
+        "rules": _rules,
+        "who-has": _who_has,
+        "explain": _explain,
+        "update": _update,
+        "export": _export,
+    }
+    answer, lines = commands[args.command](args, settings.load())
+    print_result(msgspec.to_builtins(answer), *lines, as_json=args.json)
+    return 0
+
+
+Result = tuple[Any, list[str]]
+
+
+def _rule(args: argparse.Namespace, loaded: settings.Settings) -> Result:
+    from dpip.guard.store import RulingLog
+
+    action, subject, now = Action(args.command), Subject.parse(args.subject), time.time()
+    why, until = printable(args.why), None
+    if len(why) > MAX_REASON or not (why or action is Action.UNBLOCK):
+        raise UsageError(f"--why needs a reason of at most {MAX_REASON} characters")
+    if action is Action.ALLOW:
+        if not subject.version:
+            hint = "to exempt a whole project, add it to the setting cooldown_exceptions"
+            raise UsageError("name one release: NAME==VERSION", hint=hint)
+        until = now + settings.parse_duration(args.duration)
+    ruling = Ruling(action, subject, why, _user(), now, until)
+    with closing(RulingLog(loaded.home)) as log:
+        if action is Action.UNBLOCK and not any(
+            (each.action, each.issuer, each.subject.key) == (Action.BLOCK, "", subject.key)
+            for each in log.latest()
+        ):
+            hint = "see `dpip rules`; a block can only be lifted where it was made"
+            raise UsageError(f"this home has not blocked {subject}", hint=hint)
+        log.add(ruling)
+        blocks = [each for each in log.latest() if each.action is Action.BLOCK]
+    lines = [f"{action}ed {subject}" + (f" until {moment(until)}" if until else "")]
+    if not _reload(loaded) and action is not Action.ALLOW:
+        lines.append("No node is running: peers get this after `dpip node start`.")
+    if action is Action.BLOCK:
+        lines.append(f"Installed copies are not removed. Find them with `dpip who-has {subject}`.")
+    else:
+        lines += [
+            f"{each.subject} is still blocked by {issuer_name(each)}: {each.why}"
+            for each in blocks
+            if (each.subject.name, each.subject.sha256) == (subject.name, subject.sha256)
+            and each.subject.covers(subject.version or each.subject.version)
+        ]
+    return ruling, lines
+
+
+def _rules(args: argparse.Namespace, loaded: settings.Settings) -> Result:
+    from dpip.guard.policy import GuardPolicy, describe
+
+    with closing(GuardPolicy(loaded)) as policy:
+        allowed = [each for each in policy.rulings if (each.until or 0) > time.time()]
+        found = policy.log.entries() if args.log else [*policy.blocks, *allowed]
+    lines = [f"{moment(each.at)}  {describe(each)}" for each in found]
+    return found, lines or ["No blocks or exceptions."]
+
+
+def _who_has(args: argparse.Namespace, loaded: settings.Settings) -> Result:
+    from dpip.guard.environments import remember_environments, used_environments
+    from dpip.resolve.pack.launcher import cache
+
+    subject = Subject.parse(args.subject)
+    url = control.ensure_running(loaded).url
+    packed = Path(cache()).glob("packs/*")
+    remember_environments(loaded.home, [*used_environments((), os.environ), *packed])
+    found = control.ask_guard(loaded.home, url, f"who-has/{subject}")
+    words = {"stored": "stored as", "installed": "installed in", "downloaded": "downloaded by"}
+    nodes: dict[str, list[str]] = {}
+    for copy in found["copies"]:
+        node = f"{copy['node']} on {copy['machine']} ({copy['url'] or 'this home'})"
+        where = f"{words.get(copy['kind'], '')} {copy['where']}"
+        line = f"{copy['release']}  since {moment(copy['since'])}  {where}"
+        nodes.setdefault(printable(node), []).append(f"  {printable(line)}")
+    lines = [line for node, copies in nodes.items() for line in (node, *copies)]
+    lines.append(f"Found {subject} at {len(nodes)} of {found['answered']} nodes that answered.")
+    lines += [printable(f"No answer from {at}: {why}") for at, why in found["unanswered"].items()]
+    return found, lines
+
+
+def _explain(args: argparse.Namespace, loaded: settings.Settings) -> Result:
+    from dpip.simple.repository import FileNotFound
+
+    subject = Subject.parse(args.subject)
+    found = control.ask_guard(loaded.home, control.ensure_running(loaded).url, f"explain/{subject}")
+    groups: dict[tuple[str, str, str], list[str]] = {}
+    for file in found["files"]:
+        group = groups.setdefault((file["decision"], file["reason"], file["hint"]), [])
+        group.append(f"  {file['filename']}")
+    lines = [f"blocked: {found['blocked']}"] if found["blocked"] and not groups else []
+    for (decision, reason, hint), files in groups.items():
+        lines += [f"{decision}: {reason}", *files]
+        if decision == "blocked":
+            lines.append(f"  hint: find installed copies with `dpip who-has {subject}`")
+        elif hint:
+            lines.append(f"  hint: {hint}")
+    lines += [f"alarm ({alarm['kind']}): {alarm['message']}" for alarm in found["alarms"]]
+    lines += [f"advisory {each['id']}: {each['summary']}" for each in found["advisories"]]
+    if not lines:
+        raise FileNotFound(f"no file of {subject} is known", hint="check the name and the version")
+    return found, lines
+
+
+def _update(args: argparse.Namespace, loaded: settings.Settings) -> Result:
+    from dpip.guard import feeds
+    from dpip.guard.advisories import NoOsvData
+    from dpip.http.transport import Transport
+    from dpip.http.urls import without_credentials
+    from dpip.node.tools.pip_config import connection_settings
+
+    if not loaded.osv_feeds:
+        raise NoOsvData("no feed is configured", hint="run `dpip config set osv_feeds PATH-OR-URL`")
+    urls = [feed for feed in loaded.osv_feeds if feeds.local_place(loaded.home, feed) is None]
+    found, lines, errors = [], [], []
+    with closing(Transport(urls, connection_settings() if urls else None)) as transport:
+        for feed in loaded.osv_feeds:
+            shown = without_credentials(feed)
+            if loaded.offline and feed in urls:
+                lines.append(f"{shown}: skipped, because dpip is offline")
+                continue
+            if sys.stderr.isatty():
+                sys.stderr.write(f"loading {shown}\n")
+            try:
+                state = feeds.update(loaded.home, feed, transport, force=args.force)
+            except NoOsvData as error:
+                errors.append(error.message)
+                continue
+            found.append({"feed": shown, "records": state.records, "invalid": state.invalid})
+            lines.append(f"{shown}: {state.records:,} records, {state.invalid:,} invalid")
+    _reload(loaded)
+    if errors:
+        raise NoOsvData("; ".join(errors), hint="check osv_feeds; an earlier copy stays in use")
+    return found, lines
+
+
+def _export(args: argparse.Namespace, loaded: settings.Settings) -> Result:
+    import io
+
+    from dpip import output
+    from dpip.guard.advisories import Advisories, NoOsvData
+    from dpip.guard.feeds import export
+    from dpip.guard.osv import ECOSYSTEM
+
+    target, file = args.directory / "osv-scanner" / ECOSYSTEM / "all.zip", io.BytesIO()
+    with closing(Advisories(loaded.home, loaded.osv_feeds)) as advisories:
+        if not advisories.is_complete:
+            raise NoOsvData("this home has no complete OSV data")
+        export(advisories, file)
+    with suppress(OSError):  # writing the file reports it
+        target.parent.mkdir(parents=True, exist_ok=True)
+    output.write(target, file.getvalue())
+    usage = f"OSV_SCANNER_LOCAL_DB_CACHE_DIRECTORY={args.directory} osv-scanner --offline ."
+    return {"path": str(target)}, [f"Wrote {target}. To use it:", f"  {usage}"]
+
+
+def _reload(loaded: settings.Settings) -> bool:
+    """Make the node apply a change; return whether one is running."""
+    try:
+        url = control.running(loaded.home).url
+    except NotRunning:
+        return False
+    control.ask_guard(loaded.home, url, "reload")
+    return True
+
+
+def _user() -> str:
+    try:
+        return getpass.getuser()
+    except (OSError, KeyError):
+        return "the owner"

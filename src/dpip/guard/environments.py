@@ -1,0 +1,123 @@
+"""What commands that run through the node leave in `guard/`: their environments and lock files.
+
+This is imported before each install, so it uses only the standard library.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import time
+from hashlib import blake2b
+from itertools import pairwise
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.settings import GUARD_NAME
+from dpip.simple.names import normalize
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+LOCK_AGE = 3600.0
+"""Seconds after which the hashes of a command that was killed no longer count."""
+MAX_LOCK = 16 * 2**20
+MAX_LOCKS = 64
+_SITES = (
+    "",
+    "site-packages/",
+    "lib*/py*/*-packages/",
+    "local/lib/py*/*-packages/",
+    "Lib/site-packages/",
+)
+_LOCKS = {"poetry": "poetry.lock", "pdm": "pdm.lock", "pipenv": "Pipfile.lock"}
+_INCLUDE = re.compile(r"(?m)^\s*(?:-[rc]|--requirement|--constraint)[ =]*(\S+)")
+
+
+def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
+    """Yield the folders that a command may have installed into."""
+    for name in ("VIRTUAL_ENV", "CONDA_PREFIX", "UV_PROJECT_ENVIRONMENT", "PIP_TARGET"):
+        if environ.get(name):
+            yield Path(environ[name])
+    words = [part for word in command for part in word.split("=", 1)]
+    for option, value in pairwise(["--python", *words]):
+        if option in {"--target", "-t", "--prefix", "--python", "-p"}:
+            path = Path(value)
+            yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
+    with contextlib.suppress(OSError):
+        yield from (folder / ".venv" for folder in (Path.cwd(), *Path.cwd().parents))
+
+
+def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:
+    """Record and return the folders that exist. Errors are ignored: the install matters more."""
+    records, found = home / GUARD_NAME / "environments", set()
+    for folder in folders:
+        with contextlib.suppress(OSError, RuntimeError):
+            found.add(path := folder.resolve(strict=True))
+            record = records / blake2b(bytes(path), digest_size=12).hexdigest()
+            if not record.exists():
+                records.mkdir(parents=True, exist_ok=True)
+                record.write_bytes(bytes(path))
+    return found
+
+
+def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
+    """Yield folder, version and time of a project in each recorded environment that has it now."""
+    for record in sorted((home / GUARD_NAME / "environments").glob("*")):
+        with contextlib.suppress(OSError):
+            folder = Path(os.fsdecode(record.read_bytes()))
+            for project, version, info in installed(folder):
+                if project == name:
+                    yield str(folder), version, info.stat().st_mtime
+
+
+def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:
+    """Yield name, version and metadata folder of the packages in an environment."""
+    found = {info.stem: info for site in _SITES for info in folder.glob(f"{site}*.*-info")}
+    for stem, info in found.items():
+        project, version, *_ = (*stem.split("-"), "")
+        yield normalize(project), version, info
+
+
+def hashes_in_locks(command: Sequence[str]) -> set[str]:
+    """Return the SHA-256 hashes in the lock files and requirements files of a command."""
+    words = [re.sub(r"^(--[a-z]+=|-[rc])", "", word) for word in command]
+    options = {"-r", "-c", "--requirement", "--requirements", "--constraint"}
+    paths = [Path(value) for option, value in pairwise(command) if option in options]
+    paths += [Path(word) for word in words if word.endswith((".txt", ".lock"))]
+    paths += [Path(_LOCKS[tool]) for word in command[:3] if (tool := Path(word).stem) in _LOCKS]
+    found: set[str] = set()
+    for _ in range(MAX_LOCKS):
+        with contextlib.suppress(OSError, ValueError):
+            if paths and (path := paths.pop(0)).is_file() and path.stat().st_size <= MAX_LOCK:
+                text = path.read_text("utf-8", "replace")
+                found.update(re.findall(r"sha256:([0-9a-f]{64})", text))
+                paths += [path.parent / name for name in _INCLUDE.findall(text)]
+    return found
+
+
+@contextlib.contextmanager
+def announce_hashes(home: Path, hashes: Iterable[str]) -> Iterator[None]:
+    """Make hashes part of `locked_hashes` while the context is open."""
+    path = home / GUARD_NAME / f"locked-{os.getpid()}"
+    with contextlib.suppress(OSError):
+        path.parent.mkdir(exist_ok=True)
+        path.write_text("\n".join(hashes), "ascii")
+    try:
+        yield
+    finally:
+        with contextlib.suppress(OSError):
+            path.unlink()
+
+
+def locked_hashes(home: Path) -> frozenset[str]:
+    """Return the hashes in the lock files of the commands that are running."""
+    found: set[str] = set()
+    for path in (home / GUARD_NAME).glob("locked-*"):
+        with contextlib.suppress(OSError):
+            if path.stat().st_mtime < time.time() - LOCK_AGE:
+                path.unlink()
+            else:
+                found.update(path.read_text("ascii", "replace").split())
+    return frozenset(found)

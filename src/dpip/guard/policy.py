@@ -1,0 +1,324 @@
+"""Gathers the facts for `rules.py` and `alarms.py`: the policy of a home, applied to a catalog."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import threading
+import time
+import zlib
+from collections import Counter, deque
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.errors import DpipError
+from dpip.guard import alarms
+from dpip.guard.advisories import Advisories
+from dpip.guard.environments import locked_hashes
+from dpip.guard.rules import (
+    Action,
+    Cooldown,
+    ListedFile,
+    Notice,
+    NoticeKind,
+    PackageBlocked,
+    ProjectRules,
+    Ruling,
+    issuer_name,
+    moment,
+    version_of,
+)
+from dpip.guard.store import RulingLog
+from dpip.mirror.catalog.arrivals import FIRST_STORED, arrivals_of, stored_arrivals
+from dpip.mirror.catalog.tombstones import QUARANTINED, Reason, tombstones_of
+from dpip.mirror.pages.sources import PRIVATE
+from dpip.peers.access import NETWORK
+from dpip.peers.news.trust import key_hash
+from dpip.settings import parse_duration
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.provenance import Provenance
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.settings import Settings
+    from dpip.simple.repository import StoredPage
+
+log = logging.getLogger(__name__)
+FIRST_LOAD = 12.0
+"""Seconds for which a request waits for the first copy of a feed. pip gives up after 15."""
+CHECK_AGE = 0.5
+"""Seconds for which the decision about a file is reused, unless a rule changes."""
+MAX_REMEMBERED = 20_000
+
+
+class GuardPolicy:
+    """The rules of a home, in memory. `version` grows whenever `reload` finds a change."""
+
+    def __init__(self, settings: Settings, *, repair: bool = False) -> None:
+        self._settings = settings
+        self._issuers = {"", *map(key_hash, settings.trusted_nodes)}
+        self._reloading = threading.Lock()
+        self.log = RulingLog(settings.home, repair=repair)
+        self.advisories = Advisories(settings.home, settings.osv_feeds)
+        self.cooldown = Cooldown(parse_duration(settings.cooldown), settings.cooldown_exceptions)
+        self.rulings: list[Ruling] = []
+        self.blocks: list[Ruling] = []
+        self.by_name: dict[str, list[Ruling]] = {}
+        self.by_hash: dict[str, Ruling] = {}
+        self.locked: frozenset[str] = frozenset()
+        """The hashes in the lock files of the commands that are running."""
+        self.version = 0
+        self.feeds_tried = asyncio.Event()
+        if self.advisories.is_complete or not settings.osv_feeds:
+            self.feeds_tried.set()
+        self._position = self.log.position()
+        self._state: object = None
+        self.reload()
+
+    @property
+    def has_rules(self) -> bool:
+        """Whether bypassing the node could install something that it withholds."""
+        return bool(self.cooldown.seconds or self._settings.osv_feeds or self.blocks)
+
+    def reload(self) -> None:
+        """Apply changes on disk. Thread-safe."""
+        with self._reloading:
+            self.advisories.reload()
+            if self.cooldown.seconds:
+                self.locked = locked_hashes(self._settings.home)
+            position = self.log.position()
+            state = (position, self.advisories.version, self.locked)
+            if state == self._state:
+                return
+            self._use([r for r in self.log.latest() if key_hash(r.issuer) in self._issuers])
+            for ruling in self.log.entries(self._position):
+                log.warning("%s", describe(ruling))
+            self._position, self._state = position, state
+            self.version += 1
+
+    async def wait_for_feeds(self) -> None:
+        """Wait until a new node has tried to load its feeds."""
+        if not self.feeds_tried.is_set():
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self.feeds_tried.wait(), FIRST_LOAD)
+
+    def close(self) -> None:
+        """Close the databases."""
+        self.log.close()
+        self.advisories.close()
+
+    def _use(self, rulings: list[Ruling]) -> None:
+        by_name: dict[str, list[Ruling]] = {}
+        for ruling in rulings:
+            if ruling.subject.name and ruling.action is not Action.UNBLOCK:
+                by_name.setdefault(ruling.subject.name, []).append(ruling)
+        self.rulings, self.by_name = rulings, by_name
+        self.blocks = [ruling for ruling in rulings if ruling.action is Action.BLOCK]
+        self.by_hash = {each.subject.sha256: each for each in self.blocks if each.subject.sha256}
+
+
+def describe(ruling: Ruling) -> str:
+    """Return a ruling as a line of a log."""
+    until = f" until {moment(ruling.until)}" if ruling.until else ""
+    who = issuer_name(ruling) if ruling.issuer else ruling.by
+    return f"{ruling.action} {ruling.subject}{until} by {who}: {ruling.why}"
+
+
+@dataclass(slots=True)
+class ClientActivity:
+    """What clients did since it was last saved: requests by project, downloads by (key, client)."""
+
+    requests: Counter[str] = field(default_factory=Counter)
+    downloads: dict[tuple[str, str], float] = field(default_factory=dict)
+
+
+class _Page(msgspec.Struct):
+    files: list[ListedFile]
+
+
+_decode_page = msgspec.json.Decoder(_Page).decode
+
+
+def listed_files(page: StoredPage | None) -> list[ListedFile]:
+    """Return the files on a rendered page."""
+    return [] if page is None else _decode_page(page.json).files
+
+
+class Guard:
+    """Decides about the files of a catalog. Methods that are not async are thread-safe.
+
+    `source_of` returns the source of a project in the routing table, `upstream` the URL of the
+    default one.
+    """
+
+    def __init__(
+        self,
+        policy: GuardPolicy,
+        catalog: Catalog,
+        source_of: Callable[[str], str],
+        upstream: Callable[[], str] = str,
+        now: Callable[[], float] = time.time,
+    ) -> None:
+        self.policy = policy
+        self.catalog = catalog
+        self.source_of = source_of
+        self.now = now
+        self._upstream = upstream
+        self._checked: dict[tuple[str, str], Notice | None] = {}
+        self._checked_at = (0, 0.0)
+        self._young: dict[str, tuple[object, dict[str, Notice]]] = {}
+        self.activity = ClientActivity()
+        self.popular: dict[str, int] = {}
+        """The most requested names, here and at peers."""
+        self.warnings: deque[tuple[float, str, Notice]] = deque(maxlen=200)
+        """Time, client and notice of the last files that were served with a warning."""
+
+    def is_public(self, name: str) -> bool:
+        """Return whether a project comes from upstream."""
+        return self.source_of(name) == DEFAULT_SOURCE
+
+    def rules(self, name: str) -> ProjectRules:
+        """Return the rules of the policy for a project."""
+        policy, source = self.policy, self.source_of(name)
+        is_public, cooldown = source == DEFAULT_SOURCE, 0.0
+        if policy.cooldown.seconds and source not in {PRIVATE, NETWORK}:
+            cooldown = policy.cooldown.of(name, self._upstream() if is_public else source)
+        # Attackers upload private names to the public index. What is said about those uploads
+        # must not block the private packages.
+        rulings = [
+            r for r in policy.by_name.get(name, ()) if not r.issuer or r.private != is_public
+        ]
+        records = policy.advisories.about(name, malicious=True) if is_public else ()
+        return ProjectRules(name, rulings, policy.by_hash, [r for r, _ in records], None, cooldown)
+
+    def block_rules(self, name: str) -> ProjectRules:
+        """Return the rules for a project, with upstream's quarantine."""
+        rules = self.rules(name)
+        # With a damaged catalog, stored files are still served.
+        with contextlib.suppress(DpipError):
+            record = self.catalog.page_record(name)
+            if record and record.source == self.source_of(name) and record.status == QUARANTINED:
+                status = (page := self.catalog.page(name)) and msgspec.json.decode(page.json)
+                reason = (status or {}).get("project-status", {}).get("reason", "")
+                return replace(rules, quarantine=reason)
+        return rules
+
+    def decide(self, rules: ProjectRules, files: Sequence[ListedFile]) -> list[Notice]:
+        """Return the decisions about files of a page."""
+        now = self.now()
+        if rules.cooldown and not all(file.upload_time for file in files):
+            rules = replace(rules, arrivals=arrivals_of(self.catalog, rules.name, now))
+        return rules.decide(files, now)
+
+    def decisions(self, name: str) -> list[Notice]:
+        """Return the decisions about the stored page of a project."""
+        rules = self.block_rules(name)
+        if whole := rules.block():
+            return [whole]
+        return self.decide(rules, listed_files(self.catalog.page(name))) if rules else []
+
+    def notices(self, name: str) -> list[Notice]:
+        """Return all decisions and alarms about a project."""
+        return [*self.decisions(name), *self.alarms(name, listed_files(self.catalog.page(name)))]
+
+    def alarms(self, name: str, files: Sequence[ListedFile]) -> list[Notice]:
+        """Return the alarms about a project whose page has these files."""
+        if self.source_of(name) in {PRIVATE, NETWORK}:
+            return []
+        now = self.now()
+        arrivals = stored_arrivals(self.catalog, name)
+        gone = [each for each in tombstones_of(self.catalog, name) if each.reason in _VANISHED]
+        found = [alarms.vanished(name, each.filename) for each in gone]
+        found += alarms.late_files(name, files, arrivals, arrivals.get(FIRST_STORED, now))
+        if any(file.provenance for file in files):
+            found += alarms.provenance_changes(name, files, self._publishers(name))
+        if self.is_public(name):
+            found += alarms.similar_name(name, self.popular)
+        return found
+
+    async def check(self, key: str, filename: str) -> Notice | None:
+        """Raise PackageBlocked if a file must not be served; else return its warning, if any."""
+        await self.policy.wait_for_feeds()
+        moment_ = (self.policy.version, time.monotonic() // CHECK_AGE)
+        if moment_ != self._checked_at:
+            self._checked, self._checked_at = {}, moment_
+        if (key, filename) not in self._checked:
+            self._checked[key, filename] = self.about_file(key, filename)
+        notice = self._checked[key, filename]
+        if notice is not None and notice.kind is NoticeKind.BLOCKED:
+            raise PackageBlocked(notice.message, hint=notice.hint)
+        return notice
+
+    def about_file(self, key: str, filename: str) -> Notice | None:
+        """Return why a file is blocked, or that it has vanished; under all names that it has."""
+        names: dict[tuple[str, str], tuple[str | None, str]] = {}
+        sha256 = key
+        with contextlib.suppress(DpipError):
+            for project, listed, known, reason, detail in self.catalog.read(_LISTINGS, key):
+                names[project, listed], sha256 = (reason, detail), known or sha256
+        if not names:
+            record = None
+            with contextlib.suppress(DpipError):
+                record = self.catalog.file(key, filename)
+            project = record.project if record else project_from_filename(filename) or ""
+            # Clients choose the file name, and must not learn from it which names are private.
+            names[project if record or self.is_public(project) else "", filename] = (None, "")
+        warning = None
+        for (project, listed), (reason, detail) in names.items():
+            rules = self.block_rules(project)
+            if reason == Reason.QUARANTINED and rules.quarantine is None:
+                # Malware is put in quarantine first, and deleted later.
+                rules = replace(rules, quarantine=detail)
+            if rules and (found := rules.block(version_of(project, listed), listed, sha256)):
+                return found
+            if reason in _VANISHED and self.source_of(project) not in {PRIVATE, NETWORK}:
+                warning = alarms.vanished(project, listed)
+        return warning
+
+    async def cooldown_of(self, filename: str) -> Notice | None:
+        """Return the notice of a file that is in cooldown."""
+        name = project_from_filename(filename)
+        if not self.policy.cooldown.seconds or name is None:
+            return None
+        state = (self.policy.version, self.catalog.validator(name), self.now() // 60)
+        known = self._young.get(name)
+        if known is None or known[0] != state:
+            found = await asyncio.to_thread(self.decisions, name)
+            if len(self._young) >= MAX_REMEMBERED:
+                self._young.clear()
+            young = {each.filename: each for each in found if each.kind is NoticeKind.COOLDOWN}
+            known = self._young[name] = state, young
+        notice = known[1].get(filename)
+        return notice if notice and (notice.until or 0) > self.now() else None
+
+    def known_files(self, name: str) -> list[tuple[str, str, str]]:
+        """Return (key, SHA-256 or key, file name) of all files that a project has or had."""
+        query = "SELECT key, ifnull(sha256, key), filename FROM files WHERE project=?"
+        listed = [(f.key, f.sha256 or f.key, f.filename) for f in self.catalog.files(name)]
+        return sorted({*listed, *self.catalog.read(query, name)}, key=lambda row: row[2])
+
+    def _publishers(self, name: str) -> dict[str, str]:
+        query = (
+            "SELECT filename, body FROM files JOIN provenance USING (key, filename) WHERE project=?"
+        )
+        found = {}
+        for filename, body in self.catalog.read(query, name):
+            bundles = msgspec.json.decode(
+                zlib.decompress(body), type=Provenance
+            ).attestation_bundles
+            names = {alarms.publisher_name(bundle.publisher) for bundle in bundles}
+            found[filename] = ", ".join(sorted(names))
+        return found
+
+
+_VANISHED = frozenset({Reason.DELETED, Reason.REPLACED})
+_LISTINGS = (
+    "SELECT project, filename, sha256, reason, detail FROM files"
+    " LEFT JOIN tombstones USING (project, filename, key) WHERE files.key=?"
+)

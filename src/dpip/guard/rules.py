@@ -1,0 +1,280 @@
+"""What decides about a file. Pure: the time and all facts are arguments.
+
+The first of these that applies decides:
+
+1. Blocked: by the owner, a trusted node, a malicious-package record, or upstream's quarantine. The
+   file is not listed and not served.
+2. Allowed by the owner, for a limited time. This lifts the cooldown, never a block.
+3. In cooldown. The file is not listed, so no resolver chooses it, but it is served by its hash.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from math import inf
+from typing import TYPE_CHECKING
+
+import msgspec
+from packaging.utils import canonicalize_version
+
+from dpip.errors import DpipError, UsageError
+from dpip.simple.model import is_valid_name, version_in
+from dpip.simple.names import normalize
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from dpip.guard.osv import Advisory
+
+DAY = 86400.0
+MAX_REASON = 300
+_SHA256 = re.compile(r"(?:sha256[:=])?([0-9a-f]{64})")
+_VERSION = re.compile(r"[0-9a-z][0-9a-z.!+_-]{0,99}")
+
+
+class PackageBlocked(DpipError):
+    """The file is blocked as malicious (HTTP 403; 410 at the IPFS gateway)."""
+
+    slug = "blocked"
+
+
+class NoticeKind(enum.StrEnum):
+    """The first three decide about a file. The others are alarms, which only inform."""
+
+    BLOCKED = "blocked"
+    ALLOWED = "allowed"
+    COOLDOWN = "cooldown"
+    VANISHED = "vanished"
+    LATE_FILE = "late-file"
+    PROVENANCE_LOST = "provenance-lost"
+    PUBLISHER_CHANGED = "publisher-changed"
+    SIMILAR_NAME = "similar-name"
+
+
+class Notice(msgspec.Struct, frozen=True):
+    """A decision or an alarm. Without `filename` it is about the whole project."""
+
+    kind: NoticeKind
+    project: str
+    version: str
+    filename: str
+    message: str
+    hint: str = ""
+    until: float | None = None
+
+
+class Subject(msgspec.Struct, frozen=True):
+    """What a command is about: a project, one of its releases, or a file by its hash."""
+
+    name: str = ""
+    version: str = ""
+    sha256: str = ""
+
+    @classmethod
+    def parse(cls, text: str) -> Subject:
+        """Read `NAME`, `NAME==VERSION` or a SHA-256. Raises UsageError."""
+        text = text.strip().lower()
+        if found := _SHA256.fullmatch(text):
+            return cls(sha256=found[1])
+        name, equals, version = map(str.strip, text.partition("=="))
+        if not is_valid_name(name) or (equals and not _VERSION.fullmatch(version)):
+            raise UsageError(f"{text[:200]!r} is not NAME, NAME==VERSION or a SHA-256")
+        return cls(normalize(name), version)
+
+    def __str__(self) -> str:
+        return self.sha256 or (f"{self.name}=={self.version}" if self.version else self.name)
+
+    @property
+    def key(self) -> str:
+        """A text that is equal for all spellings of the version."""
+        return str(Subject(self.name, _canonical(self.version), self.sha256))
+
+    def covers(self, version: str) -> bool:
+        """Return whether a version is meant. As in PEP 440, `==1.0` includes 1.0.0 and 1.0+cpu."""
+        if not self.version:
+            return True
+        found = _canonical(version)
+        return _canonical(self.version) in {found, found.partition("+")[0]}
+
+
+class Action(enum.StrEnum):
+    """The command that made a ruling."""
+
+    BLOCK = "block"
+    UNBLOCK = "unblock"
+    ALLOW = "allow"
+
+
+class Ruling(msgspec.Struct, frozen=True):
+    """A decision of a person. `issuer` is the RID of their node, empty for this home.
+
+    `private`: the subject is private at the issuer, so the public project of that name is not
+    meant. Times are seconds since the epoch.
+    """
+
+    action: Action
+    subject: Subject
+    why: str
+    by: str
+    at: float
+    until: float | None = None
+    issuer: str = ""
+    private: bool = False
+
+
+class ListedFile(msgspec.Struct, frozen=True, gc=False, rename="kebab"):
+    """The fields of a file on a rendered page that rules and alarms read."""
+
+    filename: str
+    url: str
+    upload_time: str | None = None
+    provenance: str | None = None
+
+    @property
+    def key(self) -> str:
+        """The key in the file's URL: its SHA-256, if that is known."""
+        return self.url.rsplit("/", 2)[-2]
+
+    @property
+    def uploaded(self) -> float | None:
+        """The upload time in seconds since the epoch; None if it is missing or invalid."""
+        try:
+            found = datetime.fromisoformat(self.upload_time or "")
+        except ValueError:
+            return None
+        return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
+
+
+@dataclass(frozen=True, slots=True)
+class Cooldown:
+    """How old a file must be, in seconds. Exceptions are patterns of names, and index URLs."""
+
+    seconds: float = 0.0
+    exceptions: Sequence[str] = ()
+
+    def of(self, name: str, index: str) -> float:
+        """Return the cooldown of a project that comes from an index."""
+        for text in self.exceptions:
+            if "://" in text:
+                if _location(text) == _location(index):
+                    return 0.0
+            elif fnmatchcase(name, normalize(text)):
+                return 0.0
+        return self.seconds
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectRules:
+    """All that bears on the files of one project.
+
+    `hashes` are the blocks by SHA-256. `quarantine` is upstream's reason, which may be empty.
+    `arrivals` has the time at which a file appeared here, unless it was on the first stored page.
+    """
+
+    name: str
+    rulings: Sequence[Ruling] = ()
+    hashes: Mapping[str, Ruling] = field(default_factory=dict)
+    malicious: Sequence[Advisory] = ()
+    quarantine: str | None = None
+    cooldown: float = 0.0
+    arrivals: Mapping[str, float] = field(default_factory=dict)
+
+    def __bool__(self) -> bool:
+        return bool(self.cooldown or self.hashes or self.names_project)
+
+    @property
+    def names_project(self) -> bool:
+        """Whether a rule is about this very project."""
+        return bool(self.rulings or self.malicious) or self.quarantine is not None
+
+    def decide(self, files: Iterable[ListedFile], now: float) -> list[Notice]:
+        """Return a notice for each file that is blocked, allowed or in cooldown."""
+        # Most files are years old, which shows without parsing their times.
+        old = moment(now - self.cooldown - DAY)[:10]
+        by_name, hashes, notices = self.names_project, self.hashes, []
+        for file in files:
+            notice = None
+            if by_name or (hashes and file.key in hashes):
+                notice = self.block(version_of(self.name, file.filename), file.filename, file.key)
+            if notice is None and self.cooldown and not "1" < (file.upload_time or "") < old:
+                notice = self._cooldown(file, now)
+            if notice is not None:
+                notices.append(notice)
+        return notices
+
+    def block(self, version: str = "", filename: str = "", sha256: str = "") -> Notice | None:
+        """Return why a file or a release is blocked; without arguments, the whole project."""
+        reason = self._reason(version, sha256)
+        if reason is None:
+            return None
+        subject = str(Subject(self.name, version)) or sha256
+        message = f"{subject} is blocked {printable(reason)}"
+        hint = f"use another {'version' if version else 'package'}; see `dpip explain {subject}`"
+        return Notice(NoticeKind.BLOCKED, self.name, version, filename, message, hint)
+
+    def _reason(self, version: str, sha256: str) -> str | None:
+        for ruling in (self.hashes.get(sha256), *self.rulings):
+            if ruling and ruling.action is Action.BLOCK and ruling.subject.covers(version):
+                return f"by {issuer_name(ruling)}: {ruling.why}"
+        for advisory in self.malicious:
+            if advisory.affects(self.name, version):
+                return f"by {advisory.id}: {advisory.summary or 'malicious package'}"
+        if self.quarantine is not None:
+            return f"by upstream's quarantine: {self.quarantine or 'no reason given'}"
+        return None
+
+    def _cooldown(self, file: ListedFile, now: float) -> Notice | None:
+        end = (file.uploaded or self.arrivals.get(file.filename, -inf)) + self.cooldown
+        if end <= now:
+            return None
+        version = version_of(self.name, file.filename)
+        subject, about = Subject(self.name, version), (self.name, version, file.filename)
+        for ruling in self.rulings:
+            until = ruling.until or 0.0
+            if ruling.action is Action.ALLOW and until > now and ruling.subject.covers(version):
+                message = f"{subject} is allowed until {moment(until)}: {ruling.why}"
+                return Notice(NoticeKind.ALLOWED, *about, message, until=until)
+        message = f"{subject} is in cooldown until {moment(end)}"
+        hint = f"to use it now: `dpip allow {subject} --for 3d --why TEXT`"
+        return Notice(NoticeKind.COOLDOWN, *about, message, hint, end)
+
+
+def version_of(project: str, filename: str) -> str:
+    """Return the version in a file name, as installers read it; empty if there is none."""
+    if filename.endswith(".whl"):
+        return (version_in(filename) or "").replace("_", "-")
+    # pip also installs `name-1.0-1.tar.gz` and `name-1.0.tbz`, so blocks have to find them.
+    name = "[-_.]+".join(map(re.escape, project.split("-")))
+    pattern = rf"{name}-(.+?)(?:\.tar(?:\.\w+)?|\.zip|\.t[gbxl]z|-py\d.*\.egg)"
+    found = re.fullmatch(pattern, filename, re.IGNORECASE)
+    return found[1] if found else version_in(filename) or ""
+
+
+def issuer_name(ruling: Ruling) -> str:
+    """Return who made a ruling, for all clients to see."""
+    name, _, key = ruling.issuer.removeprefix("orn:koi-net.node:").rpartition("+")
+    return f"the trusted node {name} ({key[:8]})" if ruling.issuer else "the owner of this node"
+
+
+def moment(seconds: float) -> str:
+    """Format a time since the epoch."""
+    return f"{datetime.fromtimestamp(min(max(seconds, 0), 2**35), UTC):%Y-%m-%d %H:%M} UTC"
+
+
+def printable(text: str) -> str:
+    """Return text from outside as one short line that is safe on a terminal."""
+    return "".join(c if c.isprintable() else " " for c in text[: 2 * MAX_REASON]).strip()
+
+
+@lru_cache(maxsize=4096)
+def _canonical(version: str) -> str:
+    return canonicalize_version(version)
+
+
+def _location(url: str) -> str:
+    return url.partition("://")[2].rpartition("@")[2].rstrip("/").lower()

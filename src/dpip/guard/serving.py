@@ -1,0 +1,396 @@
+"""Applies the guard to all that leaves a node: pages, files, and blocks.
+
+Stored data never changes. Rules are applied on the way out, so they take effect at once, work
+offline, and can be undone. These wrappers sit inside access control: only clients that may know a
+package learn why it is blocked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from dataclasses import dataclass, replace
+from hashlib import blake2b
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.guard.policy import CHECK_AGE, MAX_REMEMBERED, listed_files
+from dpip.guard.rules import NoticeKind, PackageBlocked, Subject, printable, version_of
+from dpip.ipfs.cid import CID, DAG_PB, RAW
+from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
+from dpip.ipfs.unixfs.dag import children, get
+from dpip.mirror.catalog.tombstones import QUARANTINED
+from dpip.simple.repository import StoredPage
+from dpip.simple.routing import SupportsValidator
+from dpip.simple.server.asgi import send_error
+from dpip.simple.server.file_responses import METADATA_SUFFIX
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+
+    from dpip.guard.policy import Guard
+    from dpip.guard.rules import ListedFile, Notice, ProjectRules
+    from dpip.ipfs.blockstore import Block, Blockstore, Location
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.simple.model import ProjectEntry
+    from dpip.simple.repository import PageSource
+    from dpip.simple.server.asgi import Message, Receive, Scope, Send
+
+    Application = Callable[[Scope, Receive, Send], Awaitable[None]]
+
+log = logging.getLogger(__name__)
+MAX_VIEWS = 32 * 2**20
+"""Bytes of filtered pages in memory."""
+VIEW_AGE = 60.0
+"""Seconds after which rules are applied again, because the source of a project may change."""
+VIEW_SIZE = 512
+"""What each view counts besides its page."""
+SMALL_PAGE = 2**19
+"""Pages below this size are filtered in about the time that handing them to a thread takes."""
+
+
+@dataclass(frozen=True, slots=True)
+class _View:
+    """A page under the rules; `page` is None if they change nothing."""
+
+    etag: str
+    version: int
+    until: float
+    page: StoredPage | None
+
+    @property
+    def size(self) -> int:
+        return VIEW_SIZE + (len(self.page.json) if self.page else 0)
+
+
+class GuardedPages:
+    """A PageSource without the files that are blocked or in cooldown."""
+
+    def __init__(self, pages: PageSource, guard: Guard) -> None:
+        self._pages = pages
+        self._guard = guard
+        self._policy = guard.policy
+        self._views: dict[str, _View] = {}
+        self._size = 0
+
+    def cached(self, name: str) -> StoredPage | None:
+        """Return a page that is in memory, if the rules were applied to it."""
+        page = self._pages.cached(name)
+        if page is None or (view := self._view(name, page.etag)) is None:
+            return None
+        return self._shown(page, view)
+
+    async def page(self, name: str) -> StoredPage:
+        """Return a page."""
+        return await self._apply(await self._pages.page(name))
+
+    async def confirmed(self, name: str) -> StoredPage:
+        """Return a page as its source has it now."""
+        return await self._apply(await self._pages.confirmed(name))
+
+    async def only_stored(self, name: str) -> StoredPage:
+        """Return a page with the files that are stored here."""
+        return await self._apply(await self._pages.only_stored(name))
+
+    async def validator(self, name: str) -> str | None:
+        """Return the validator that `page` would have, if that is known without reading it."""
+        pages = self._pages
+        etag = await pages.validator(name) if isinstance(pages, SupportsValidator) else None
+        if etag is None or not self._policy.has_rules:
+            return etag
+        view = self._view(name, etag)
+        return None if view is None else (view.page or view).etag
+
+    def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the project list."""
+        return self._pages.projects()
+
+    def _view(self, name: str, etag: str) -> _View | None:
+        view = self._views.get(name)
+        if view is None or view.etag != etag or view.version != self._policy.version:
+            return None
+        return view if self._guard.now() < view.until else None
+
+    def _shown(self, page: StoredPage, view: _View) -> StoredPage:
+        self._guard.activity.requests[page.name] += 1
+        if view.page is None:
+            return page
+        return replace(view.page, stale=True) if page.stale else view.page
+
+    async def _apply(self, page: StoredPage) -> StoredPage:
+        await self._policy.wait_for_feeds()
+        view = self._view(page.name, page.etag)
+        if view is None:
+            version, rules = self._policy.version, self._guard.rules(page.name)
+            if rules and len(page.json) > SMALL_PAGE:
+                until, shown = await asyncio.to_thread(self._filter, page, rules)
+            else:
+                until, shown = self._filter(page, rules) if rules else (inf, None)
+            view = _View(page.etag, version, min(until, self._guard.now() + VIEW_AGE), shown)
+            self._remember(page.name, view)
+        return self._shown(page, view)
+
+    def _remember(self, name: str, view: _View) -> None:
+        if (old := self._views.pop(name, None)) is not None:
+            self._size -= old.size
+        self._views[name] = view
+        self._size += view.size
+        while self._size > MAX_VIEWS:
+            self._size -= self._views.pop(next(iter(self._views))).size
+
+    def _filter(self, page: StoredPage, rules: ProjectRules) -> tuple[float, StoredPage | None]:
+        """Return until when the result holds, and the page if it differs."""
+        files = listed_files(page)
+        notices = self._guard.decide(rules, files)
+        until = min((notice.until or inf for notice in notices), default=inf)
+        withheld = {each.filename: each for each in notices if each.kind is not NoticeKind.ALLOWED}
+        if not withheld:
+            return until, None
+        content: dict[str, Any] = msgspec.json.decode(page.json, type=dict[str, msgspec.Raw])
+        rows = msgspec.json.decode(content["files"], type=list[msgspec.Raw])
+        kept: list[ListedFile] = []
+        content["files"] = []
+        for file, row in zip(files, rows, strict=True):
+            notice = withheld.get(file.filename)
+            if notice is None:
+                content["files"].append(row)
+            elif notice.kind is NoticeKind.COOLDOWN and file.key in self._policy.locked:
+                # pip and poetry look up locked files on the page. Only pins choose yanked files.
+                content["files"].append({**msgspec.json.decode(row), "yanked": notice.message})
+            else:
+                continue
+            kept.append(file)
+        _summarize(content, rules, list(withheld.values()), kept)
+        body = msgspec.json.encode(content)
+        changes = repr((page.etag, withheld, len(body))).encode()
+        etag = f'"{blake2b(changes, digest_size=12).hexdigest()}"'
+        return until, StoredPage(page.name, body, etag, page.last_serial)
+
+
+def _summarize(
+    content: dict[str, Any],
+    rules: ProjectRules,
+    withheld: Sequence[Notice],
+    kept: Sequence[ListedFile],
+) -> None:
+    """Remove versions without files from a page, and name blocks in its status (PEP 792)."""
+    if "versions" in content:
+        gone = {notice.version for notice in withheld}
+        for version in tuple(gone):
+            gone -= {version_of(rules.name, f.filename) for f in kept if version in f.filename}
+        versions = msgspec.json.decode(content["versions"], type=list[str])
+        content["versions"] = [version for version in versions if version not in gone]
+        if other_spellings := {Subject("", each).key for each in gone.difference(versions)}:
+            left = content["versions"]
+            content["versions"] = [v for v in left if Subject("", v).key not in other_spellings]
+    blocks = dict.fromkeys(each.message for each in withheld if each.kind is NoticeKind.BLOCKED)
+    if whole := rules.block():
+        content["project-status"] = {"status": QUARANTINED, "reason": whole.message}
+    elif blocks:
+        status = {"status": "active", **msgspec.json.decode(content.get("project-status", b"{}"))}
+        content["project-status"] = status | {"reason": printable("; ".join(blocks))}
+
+
+class GuardedFiles:
+    """Guards an application whose paths are `/<any word>/<key>/<filename>`."""
+
+    def __init__(self, serve: Application, guard: Guard) -> None:
+        self._serve = serve
+        self._guard = guard
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request, and record who got the file."""
+        _, _, key, name = (*scope["path"].split("/", 3), "", "", "")[:4]
+        guard, filename = self._guard, name.removesuffix(METADATA_SUFFIX)
+        version = guard.policy.version
+        try:
+            warning = await guard.check(key, filename) or await guard.cooldown_of(filename)
+        except PackageBlocked as error:
+            await send_error(send, error, status=403)
+            return
+
+        async def sending(message: Message) -> None:
+            if guard.policy.version != version:
+                # A block also ends the downloads that have begun.
+                await guard.check(key, filename)
+            if message.get("status") in {200, 206} and name == filename:
+                if scope["method"] == "GET":
+                    self._record(str((scope.get("client") or ("",))[0]), key, warning)
+                if warning is not None:
+                    text = b'299 dpip "%b"' % warning.message.encode("ascii", "replace")
+                    message = {**message, "headers": [*message["headers"], (b"warning", text)]}
+            await send(message)
+
+        await self._serve(scope, receive, sending)
+
+    def _record(self, client: str, key: str, warning: Notice | None) -> None:
+        guard = self._guard
+        if len(guard.activity.downloads) < MAX_REMEMBERED:
+            guard.activity.downloads.setdefault((key, client), guard.now())
+        if warning is not None:
+            guard.warnings.append((time.monotonic(), client, warning))
+            log.warning("served by its hash to %s: %s", client, warning.message)
+
+
+class BlockedContent:
+    """The blocks of blocked archives: their roots and recipes, and all that these link to.
+
+    A bad release shares most chunks with good ones. So a chunk is served again once a served block
+    links to it, which is how clients reach the chunks of a good release. Roots never are.
+
+    `is_private` returns whether a file is private; the reason for its block is then not given.
+    """
+
+    def __init__(self, guard: Guard, archives: Archives, is_private: Callable[[str], bool]) -> None:
+        self._guard = guard
+        self._archives = archives
+        self._is_private = is_private
+        self._scanning = asyncio.Lock()
+        self._checked_at: object = None
+        self._state: object = None
+        self._feeds: tuple[str, ...] = ()
+        self._change = 0
+        self._malicious: set[str] = set()
+        self._blocked: object = None
+        self._roots: dict[bytes, str] = {}
+        self._parts: dict[bytes, str] = {}
+        self._caches: list[Callable[[], None]] = []
+
+    def reason(self, cid: CID) -> str | None:
+        """Return why a block is not served, which may be empty; None if it is served."""
+        return self._roots.get(cid.multihash, self._parts.get(cid.multihash))
+
+    def note_links(self, cid: CID, data: bytes) -> None:
+        """Release the chunks that a served block links to."""
+        if self._parts and cid.codec == DAG_PB:
+            with contextlib.suppress(InvalidBlock):
+                for child in children(cid, data):
+                    self._parts.pop(child.multihash, None)
+
+    def before(self, serve: Application, *forget: Callable[[], None]) -> Application:
+        """Guard an application that reads a GuardedBlockstore. `forget` clears its caches."""
+        self._caches += forget
+
+        async def application(scope: Scope, receive: Receive, send: Send) -> None:
+            await self._refresh()
+            if self._roots and scope["path"].startswith("/ipfs/"):
+                with contextlib.suppress(InvalidCid):
+                    if reason := self.reason(CID.parse(scope["path"].split("/")[2])):
+                        await send_error(send, PackageBlocked(reason), status=410)
+                        return
+            await serve(scope, receive, send)
+
+        return application
+
+    async def _refresh(self) -> None:
+        await self._guard.policy.wait_for_feeds()
+        now = (self._guard.policy.version, time.monotonic() // CHECK_AGE)
+        if now == self._checked_at:
+            return
+        async with self._scanning:
+            if now != self._checked_at and await asyncio.to_thread(self._scan):
+                for forget in self._caches:
+                    forget()
+            self._checked_at = now
+
+    def _scan(self) -> bool:
+        """Find the blocks of blocked archives; return whether they have changed."""
+        guard = self._guard
+        state = (guard.policy.version, guard.catalog.last_change(), self._archives.newest())
+        if state == self._state:
+            return False
+        files = [(sha256, sha256, "") for sha256 in guard.policy.by_hash]
+        files += [row for name in self._suspects() for row in guard.known_files(name)]
+        blocked = {}
+        for key, sha256, filename in files:
+            notice = guard.about_file(key, filename)
+            if notice and notice.kind is NoticeKind.BLOCKED and not sha256.startswith("url-"):
+                reason = "" if self._is_private(sha256) else notice.message
+                blocked[sha256] = reason, self._roots_of(sha256)
+        is_changed = blocked != self._blocked
+        if is_changed:
+            pairs = [(root, reason) for reason, roots in blocked.values() for root in roots]
+            self._roots = {root.multihash: reason for root, reason in pairs}
+            self._parts = {part: reason for root, reason in pairs for part in self._below(root)}
+        self._state, self._blocked = state, blocked
+        return is_changed
+
+    def _suspects(self) -> set[str]:
+        """Return the projects that may have blocked files."""
+        catalog, policy = self._guard.catalog, self._guard.policy
+        if self._feeds != policy.advisories.version:
+            self._feeds, self._change, self._malicious = policy.advisories.version, 0, set()
+        while self._feeds and (changed := catalog.changed_since(self._change, 5000)):
+            self._malicious |= policy.advisories.malicious_among([name for _, name in changed])
+            self._change = changed[-1][0]
+        rows = catalog.read("SELECT DISTINCT project FROM tombstones WHERE reason='quarantined'")
+        return {*policy.by_name, *self._malicious, *(name for (name,) in rows)}
+
+    def _roots_of(self, sha256: str) -> list[CID]:
+        # A small file is a single raw block.
+        roots = [CID.parse(f"f01551220{sha256}")]
+        if archive := self._archives.find(sha256):
+            roots += filter(None, (archive.root, archive.profile, archive.recipe))
+        elif (record := self._guard.catalog.archive(sha256)) and record.cid:
+            roots.append(CID.parse(record.cid))
+        return roots
+
+    def _below(self, root: CID) -> set[bytes]:
+        found, nodes = set(), [root]
+        while nodes:
+            if (cid := nodes.pop()).codec != RAW:
+                with contextlib.suppress(NotFound):
+                    links = children(cid, get(self._archives.store, cid))
+                    nodes += [link for link in links if link.multihash not in found]
+                    found |= {link.multihash for link in links}
+        return found
+
+
+class GuardedBlockstore:
+    """A Blockstore without the blocks of blocked archives."""
+
+    def __init__(self, blocks: Blockstore, blocked: BlockedContent) -> None:
+        self._blocks = blocks
+        self._blocked = blocked
+
+    def get(self, cid: CID) -> bytes:
+        """Return the block's bytes, or raise NotFound."""
+        self._check(cid)
+        data = self._blocks.get(cid)
+        self._blocked.note_links(cid, data)
+        return data
+
+    def has(self, cid: CID) -> bool:
+        """Return whether the store has the block and it is not blocked."""
+        return self._blocked.reason(cid) is None and self._blocks.has(cid)
+
+    def size(self, cid: CID) -> int:
+        """Return the block's length in bytes, or raise NotFound."""
+        self._check(cid)
+        return self._blocks.size(cid)
+
+    def location(self, cid: CID) -> Location | None:
+        """Return the position of a leaf, or None. Nodes are read by `get`, which notes links."""
+        locate = getattr(self._blocks, "location", None)
+        is_shown = cid.codec == RAW and self._blocked.reason(cid) is None
+        return locate(cid) if locate and is_shown else None
+
+    def put(self, blocks: Iterable[Block]) -> None:
+        """Store the blocks."""
+        self._blocks.put(blocks)
+
+    def delete(self, cids: Iterable[CID]) -> None:
+        """Delete the blocks."""
+        self._blocks.delete(cids)
+
+    def multihashes(self) -> Iterator[bytes]:
+        """Iterate over the multihashes of all stored blocks."""
+        return self._blocks.multihashes()
+
+    def _check(self, cid: CID) -> None:
+        if (reason := self._blocked.reason(cid)) is not None:
+            raise NotFound(reason or f"no block {cid}")

@@ -1,0 +1,170 @@
+"""The guard's databases in `guard/` of a home. Each is created by its first write.
+
+`rulings.sqlite3` is a log that only grows: the latest entry about a subject counts.
+`history.sqlite3` has what the node observed. It changes all the time, and may be lost.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+import threading
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.guard.rules import Action, Notice, Ruling
+from dpip.home import prepare
+from dpip.ipfs.database import DatabaseFormat
+from dpip.mirror.catalog.database import handle_sqlite_error, open_database
+from dpip.settings import GUARD_NAME, RULINGS_NAME
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from pathlib import Path
+
+_RULINGS = """
+CREATE TABLE IF NOT EXISTS rulings (
+  topic TEXT NOT NULL, at REAL NOT NULL, body BLOB NOT NULL, PRIMARY KEY (topic, at)
+);
+"""
+_HISTORY = """
+CREATE TABLE IF NOT EXISTS requests (name TEXT PRIMARY KEY, count INTEGER NOT NULL) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS requests_by_count ON requests (count);
+CREATE TABLE IF NOT EXISTS downloads (
+  key TEXT NOT NULL, client TEXT NOT NULL, since REAL NOT NULL, UNIQUE (key, client)
+);
+CREATE TABLE IF NOT EXISTS alarms (
+  project TEXT NOT NULL, topic TEXT NOT NULL, since REAL NOT NULL, body BLOB NOT NULL,
+  PRIMARY KEY (project, topic)
+);
+CREATE INDEX IF NOT EXISTS alarms_by_time ON alarms (since);
+"""
+MAX_DOWNLOADS = 1_000_000
+MAX_ALARMS = 1000
+
+
+class _Database:
+    """A connection that threads share."""
+
+    def __init__(self, path: Path, format_: DatabaseFormat, *, repair: bool, sync: str) -> None:
+        self._path = path
+        self._open = partial(open_database, path, format_, repair=repair, synchronous=sync)
+        self._connection: sqlite3.Connection | None = None
+        self._lock = threading.Lock()
+
+    def close(self) -> None:
+        """Close the database."""
+        with self._lock:
+            if self._connection is not None:
+                self._connection.close()
+
+    def _read(self, query: str, *values: Any) -> list[Any]:
+        if self._connection is None and not self._path.exists():
+            return []
+        with self._transaction("DEFERRED") as connection:
+            return connection.execute(query, values).fetchall()
+
+    @contextlib.contextmanager
+    def _transaction(self, mode: str = "IMMEDIATE") -> Iterator[sqlite3.Connection]:
+        with self._lock:
+            if self._connection is None:
+                prepare(self._path.parent.parent)
+                self._connection, _ = self._open()
+            try:
+                with self._connection as connection:
+                    connection.execute(f"BEGIN {mode}")
+                    yield connection
+            except sqlite3.Error as error:
+                raise handle_sqlite_error(error, self._path) from None
+
+
+class RulingLog(_Database):
+    """All rulings of the owner and of trusted nodes. Only the node may `repair` the file."""
+
+    def __init__(self, home: Path, *, repair: bool = False) -> None:
+        format_ = DatabaseFormat(1, lambda *_: _RULINGS, ("rulings",))
+        super().__init__(home / RULINGS_NAME, format_, repair=repair, sync="FULL")
+
+    def add(self, ruling: Ruling) -> None:
+        """Store a ruling durably. The owner's newest one wins, even if the clock was set back."""
+        kind = "allow" if ruling.action is Action.ALLOW else "block"
+        topic = f"{ruling.issuer.rpartition('+')[2]} {kind} {ruling.private} {ruling.subject.key}"
+        with self._transaction() as connection:
+            query = "SELECT ifnull(max(at), 0) FROM rulings WHERE topic=?"
+            (last,) = connection.execute(query, (topic,)).fetchone()
+            if not ruling.issuer and ruling.at <= last:
+                ruling = msgspec.structs.replace(ruling, at=last + 0.001)
+            row = (topic, ruling.at, msgspec.json.encode(ruling))
+            connection.execute("INSERT OR IGNORE INTO rulings VALUES (?,?,?)", row)
+
+    def position(self) -> int:
+        """Return a number that grows with each entry."""
+        return sum(row[0] or 0 for row in self._read("SELECT max(rowid) FROM rulings"))
+
+    def entries(self, after: int = 0) -> list[Ruling]:
+        """Return the entries after a position, oldest first."""
+        return self._rulings("SELECT body FROM rulings WHERE rowid>? ORDER BY rowid", after)
+
+    def latest(self) -> list[Ruling]:
+        """Return the latest ruling of each issuer about each subject."""
+        return self._rulings("SELECT body, max(at) FROM rulings GROUP BY topic")
+
+    def _rulings(self, query: str, *values: Any) -> list[Ruling]:
+        return [msgspec.json.decode(row[0], type=Ruling) for row in self._read(query, *values)]
+
+
+class GuardHistory(_Database):
+    """How often pages were requested, which clients downloaded a file, and the alarms."""
+
+    def __init__(self, home: Path) -> None:
+        format_ = DatabaseFormat(1, lambda *_: _HISTORY, ("requests", "downloads", "alarms"))
+        super().__init__(home / GUARD_NAME / "history.sqlite3", format_, repair=True, sync="NORMAL")
+
+    def add(self, requests: Mapping[str, int], downloads: Mapping[tuple[str, str], float]) -> None:
+        """Add requests by project, and the times of downloads by (file key, client)."""
+        with self._transaction() as connection:
+            connection.executemany(
+                "INSERT INTO requests VALUES (?,?)"
+                " ON CONFLICT (name) DO UPDATE SET count=count+excluded.count",
+                requests.items(),
+            )
+            rows = [(*pair, since) for pair, since in downloads.items()]
+            connection.executemany("INSERT OR IGNORE INTO downloads VALUES (?,?,?)", rows)
+            connection.execute(
+                "DELETE FROM downloads WHERE rowid <= (SELECT max(rowid) FROM downloads) - ?",
+                (MAX_DOWNLOADS,),
+            )
+
+    def most_requested(self, limit: int) -> dict[str, int]:
+        """Return the most requested projects with their counts."""
+        return dict(self._read("SELECT * FROM requests ORDER BY count DESC LIMIT ?", limit))
+
+    def was_requested(self, name: str) -> bool:
+        """Return whether a client has ever asked for a project."""
+        return bool(self._read("SELECT 1 FROM requests WHERE name=?", name))
+
+    def downloads(self, keys: Iterable[str]) -> list[tuple[str, str, float]]:
+        """Return (file key, client, time) of each client's first download of these files."""
+        query = "SELECT * FROM downloads WHERE key IN (SELECT value FROM json_each(?))"
+        return self._read(query, msgspec.json.encode(list(keys)).decode())
+
+    def set_alarms(self, project: str, alarms: Sequence[Notice], now: float) -> list[Notice]:
+        """Replace the alarms of a project, one of a kind for each release; return the new ones."""
+        wanted = {f"{alarm.kind} {alarm.version}": alarm for alarm in alarms}
+        known = {row[0] for row in self._read("SELECT topic FROM alarms WHERE project=?", project)}
+        new = {topic: alarm for topic, alarm in wanted.items() if topic not in known}
+        if known != wanted.keys():
+            with self._transaction() as connection:
+                gone = [(project, topic) for topic in known - wanted.keys()]
+                connection.executemany("DELETE FROM alarms WHERE project=? AND topic=?", gone)
+                rows = [(project, topic, now, msgspec.json.encode(new[topic])) for topic in new]
+                connection.executemany("REPLACE INTO alarms VALUES (?,?,?,?)", rows)
+        return list(new.values())
+
+    def alarms(self, since: float) -> list[Notice]:
+        """Return the alarms that were raised after a time, newest first."""
+        query = "SELECT body FROM alarms WHERE since>? ORDER BY since DESC LIMIT ?"
+        rows = self._read(query, since, MAX_ALARMS)
+        return [msgspec.json.decode(body, type=Notice) for (body,) in rows]

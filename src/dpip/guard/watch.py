@@ -1,0 +1,207 @@
+"""Keeps the guard's history, raises alarms, and writes the reports of `who-has` and `explain`.
+
+All methods block, so call them in a thread. No request for a package waits for them.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+from collections import Counter
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.guard.alarms import POPULAR, by_age
+from dpip.guard.environments import installations, installed
+from dpip.guard.policy import listed_files
+from dpip.guard.rules import DAY, NoticeKind, Subject, printable, version_of
+from dpip.guard.store import GuardHistory
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+    from pathlib import Path
+
+    from dpip.guard.policy import ClientActivity, Guard
+    from dpip.guard.rules import Notice
+    from dpip.settings import Settings
+
+log = logging.getLogger(__name__)
+ALARM_AGE = 30 * DAY
+"""How long an alarm is shown in the status."""
+HEAD_START = 100
+"""Requests that well-known projects count as having, so that a new node notices typing errors."""
+
+
+class Holding(msgspec.Struct, frozen=True):
+    """A copy of a release.
+
+    `kind` is "stored" (`where` is a file name), "installed" (a folder) or "downloaded" (the address
+    of a client).
+    """
+
+    node: str
+    machine: str
+    release: str
+    kind: str
+    where: str
+    since: float
+
+
+class Watch:
+    """Observes the projects that the clients of a node use."""
+
+    def __init__(self, guard: Guard, settings: Settings) -> None:
+        self._guard = guard
+        self._settings = settings
+        self._change = guard.catalog.last_change()
+        self._reviewed: set[str] = set()
+        self.history = GuardHistory(settings.home)
+        self.at_peers: Mapping[str, int] = {}
+        """Requests by project at trusted nodes."""
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the catalog has changed since the last review."""
+        return self._guard.catalog.last_change() != self._change
+
+    def review(self, activity: ClientActivity, touched: Iterable[str]) -> set[str]:
+        """Save the activity and update the alarms; return the projects of downloaded files."""
+        catalog = self._guard.catalog
+        query = "SELECT project FROM files WHERE key=?"
+        used = {name for key, _ in activity.downloads for (name,) in catalog.read(query, key)}
+        requests = dict.fromkeys(used, 0) | dict(activity.requests)
+        if requests or activity.downloads:
+            self.history.add(requests, activity.downloads)
+        due = {*touched, *(requests.keys() - self._reviewed)}
+        while changed := catalog.changed_since(self._change):
+            due.update(name for _, name in changed if self.history.was_requested(name))
+            self._change = changed[-1][0]
+        if due:
+            self._rank()
+        for name in due:
+            for alarm in self.history.set_alarms(name, self._relevant(name), self._guard.now()):
+                log.warning("alarm: %s", alarm.message)
+        self._reviewed = due if len(self._reviewed) > 20 * POPULAR else self._reviewed | due
+        return used
+
+    def alarms(self) -> list[Notice]:
+        """Return the current alarms, newest first."""
+        return self.history.alarms(self._guard.now() - ALARM_AGE)
+
+    def most_requested(self) -> dict[str, int]:
+        """Return the public projects that are requested most often here."""
+        found = self.history.most_requested(POPULAR)
+        return {
+            name: count for name, count in found.items() if count and self._guard.is_public(name)
+        }
+
+    def who_has(self, subject: Subject) -> list[Holding]:
+        """Return the copies in this home, in its environments, and at its clients."""
+        name, files = self._files(subject)
+        versions = {key: version_of(name, filename) for key, _, filename in files}
+        found = [
+            (versions[key], "stored", filename, archive.stored_at)
+            for key, sha256, filename in files
+            if (archive := self._guard.catalog.archive(sha256))
+        ]
+        # Installed packages do not record the hash of their archive.
+        wanted = (
+            [Subject(name, each) for each in versions.values()] if subject.sha256 else [subject]
+        )
+        found += [
+            (version, "installed", folder, since)
+            for folder, version, since in installations(self._settings.home, name)
+            if any(each.covers(version) for each in wanted)
+        ]
+        downloads = self.history.downloads(versions)
+        found += [(versions[key], "downloaded", client, since) for key, client, since in downloads]
+        here = (self._settings.name, socket.gethostname())
+        return [
+            Holding(*here, str(Subject(name, version)), kind, where, since)
+            for version, kind, where, since in dict.fromkeys(found)
+        ]
+
+    def blocked_in(self, environment: Path) -> list[Notice]:
+        """Return the blocked releases in an environment. A blocked file counts for its release."""
+        guard, hashes = self._guard, {}
+        for sha256 in guard.policy.by_hash:
+            for name, filename in guard.catalog.listings(sha256):
+                hashes[name, version_of(name, filename)] = sha256
+        return [
+            notice
+            for name, version, _ in installed(environment)
+            if (
+                notice := guard.block_rules(name).block(
+                    version, "", hashes.get((name, version), "")
+                )
+            )
+        ]
+
+    def explain(self, subject: Subject) -> dict[str, Any]:
+        """Return what decides about each file of a subject, with alarms and vulnerabilities."""
+        guard = self._guard
+        self._rank()
+        name, known = self._files(subject)
+        rules, listed = guard.block_rules(name), listed_files(guard.catalog.page(name))
+        decided = {notice.filename: notice for notice in guard.decide(rules, listed)}
+        on_page = {file.key for file in listed}
+        usual = "no rule applies"
+        if guard.policy.cooldown.seconds:
+            usual = (
+                "it is older than the cooldown" if rules.cooldown else "exempt from the cooldown"
+            )
+        files = []
+        for key, sha256, filename in known:
+            row = {"decision": "served", "reason": usual, "hint": ""}
+            if notice := guard.about_file(key, filename) or decided.get(filename):
+                row = {"decision": notice.kind, "reason": notice.message, "hint": notice.hint}
+            elif key not in on_page:
+                row |= {"decision": "unlisted", "reason": "the page no longer lists it"}
+            files.append({"filename": filename, "sha256": sha256, **row})
+        names = {"", *(row["filename"] for row in files)}
+        records = guard.policy.advisories.about(name) if guard.is_public(name) else []
+        block = rules.block(subject.version, "", subject.sha256)
+        return {
+            "subject": str(subject),
+            "blocked": block and block.message,
+            "files": list({(row["filename"], row["sha256"]): row for row in files}.values()),
+            "alarms": [alarm for alarm in guard.alarms(name, listed) if alarm.filename in names],
+            "advisories": [
+                {"id": printable(record.id), "summary": printable(record.summary or "")}
+                for record, _ in records
+                if not subject.version or record.affects(name, subject.version)
+            ],
+        }
+
+    def _files(self, subject: Subject) -> tuple[str, list[tuple[str, str, str]]]:
+        """Return the project of a subject, and its files as `Guard.known_files` does."""
+        if sha256 := subject.sha256:
+            for name, filename in self._guard.catalog.listings(sha256):
+                return name, [(sha256, sha256, filename)]
+            return "", []
+        name, files = subject.name, self._guard.known_files(subject.name)
+        return name, [row for row in files if subject.covers(version_of(name, row[2]))]
+
+    def _rank(self) -> None:
+        from dpip.resolve.search.popular_names import PROJECTS
+
+        counts = Counter(self.most_requested()) + Counter(self.at_peers)
+        counts.update(dict.fromkeys(PROJECTS, HEAD_START))
+        self._guard.popular = dict(counts.most_common(POPULAR + len(PROJECTS)))
+
+    def _relevant(self, name: str) -> list[Notice]:
+        """Return the alarms about stored and recent files, and not a project's whole past."""
+        guard = self._guard
+        files = listed_files(guard.catalog.page(name))
+        if not (found := guard.alarms(name, files)):
+            return []
+        known = guard.known_files(name)
+        stored = guard.catalog.stored_keys(key for key, _, _ in known)
+        recent = guard.now() - ALARM_AGE
+        names = {"", *(filename for key, _, filename in known if key in stored)}
+        names.update(file.filename for file in files if (file.uploaded or recent) >= recent)
+        names.update(file.filename for file in by_age(files)[-1:])
+        return [
+            each for each in found if each.filename in names or each.kind is NoticeKind.VANISHED
+        ]

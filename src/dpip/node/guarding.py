@@ -1,0 +1,397 @@
+"""The guard in a running node: its background tasks, and `/guard/` for commands and peers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import http.client
+import os
+import sys
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+import msgspec
+
+from dpip.errors import DpipError, UsageError
+from dpip.guard.advisories import NoOsvData
+from dpip.guard.alarms import ALARMS, POPULAR, by_age
+from dpip.guard.news import VerdictNews
+from dpip.guard.policy import ClientActivity, Guard, GuardPolicy, listed_files
+from dpip.guard.rules import NoticeKind, Subject, version_of
+from dpip.guard.serving import BlockedContent, GuardedPages
+from dpip.guard.watch import Holding, Watch
+from dpip.ipfs.connections import ConnectionPool, HttpRequest
+from dpip.ipfs.errors import IpfsError
+from dpip.node.http.mounts import send_text
+from dpip.peers.news.trust import key_hash
+from dpip.resolve.fetch.cache_directory import state
+from dpip.simple.model import is_valid_name
+from dpip.simple.repository import FileNotFound
+from dpip.simple.server.asgi import BadRequest
+from koinode import KoiError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container, Iterable, Iterator
+
+    from prometheus_client import Metric
+
+    from dpip.guard.rules import Notice
+    from dpip.mirror.files.provenance import ProvenanceStore
+    from dpip.node.access.private_packages import PackageAccess
+    from dpip.node.http.mounts import Application
+    from dpip.node.index import Index
+    from dpip.node.monitoring.supervisor import Supervisor
+    from dpip.node.stores import Stores
+    from dpip.peers.access import RequestSignatures
+    from dpip.peers.downloads.choose_peers import PeerGraph
+    from dpip.settings import Settings
+    from dpip.simple.server.asgi import Receive, Scope, Send
+    from koinode import NodeInterface
+
+INTERVAL = 2.0
+MAX_DELAY = 10
+"""Seconds by which alarms wait for a pause between requests."""
+POPULAR_INTERVAL = 300.0
+RECHECK_AGE = 300.0
+"""Minimum age in seconds of a page that is requested again because one of its files was served."""
+PEER_TIMEOUT = 10.0
+MAX_ANSWER = 4 * 2**20
+
+
+class PeerQuestions:
+    """Sends a signed GET request to many peers at once."""
+
+    def __init__(self, graph: PeerGraph, signatures: RequestSignatures) -> None:
+        self._graph = graph
+        self._signatures = signatures
+
+    async def ask(self, path: str, kind: Any, keys: Container[str] | None) -> dict[str, Any]:
+        """Return by URL each peer's answer of the type `kind`, or a text that says why not.
+
+        With `keys`, only the peers with these key hashes are asked.
+        """
+        # Threads of its own: slow peers must not hold those that serve packages.
+        threads = ThreadPoolExecutor(32)
+        asked = {
+            url: asyncio.wrap_future(threads.submit(self._get, path, kind, url))
+            for url in self._graph.ordered_peers(None, keys)
+        }
+        try:
+            if asked:
+                await asyncio.wait(asked.values(), timeout=2 * PEER_TIMEOUT)
+            return {url: "timed out" if f.cancel() else f.result() for url, f in asked.items()}
+        finally:
+            threads.shutdown(wait=False, cancel_futures=True)
+
+    def _get(self, path: str, kind: Any, url: str) -> Any:
+        request = HttpRequest("GET", quote(path), self._signatures.headers(url, path))
+        deadline, body = time.monotonic() + PEER_TIMEOUT, bytearray()
+        try:
+            pool = ConnectionPool(url, timeout=PEER_TIMEOUT, dial=self._graph.dial)
+            with contextlib.closing(pool), pool.exchange(request) as response:
+                if response.status != 200:
+                    refused = response.status == 404
+                    return "does not trust this node" if refused else f"HTTP {response.status}"
+                while chunk := response.read1(2**16):
+                    body += chunk
+                    if len(body) > MAX_ANSWER or time.monotonic() > deadline:
+                        return "the answer is too large or too slow"
+            return msgspec.json.decode(body, type=kind)
+        except (OSError, http.client.HTTPException, KoiError, IpfsError):
+            return "not reachable"
+        except (ValueError, msgspec.DecodeError, RecursionError):
+            return "invalid answer"
+
+
+class Guarding:
+    """The guard of a node's own index. `node` returns the KOI node once it runs."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        stored: Stores,
+        index: Index,
+        peers: PeerQuestions,
+        node: Callable[[], NodeInterface | None],
+    ) -> None:
+        self._settings = settings
+        self._index = index
+        self._peers = peers
+        self._node = node
+        self._reviewing, self._reloading = asyncio.Lock(), asyncio.Lock()
+        self._downloaded: set[str] = set()
+        self.touched: set[str] = set()
+        """Projects about which more is known now."""
+        self.policy = GuardPolicy(settings, repair=True)
+        self.guard = Guard(
+            self.policy,
+            stored.catalog,
+            lambda name: index.routes().source_of(name),
+            lambda: index.upstream.url,
+        )
+        self.pages = GuardedPages(index.pages, self.guard)
+        self.content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
+        self.news = VerdictNews(self.policy, self.is_private)
+        self.watch = Watch(self.guard, settings)
+
+    def is_private(self, subject: Subject) -> bool:
+        """Return whether a subject is a private project or file."""
+        if subject.sha256:
+            return self._index.private_files.is_private(subject.sha256)
+        return self._index.is_private(subject.name)
+
+    def start(self, supervisor: Supervisor) -> None:
+        """Start the background tasks."""
+        supervisor.start("guard: rules", self.reload, every=INTERVAL)
+        supervisor.start("guard: alarms", self._watch, every=INTERVAL)
+        if self._settings.osv_feeds:
+            supervisor.start("guard: OSV feeds", self._follow_feeds, longest_pause=60.0)
+        if self._settings.trusted_nodes:
+            supervisor.start("guard: popular names", self.ask_popular, every=POPULAR_INTERVAL)
+
+    def close(self) -> None:
+        """Save the last activity and close the databases."""
+        activity = self.guard.activity
+        if activity.requests or activity.downloads:
+            with contextlib.suppress(DpipError):
+                self.watch.history.add(activity.requests, activity.downloads)
+        self.watch.history.close()
+        self.policy.close()
+
+    async def reload(self) -> None:
+        """Apply what commands have changed, and publish new blocks."""
+        async with self._reloading:
+            await asyncio.to_thread(self.policy.reload)
+            if self.policy.rulings and (node := self._node()) is not None:
+                await asyncio.to_thread(self.news.publish, node)
+
+    async def review(self) -> None:
+        """Bring the history and the alarms up to date."""
+        async with self._reviewing:
+            activity, touched = self.guard.activity, self.touched
+            if activity.requests or activity.downloads or touched or self.watch.is_behind:
+                self.guard.activity, self.touched = ClientActivity(), set()
+                self._downloaded |= await asyncio.to_thread(self.watch.review, activity, touched)
+
+    async def ask_popular(self) -> None:
+        """Find out which names are popular at trusted nodes. Others could make up a ranking."""
+        trusted = set(map(key_hash, self._settings.trusted_nodes))
+        counts: Counter[str] = Counter()
+        for answer in (await self._peers.ask("/guard/popular", dict[str, int], trusted)).values():
+            if isinstance(answer, dict):
+                counts.update({n: answer[n] for n in islice(answer, POPULAR) if is_valid_name(n)})
+        self.watch.at_peers = counts or self.watch.at_peers
+
+    async def holdings(self, subject: Subject) -> list[Holding]:
+        """Return the copies that this node knows of."""
+        await self.review()
+        return await asyncio.to_thread(self.watch.who_has, subject)
+
+    async def who_has(self, subject: Subject, keys: Container[str] | None) -> dict[str, Any]:
+        """Return the copies here and at the peers with these keys, and who did not answer."""
+        deadline = time.monotonic() + PEER_TIMEOUT
+        while self._node() is None and time.monotonic() < deadline:  # noqa: ASYNC110 - just started
+            await asyncio.sleep(0.05)
+        answers = await self._peers.ask(f"/guard/has/{subject}", list[Holding], keys)
+        silent = {url: answer for url, answer in answers.items() if isinstance(answer, str)}
+        answers = {"": await self.holdings(subject), **dict(sorted(answers.items()))}
+        copies = [
+            {**msgspec.structs.asdict(holding), "url": url}
+            for url, answer in answers.items()
+            if url not in silent
+            for holding in answer
+        ]
+        return {"copies": copies, "answered": len(answers) - len(silent), "unanswered": silent}
+
+    def withheld(self, names: Iterable[str]) -> Notice | None:
+        """Return why releases of the first of these projects that lacks some are not listed."""
+        for name in names:
+            found = {n.version: n for n in self.guard.decisions(name) if n.kind in _WITHHELD}
+            if found:
+                newest, *others = reversed(found.values())
+                message = "; ".join(notice.message for notice in (*others[:2], newest))
+                return msgspec.structs.replace(newest, message=message)
+        return None
+
+    def audit(self) -> Application:
+        """Build the application for `/osv/`."""
+        from dpip.guard.audit import AuditApplication
+
+        return AuditApplication(self.policy)
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield the metrics. They have no project names, because everybody can read them."""
+        from prometheus_client.core import GaugeMetricFamily
+
+        text = "Blocks by the owner and by trusted nodes."
+        yield GaugeMetricFamily("dpip_guard_blocks", text, len(self.policy.blocks))
+        text = "Alarms of the last 30 days; see `dpip status`."
+        alarms = GaugeMetricFamily("dpip_guard_alarms", text, labels=["kind"])
+        with contextlib.suppress(DpipError):
+            counts = Counter(alarm.kind for alarm in self.watch.alarms())
+            for kind in ALARMS:
+                alarms.add_metric([kind.value], counts[kind])
+        yield alarms
+
+    async def _watch(self) -> None:
+        # An install that is running gets the processor first.
+        seen = 0
+        for _ in range(MAX_DELAY):
+            if seen == (seen := self.guard.activity.requests.total()):
+                break
+            await asyncio.sleep(1)
+        await self.review()
+        # Installs from a lock file request no pages, so a quarantine would go unnoticed.
+        while self._downloaded:
+            record = self.guard.catalog.page_record(self._downloaded.pop())
+            if record is not None and 0 < record.confirmed_at < time.time() - RECHECK_AGE:
+                with contextlib.suppress(DpipError):
+                    await self._index.pages.page(record.name)
+
+    async def _follow_feeds(self) -> None:
+        """Load the feeds as often as pages expire, and when a local one changes."""
+        from dpip.guard.feeds import local_place
+
+        settings = self._settings
+        places = [local_place(settings.home, feed) for feed in settings.osv_feeds]
+        loaded, due = None, 0.0
+        while True:
+            states = [state(str(place)) for place in places if place]
+            if states != loaded or time.monotonic() > due:
+                try:
+                    await self._load_feeds()
+                finally:
+                    self.policy.feeds_tried.set()
+                loaded, due = states, time.monotonic() + max(settings.page_max_age, INTERVAL)
+            await asyncio.sleep(INTERVAL / 2)
+
+    async def _load_feeds(self) -> None:
+        """Run `dpip osv update`: in this process, a large feed would slow down all requests."""
+        settings, pipes = self._settings, asyncio.subprocess
+        environ = {
+            **os.environ,
+            "DPIP_HOME": str(settings.home),
+            "DPIP_OSV_FEEDS": ",".join(settings.osv_feeds),
+            "DPIP_OFFLINE": str(settings.offline),
+        }
+        command = (sys.executable, "-m", "dpip", "osv", "update")
+        child = await asyncio.create_subprocess_exec(
+            *command, stdin=pipes.DEVNULL, stdout=pipes.DEVNULL, stderr=pipes.PIPE, env=environ
+        )
+        try:
+            _, errors = await child.communicate()
+        finally:
+            if child.returncode is None:
+                child.kill()
+                await child.wait()
+        await self.reload()
+        if child.returncode:
+            message = errors.decode(errors="replace").partition("\nhint: ")[0]
+            raise NoOsvData(message.removeprefix("error: ")[-500:])
+
+
+_WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
+
+
+class GuardApplication:
+    """`/guard/<question>/<argument>`. Peers may ask `has` and `popular`, the owner the others."""
+
+    def __init__(
+        self,
+        guarding: Guarding,
+        access: PackageAccess,
+        provenances: ProvenanceStore,
+        is_owner: Callable[[Scope], bool],
+    ) -> None:
+        self._guarding = guarding
+        self._access = access
+        self._provenances = provenances
+        self._is_owner = is_owner
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        del receive
+        question, _, argument = scope["path"].removeprefix("/guard/").partition("/")
+        answer = self._for_owner if self._is_owner(scope) else self._for_peer
+        try:
+            found = await answer(scope, question, argument)
+        except UsageError as error:
+            raise BadRequest(error.message) from None
+        if found is None:
+            raise FileNotFound("only the owner of the node and trusted nodes can read this")
+        await send_text(send, 200, msgspec.json.encode(found), b"application/json")
+
+    async def _for_peer(self, scope: Scope, question: str, argument: str) -> Any:
+        guarding, access = self._guarding, self._access
+        if question == "popular" and access.is_peer(scope):
+            await guarding.review()
+            return await asyncio.to_thread(guarding.watch.most_requested)
+        if question == "has" and access.is_trusted_peer(scope):
+            subject = Subject.parse(argument)
+            if guarding.is_private(subject) and not access.readers.is_allowed_by_credential(scope):
+                return []
+            return await guarding.holdings(subject)
+        return None
+
+    async def _for_owner(self, scope: Scope, question: str, argument: str) -> Any:
+        guarding, found = self._guarding, None
+        match question:
+            case "reload":
+                await guarding.reload()
+                found = dict[str, Any]()
+            case "status":
+                found = await self._status()
+            case "explain":
+                found = await self._explain(Subject.parse(argument))
+            case "who-has":
+                subject = Subject.parse(argument)
+                # The question reveals the name.
+                keys = self._access.private_nodes if guarding.is_private(subject) else None
+                found = await guarding.who_has(subject, keys)
+            case "withheld":
+                found = {"notice": await asyncio.to_thread(guarding.withheld, argument.split(","))}
+            case "warnings" if argument.isdecimal():
+                since, own = time.monotonic() - int(argument) / 1000, scope["client"][0]
+                served = guarding.guard.warnings
+                warnings = [notice for at, to, notice in served if at >= since and to == own]
+                found = {"warnings": warnings, "has_rules": guarding.policy.has_rules}
+            case "blocked-in":
+                found = {
+                    "notices": await asyncio.to_thread(guarding.watch.blocked_in, Path(argument))
+                }
+        return found
+
+    async def _status(self) -> dict[str, Any]:
+        guarding = self._guarding
+        await self._review()
+        alarms = await asyncio.to_thread(guarding.watch.alarms)
+        policy = guarding.policy
+        return {"cooldown": policy.cooldown.seconds, "blocks": len(policy.blocks), "alarms": alarms}
+
+    async def _explain(self, subject: Subject) -> dict[str, Any]:
+        guarding, name = self._guarding, subject.name
+        await guarding.policy.wait_for_feeds()
+        with contextlib.suppress(DpipError):
+            page = await self._access.index.pages.confirmed(name) if name else None
+            attested = [file for file in by_age(listed_files(page)) if file.provenance]
+            releases = list({version_of(name, file.filename): file for file in attested}.items())
+            while releases and not subject.covers(releases[-1][0]):
+                releases.pop()
+            # To compare the publisher with that of the release before.
+            for _, file in releases[-2:]:
+                await self._provenances.get(file.key, file.filename)
+                guarding.touched.add(name)
+        await guarding.ask_popular()
+        await self._review()
+        return await asyncio.to_thread(guarding.watch.explain, subject)
+
+    async def _review(self) -> None:
+        """Update the alarms, including those about pages that wait to be written."""
+        with contextlib.suppress(DpipError):
+            await asyncio.wrap_future(self._guarding.guard.catalog.write(lambda _: None))
+            await self._guarding.review()

@@ -1,0 +1,62 @@
+"""OSV records as the OpenSSF and the PyPA publish them, and requests to a node."""
+
+from __future__ import annotations
+
+import json
+import urllib.error
+import urllib.request
+from contextlib import redirect_stdout
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from io import StringIO
+from pathlib import Path
+from typing import Any
+
+from tests.simple.fixture_index import Archive
+
+from dpip.cli.main import main
+
+
+def record(identifier: str, name: str, *versions: str, **events: str) -> dict[str, Any]:
+    package = {"ecosystem": "PyPI", "name": name, "purl": f"pkg:pypi/{name}"}
+    affected: dict[str, Any] = {"package": package}
+    if versions:
+        affected["versions"] = list(versions)
+    if events:
+        affected["ranges"] = [{"type": "ECOSYSTEM", "events": [dict([e]) for e in events.items()]}]
+    return {
+        "schema_version": "1.7.0",
+        "id": identifier,
+        "modified": "2026-05-12T08:00:00Z",
+        "published": "2026-05-12T07:00:00Z",
+        "summary": f"Bad code in {name} (PyPI)",
+        "details": "It sends the environment to another host.",
+        "affected": [affected],
+    }
+
+
+def aged(archive: Archive, days: float) -> Archive:
+    at = datetime.now(UTC) - timedelta(days=days)
+    return replace(archive, upload_time=f"{at:%Y-%m-%dT%H:%M:%SZ}")
+
+
+def path_of(archive: Archive) -> str:
+    return f"/files/{archive.sha256}/{archive.filename}"
+
+
+def ask(url: str, body: object = None, **headers: str) -> tuple[int, bytes]:
+    data = None if body is None else json.dumps(body).encode()
+    named = {name.replace("_", "-"): value for name, value in headers.items()}
+    try:
+        with urllib.request.urlopen(urllib.request.Request(url, data, named), timeout=60) as answer:
+            return answer.status, answer.read()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, error.read()
+
+
+def command(home: Path, *words: str) -> Any:
+    """Run a dpip command in this process; return its output, parsed if it is JSON."""
+    with redirect_stdout(StringIO()) as output:
+        assert main([*words, "--home", str(home)]) == 0
+    return json.loads(output.getvalue()) if "--json" in words else output.getvalue()

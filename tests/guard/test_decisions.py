@@ -1,0 +1,124 @@
+"""The pure part of the guard: rules, version ranges, alarms, and signatures of verdicts."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+
+import pytest
+from msgspec.structs import replace
+from tests.guard.records import record
+
+from dpip.errors import UsageError
+from dpip.guard import alarms, news
+from dpip.guard.osv import decode_advisory
+from dpip.guard.rules import DAY, Action, Cooldown, ListedFile, ProjectRules, Ruling, Subject
+from dpip.peers.news.trust import Trust, Verdict
+from dpip.settings import parse_duration
+from koinode.signing import PrivateKey
+
+NOW = datetime(2026, 12, 1, tzinfo=UTC).timestamp()
+
+
+def file(filename: str, days: float = 100) -> ListedFile:
+    at = datetime.fromtimestamp(NOW - days * DAY, UTC).isoformat()
+    return ListedFile(filename, f"../../files/{'a' * 64}/{filename}", at)
+
+
+def ruling(action: Action, subject: str, until: float | None = None) -> Ruling:
+    return Ruling(action, Subject.parse(subject), "because", "ann", NOW, until)
+
+
+@pytest.mark.parametrize("text", ["7 days", "7d", "P7D", "1 week", "6d 24h", "PT168H"])
+def test_durations(text: str) -> None:
+    assert parse_duration(text) == 7 * DAY
+
+
+@pytest.mark.parametrize("text", ["7", "P1M", "1 month", "-1d", "soon"])
+def test_ambiguous_durations_are_refused(text: str) -> None:
+    with pytest.raises(UsageError):
+        parse_duration(text)
+
+
+@pytest.mark.parametrize(
+    ("subject", "filename", "is_blocked"),
+    [
+        ("My_App==1.0", "my_app-1.0.0-py3-none-any.whl", True),
+        ("my-app==1.0", "my_app-1.0+cpu-1-py3-none-any.whl", True),
+        ("my-app==1.0.post1", "My.App-1.0-1.tar.gz", True),
+        ("my-app==1.0", "my-app-1.0.tbz", True),
+        ("my-app==1.0", "my_app-1.0.1.tar.gz", False),
+        ("my-app==1.0+cpu", "my_app-1.0.tar.gz", False),
+        ("my-app", "anything.exe", True),
+    ],
+)
+def test_a_block_finds_all_spellings(subject: str, filename: str, is_blocked: bool) -> None:
+    rules = ProjectRules("my-app", [ruling(Action.BLOCK, subject)])
+    assert bool(rules.decide([file(filename)], NOW)) == is_blocked
+
+
+def test_an_exception_ends_and_never_lifts_a_block() -> None:
+    def kinds(days: float, *rulings: Ruling) -> list[str]:
+        rules = ProjectRules("a", rulings, cooldown=7 * DAY)
+        return [each.kind for each in rules.decide([file("a-1.tar.gz", 1)], NOW + days * DAY)]
+
+    allow = ruling(Action.ALLOW, "a==1", NOW + 3 * DAY)
+    assert kinds(2.9, allow) == ["allowed"]
+    assert kinds(3, allow) == kinds(5.9) == ["cooldown"]
+    assert kinds(6) == []
+    assert kinds(0, allow, ruling(Action.BLOCK, "a")) == ["blocked"]
+
+
+def test_exceptions_by_name_and_index() -> None:
+    cooldown = Cooldown(9, ["Acme_*", "certifi", "https://index.example/simple"])
+    assert cooldown.of("acme-tools", "") == cooldown.of("certifi", "") == 0
+    assert cooldown.of("other", "https://me:secret@index.example/simple/") == 0
+    assert cooldown.of("certifi2", "https://index.example/other/") == 9
+
+
+@pytest.mark.parametrize(
+    ("events", "affected"),
+    [
+        ({"introduced": "0"}, "0a1 1 2rc1 2.0 10 odd"),
+        ({"fixed": "2", "introduced": "1"}, "1 2rc1"),
+        ({"introduced": "2", "last_affected": "2"}, "2.0"),
+        ({"introduced": "0", "limit": "1"}, "0a1"),
+    ],
+)
+def test_ranges(events: dict[str, str], affected: str) -> None:
+    advisory = decode_advisory(json.dumps(record("PYSEC-1", "A_b", **events)))
+    versions = ["0a1", "1", "2rc1", "2.0", "10", "odd"]
+    assert [each for each in versions if advisory.affects("a-b", each)] == affected.split()
+
+
+def test_similar_names() -> None:
+    popular = {"requests": 50, "request": 40, "six": 50}
+    for name in ("reqests", "requestss", "rekuests", "reqeusts", "equests"):
+        assert list(alarms.similar_name(name, popular)), name
+    for name in ("requests", "request", "rekuezts", "sip"):
+        assert not list(alarms.similar_name(name, popular)), name
+
+
+def test_late_files_count_since_the_public_index_refuses_them() -> None:
+    ages = {"a-1.zip": 900, "a-1.tgz": 800, "a-2.zip": 20, "a-2.tgz": 7, "a-2.tar.gz": 5}
+    found = alarms.late_files("a", [file(*pair) for pair in ages.items()], {}, NOW)
+    assert [each.filename for each in found] == ["a-2.tar.gz"]
+
+
+def test_verdicts_cannot_be_forged() -> None:
+    key, other = PrivateKey.generate(), PrivateKey.generate()
+    trusted, stranger = key.node_rid("security"), other.node_rid("security")
+    block = replace(ruling(Action.BLOCK, "a==1"), issuer=str(trusted))
+    rid, contents = news.rid_of(block), news.sign(block, key)
+    assert news.verify(rid, contents) == block
+    changed = contents | {"ruling": contents["ruling"].replace("block", "unblock")}
+    moved = news.sign(replace(block, subject=Subject("b")), key)
+    for forged in (news.sign(block, other), changed, moved, {}, {"ruling": 1}):
+        assert news.verify(rid, forged) is None
+    trust = Trust(frozenset({trusted.id}))
+    assert trust.judge(rid, stranger) is Verdict.CLAIM
+    assert trust.judge(news.rid_of(replace(block, issuer=str(stranger))), trusted) is Verdict.IGNORE
+    hidden = trust.hidden_from(stranger)
+    assert hidden is not None
+    assert hidden(str(news.rid_of(replace(block, private=True))))
+    assert not hidden(str(rid))
