@@ -13,6 +13,7 @@ DEPENDENCIES = [
     "cryptography>=45",
     "dnspython>=2.7",
     "filelock>=3.20",
+    "ifaddr>=0.2",
     "msgspec>=0.20",
     "packaging>=26.3",
     "platformdirs>=4.3",
@@ -22,6 +23,7 @@ DEPENDENCIES = [
     "truststore>=0.10",
     "uvloop>=0.22; sys_platform != 'win32'",
     "zlib-ng>=1.0",
+    "zeroconf>=0.147",
     "zstandard>=0.25",
 ]
 

@@ -21,6 +21,7 @@ ENTRIES = frozenset(
         *("kubo", "mirror", "node", "owner", "private", "refresh", "reserve", "resolve"),
         *("extra-indexes", "setup.json", "tools", "upstream", "verify"),
         "guard",
+        *("fleet", "lan-hint"),
         "lost+found",  # a disk of its own
     }
 )

@@ -65,6 +65,12 @@ class Settings:
     """Name of the node, shown to its peers."""
     log_level: str = "info"
     """Log level of the node: "debug", "info", "warning" or "error"."""
+    lan: bool = False
+    """Find other nodes on the local network, and share public files with them."""
+    cluster: str = ""
+    """Share public files with the nodes behind a DNS name, or with all that use one node's URL."""
+    peer_port: int = 4749
+    """Port for the peers of `lan` and `cluster`, on all addresses. If it is taken, a free one."""
     first_contact: tuple[str, ...] = ()
     """Peers to connect to at the start: URL or RID@URL, separated by commas."""
     index: tuple[str, ...] = field(default_factory=default_index)
@@ -270,7 +276,18 @@ def coerce(key: str, value: Any) -> Any:
         parse_duration(str(value))
     if key == "index_url" and value:
         _check_index_url(str(value))
+    if key == "cluster" and value:
+        cluster_address(str(value))
     return str(value) if value is not None else None
+
+
+def cluster_address(text: str) -> tuple[str, int | None]:
+    """Return host and port of the setting `cluster`; None means `peer_port`. Raises UsageError."""
+    found = re.fullmatch(r"(http://)?([\w.-]+|\[[0-9a-fA-F:]+\])(?::(\d{1,5}))?/?", text)
+    if found is None or int(found[3] or 0) > 65535:
+        hint = "use a name such as dpip.example, or a URL such as http://dpip.example:4749"
+        raise UsageError("setting cluster: not a DNS name or an http URL", hint=hint)
+    return found[2].strip("[]"), int(found[3]) if found[3] else 80 if found[1] else None
 
 
 def _check_index_url(url: str) -> None:

@@ -191,6 +191,7 @@ class FixtureIndex:
     requests: list[Seen] = field(default_factory=list)
     provenance: dict[str, bytes] = field(default_factory=dict)
     """Provenance objects (PEP 740) by file name."""
+    host: str = "127.0.0.1"
 
     def add(self, name: str, *archives: Archive) -> None:
         """Release files of a project (or create it without files)."""
@@ -198,7 +199,7 @@ class FixtureIndex:
 
     def __enter__(self) -> Self:
         handler = type("Handler", (self.handler(),), {"fixture": self})
-        self._server = _Server(("127.0.0.1", 0), handler)
+        self._server = _Server((self.host, 0), handler)
         self._thread = threading.Thread(
             target=self._server.serve_forever, kwargs={"poll_interval": 0.02}, daemon=True
         )
@@ -220,7 +221,7 @@ class FixtureIndex:
 
     @property
     def origin(self) -> str:
-        return f"http://127.0.0.1:{self._server.server_address[1]}"
+        return f"http://{self.host}:{self._server.server_address[1]}"
 
     @property
     def url(self) -> str:

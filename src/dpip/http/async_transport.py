@@ -59,16 +59,22 @@ class AsyncTransport:
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
 
     async def request(
-        self, url: str, headers: Mapping[str, str], *, data: bytes | None = None, raw: bool = False
+        self,
+        url: str,
+        headers: Mapping[str, str],
+        *,
+        data: bytes | None = None,
+        raw: bool = False,
+        head: bool = False,
     ) -> aiohttp.ClientResponse:
-        """Return the response to a GET, after redirects, or to a POST of `data`.
+        """Return the response to a GET or HEAD, after redirects, or to a POST of `data`.
 
         The body is decompressed unless `raw` is set. Raises PrivateAddress, BadAnswer for an
         invalid redirect, Unreachable for invalid settings, and the errors of aiohttp.
         """
         is_secure = url.startswith("https:")
         for _ in range(MOST_REDIRECTS + 1):
-            response = await self._send_authorized(url, headers, data, raw=raw)
+            response = await self._send_authorized(url, headers, data, raw=raw, head=head)
             target = response.headers.get("Location")
             if data is not None or response.status not in REDIRECTS or not target:
                 return response
@@ -95,16 +101,16 @@ class AsyncTransport:
             self._settings.tls_context(self._index.geturl())
 
     async def _send_authorized(
-        self, url: str, headers: Mapping[str, str], data: bytes | None, *, raw: bool
+        self, url: str, headers: Mapping[str, str], data: bytes | None, *, raw: bool, head: bool
     ) -> aiohttp.ClientResponse:
         known = self.credentials.find(url)
-        response = await self._send(url, headers, known, data, raw=raw)
+        response = await self._send(url, headers, known, data, raw=raw, head=head)
         # Passwords from the keyring go only to the index, not to hosts that it links to.
         if response.status == 401 and urlsplit(without_credentials(url))[:2] == self._index[:2]:
             found = await asyncio.to_thread(self.credentials.ask_keyring, url)
             if found not in {None, known}:
                 response.release()
-                return await self._send(url, headers, found, data, raw=raw)
+                return await self._send(url, headers, found, data, raw=raw, head=head)
         return response
 
     async def _send(
@@ -115,6 +121,7 @@ class AsyncTransport:
         data: bytes | None,
         *,
         raw: bool,
+        head: bool,
     ) -> aiohttp.ClientResponse:
         """Send one request. Raises PrivateAddress where it leads into our own network."""
         import aiohttp
@@ -130,7 +137,7 @@ class AsyncTransport:
             options |= {"ssl": self._settings.tls_context(url), "proxy_headers": proxy_headers}
         else:
             options["headers"] |= proxy_headers
-        method = "GET" if data is None else "POST"
+        method = "HEAD" if head else "GET" if data is None else "POST"
         while True:
             refused: list[str] = []
             _refusals.set(None if proxy else refused)

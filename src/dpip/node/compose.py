@@ -15,8 +15,10 @@ from dpip.mirror.files.files import Files
 from dpip.mirror.files.provenance import ProvenanceStore
 from dpip.node import ipfs_content
 from dpip.node.access.access_control import AccessControl
+from dpip.node.access.fleet_access import FleetAccess
 from dpip.node.access.owner import OpenPage, Owner, is_owner
 from dpip.node.access.private_packages import PackageAccess
+from dpip.node.background.fleet import Fleet
 from dpip.node.extra_indexes import ExtraIndexes
 from dpip.node.guarding import GuardApplication, Guarding, PeerQuestions
 from dpip.node.http.mounts import Dispatcher, LazyApplication
@@ -44,6 +46,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.files.traffic import Traffic
     from dpip.node.background.kubo import KuboConnection
     from dpip.node.http.mounts import Application
     from dpip.node.stores import Stores
@@ -109,7 +112,12 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         if record.provenance:
             guarding.touched.add(record.project)
 
-    downloader = _downloader(settings, stored, index, peer_downloads, on_stored)
+    fleet = Fleet(settings, FleetAccess(stored, index, guarding.guard.check), totals.savings)
+    index.upstream.exchange = fleet.exchange
+    traffic = totals.savings.traffic
+    downloader = _downloader(
+        settings, stored, index, peer_downloads, on_stored, fleet=fleet, traffic=traffic
+    )
     used: set[str] = set()
     files = Files(
         archives=stored.contents.files,
@@ -128,7 +136,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         settings,
         catalog=stored.catalog,
         savings=totals.savings,
-        peers=lambda: peer.known_nodes,
+        peers=lambda: peer.known_nodes + len(fleet.urls()),
         upstream=lambda: index.upstream.url,
         readiness=readiness,
         is_owner=lambda scope: is_owner(owner, scope),
@@ -139,6 +147,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     )
     mounts: dict[str, Application] = {
         "koi-net": peer,
+        "fleet": fleet,
         **packages(
             settings,
             stored,
@@ -146,6 +155,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
             files,
             access=access,
             provenances=provenances,
+            traffic=traffic,
             guarding=guarding,
         ),
         **_content(settings, stored, kubo, access, guarding.content),
@@ -190,6 +200,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         peer=peer,
         guarding=guarding,
         neighbours=peer_downloads,
+        fleet=fleet,
         totals=totals,
         routing=routing,
         used=used,
@@ -205,10 +216,15 @@ def _downloader(
     index: Index,
     peer_downloads: PeerDownloader,
     on_stored: Callable[[FileRecord], Coroutine[None, None, None]],
+    *,
+    fleet: Fleet,
+    traffic: Traffic,
 ) -> Downloader:
     return Downloader(
         upstream=index.files,
         peers=peer_downloads,
+        fleet=fleet,
+        traffic=traffic,
         offline=settings.offline,
         archives=stored.contents.files,
         catalog=stored.catalog,

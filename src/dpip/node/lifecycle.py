@@ -23,6 +23,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from dpip.mirror.files.downloads import Downloader
+    from dpip.node.background.fleet import Fleet
     from dpip.node.background.kubo import KuboConnection
     from dpip.node.extra_indexes import ExtraIndexes
     from dpip.node.guarding import Guarding
@@ -68,6 +69,7 @@ class Node:
     peer: KoiNode
     guarding: Guarding
     neighbours: PeerDownloader
+    fleet: Fleet
     totals: SavedTotals
     routing: ContentRouting
     used: set[str]
@@ -93,6 +95,7 @@ class Node:
         self.versions.change = stored.catalog.last_change()
         if self.settings.tls_certificate:
             start("HTTPS", lambda: server.serve_tls(self.application, self.settings, stop))
+        start("fleet", self.fleet.run)
         start("peers", lambda: self._join_network(url))
         self.supervisor.include(lambda: self.peer.problems)
         self.guarding.start(self.supervisor)
@@ -147,6 +150,7 @@ class Node:
     async def _reload_changes(self) -> None:
         """Apply changes by other processes: rules of a mirror, and pages that a sync updated."""
         self.index.reload_rules()
+        self.fleet.reload()
         self._forget_changed_pages()
         with mapped():
             await asyncio.to_thread(self.index.private_files.scan_blocks)

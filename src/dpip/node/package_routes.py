@@ -13,6 +13,7 @@ from dpip.mirror.pages.sources import PRIVATE
 from dpip.node.access.private_packages import ProjectAccessControl, PublicPages
 from dpip.node.as_upstream import AsUpstream, UpstreamHosts
 from dpip.node.http.mounts import LazyApplication
+from dpip.node.peer_savings import counting_hits
 from dpip.peers.downloads.serve_stored import StoredFiles
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.integrity import IntegrityApplication
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from dpip.guard.serving import GuardedPages
     from dpip.mirror.files.files import Files
     from dpip.mirror.files.provenance import ProvenanceStore
+    from dpip.mirror.files.traffic import Traffic
     from dpip.mirror.pages.pages import Pages
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.guarding import Guarding
@@ -47,6 +49,7 @@ def packages(
     access: PackageAccess,
     provenances: ProvenanceStore,
     guarding: Guarding,
+    traffic: Traffic,
 ) -> dict[str, Application]:
     """Build the applications by the first segment of their path."""
     readers = access.readers
@@ -73,6 +76,7 @@ def packages(
             guarding.guard,
         )
     )
+    serve_files = counting_hits(serve_files, traffic)
 
     hosts = UpstreamHosts(index, stored.catalog)
 

@@ -5,11 +5,15 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+from dpip.mirror.files.traffic import Traffic
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.peers.downloads.http_transfer import HttpTransfer
 from dpip.peers.downloads.peer_downloads import PeerDownloader, unsigned
 from dpip.peers.downloads.recipe_transfer import RecipeTransfer
 from dpip.peers.downloads.scores import DownloadTotals, Savings, decode, encode
+from dpip.peers.downloads.serve_stored import SIDECAR
+from dpip.simple.server.asgi import header
+from dpip.simple.server.page_responses import ONLY_STORED
 from koinode.network.dial import dialer
 
 if TYPE_CHECKING:
@@ -17,11 +21,14 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.blockstore import Blockstore
     from dpip.mirror.catalog.catalog import Catalog, FileRecord
+    from dpip.node.http.mounts import Application
     from dpip.peers.downloads.choose_peers import PeerGraph
     from dpip.peers.downloads.peer_downloads import Sign
     from dpip.peers.known_peers import KnownPeers
+    from dpip.simple.server.asgi import Message, Receive, Scope, Send
 
 MARK = "savings"
+TRAFFIC_MARK = "traffic"
 
 
 def neighbours(
@@ -50,11 +57,35 @@ class SavedTotals:
         self._worklist = SyncQueue(catalog)
         saved = self._worklist.get_mark(MARK)
         self.savings = Savings(decode(saved) if saved else DownloadTotals())
-        self._saved = encode(self.savings.total)
+        self.savings.traffic = Traffic.decode(self._worklist.get_mark(TRAFFIC_MARK) or "")
+        self._saved = self._encoded()
+
+    def _encoded(self) -> dict[str, str]:
+        return {MARK: encode(self.savings.total), TRAFFIC_MARK: self.savings.traffic.encode()}
 
     def save(self) -> None:
         """Write the totals to the catalog if they have changed."""
-        now = encode(self.savings.total)
-        if now != self._saved:
-            self._worklist.set_mark(MARK, now)
-            self._saved = now
+        for mark, text in self._encoded().items():
+            if text != self._saved[mark]:
+                self._worklist.set_mark(mark, text)
+                self._saved[mark] = text
+
+
+def counting_hits(serve: Application, traffic: Traffic) -> Application:
+    """Return `serve`, which answers `/files/<key>/<filename>`, with its cache hits counted."""
+
+    async def application(scope: Scope, receive: Receive, send: Send) -> None:
+        async def counting(message: Message) -> None:
+            if message.get("status") == 200:
+                headers = dict(message["headers"])
+                # A file that is passed on without being stored has no ranges.
+                if b"accept-ranges" in headers:
+                    key = scope["path"].split("/")[2]
+                    traffic.count_response(key, int(headers[b"content-length"]), time.time())
+            await send(message)
+
+        is_file = scope["method"] == "GET" and not scope["path"].endswith(SIDECAR)
+        is_peer = ONLY_STORED in (header(scope, b"cache-control") or "")
+        await serve(scope, receive, counting if is_file and not is_peer else send)
+
+    return application

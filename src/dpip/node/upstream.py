@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from dpip.settings import Settings
     from dpip.simple.client.changelog import Changelog
-    from dpip.simple.client.upstream import Fetched, FileStream, Range, Validators
+    from dpip.simple.client.upstream import Fetched, FileStream, PageExchange, Range, Validators
     from dpip.simple.model import ProjectEntry
 
 log = logging.getLogger(__name__)
@@ -74,6 +74,8 @@ class ConfiguredUpstream:
         self._failed: Probe | None = None
         self._has_failed = asyncio.Event()
         self._is_watched = False
+        self.exchange: Callable[[], Awaitable[PageExchange | None]] | None = None
+        """Returns the peers that pages are shared with."""
         self._down_since: float | None = None
         self.failure: UpstreamUnavailable | None = None
         """Why upstream is down; None if it answers, or was not asked yet."""
@@ -103,8 +105,9 @@ class ConfiguredUpstream:
         # While upstream is down, requests do not wait for pages that are stored.
         insist = known is None or self.failure is None
         await self.prepare()
+        peers = await self.exchange() if self.exchange else None
         with self._noting(Probe(name, lambda upstream: upstream.fetch(name))):
-            return await (await self.upstream()).fetch(name, known, insist=insist)
+            return await (await self.upstream()).fetch(name, known, insist=insist, peers=peers)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the root list."""

@@ -95,7 +95,24 @@ def run_through_node(command: Sequence[str], otherwise: str) -> int:
         from dpip.cli.failure import explain_failure
 
         explain_failure(command, time.monotonic() - began)
+    if code == 0 and environ is not os.environ and {"install", "sync", "add"} & {*command}:
+        mention_lan()
     return code
+
+
+def mention_lan() -> None:
+    """Mention the setting `lan` once, on a terminal, unless the user has chosen already."""
+    from dpip import settings
+
+    if not sys.stderr.isatty():
+        return
+    with contextlib.suppress(OSError, DpipError):
+        loaded = settings.load()
+        if not loaded.cluster and settings.origins(loaded.home)["lan"] == "default":
+            (loaded.home / "lan-hint").touch(0o600, exist_ok=False)
+            sys.stderr.write(
+                "dpip: to share downloads on your local network, run `dpip config set lan on`\n"
+            )
 
 
 @contextlib.contextmanager

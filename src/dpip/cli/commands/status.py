@@ -43,6 +43,8 @@ def _described(facts: dict[str, Any]) -> str:
     for problem in facts.get("problems", ()):
         lines.append(f"  {problem['part']}: {problem['message']} {problem.get('detail', '')}")
         lines.append(f"    hint: {problem['hint']}")
+    if "savings" in facts:
+        lines.append(f"savings: {facts['savings']['text']}")
     shown = ("url", "upstream", "offline", "name", "version", "pid", "home", "peers")
     lines += [f"{key}: {facts[key]}" for key in shown if key in facts]
     for what, kind, moved in (

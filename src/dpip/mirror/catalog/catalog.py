@@ -390,6 +390,11 @@ class Catalog:
             yield from (ArchiveRecord(*row) for row in rows)
             last = rows[-1][0]
 
+    def archives_with_prefix(self, prefix: str) -> list[ArchiveRecord]:
+        """Return the stored archives whose SHA-256 starts with a long prefix."""
+        query = f"SELECT {_ARCHIVE} FROM archives WHERE sha256 BETWEEN ? AND ? LIMIT 8"
+        return [ArchiveRecord(*row) for row in self._all(query, prefix, prefix + "g")]
+
     def stored_keys(self, keys: Iterable[str]) -> set[str]:
         """Return those of the file keys whose archives are stored."""
         rows = self._all(

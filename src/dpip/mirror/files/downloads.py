@@ -27,8 +27,9 @@ from dpip.mirror.files.partial_download import (
     delete_part,
     read_from,
 )
-from dpip.mirror.files.peer_race import PeerRace
+from dpip.mirror.files.peer_race import FleetResult, PeerRace
 from dpip.mirror.files.soundness import is_sound
+from dpip.mirror.files.traffic import MissReason, Traffic
 from dpip.mirror.protocols import fetcher_for
 from dpip.simple.client.upstream import Validators, is_retryable
 from dpip.simple.repository import (
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.files.peer_race import PeerSource
+    from dpip.mirror.files.peer_race import FleetSource, PeerSource
     from dpip.mirror.protocols import FileFetcher
     from dpip.simple.client.upstream import FileStream
 
@@ -62,6 +63,10 @@ LONG_CHECK_DELAY = 5.0
 MAX_RETRY_DELAY = 600.0
 """Longest time in seconds until a file with a wrong hash is downloaded again."""
 MAX_INVALID_FILES = 1000
+KEEP_ALIVE_AFTER = 8.0
+"""Seconds of a download from the fleet after which clients get single bytes."""
+KEEP_ALIVE_INTERVAL = 0.5
+KEEP_ALIVE_BYTES = 2**14
 
 
 class _PeerFinished(Exception):
@@ -89,6 +94,7 @@ class Downloader:
     `offline`, upstream is never asked. `now` returns seconds since the epoch. `check_delay`: see
     `PartialDownload`. `on_stored` is called for each stored file, after its clients were notified;
     `on_invalid` with the project of a file whose hash differs from its page.
+    `fleet` is asked in place of upstream; `traffic` counts where files came from.
     """
 
     def __init__(
@@ -102,6 +108,8 @@ class Downloader:
         retry_delay: float = 0.2,
         check_delay: float = 0.0,
         peers: PeerSource | None = None,
+        fleet: FleetSource | None = None,
+        traffic: Traffic | None = None,
         offline: bool = False,
         on_stored: Callable[[FileRecord], Coroutine[None, None, None]] | None = None,
         on_invalid: Callable[[str], None] = lambda _: None,
@@ -114,6 +122,9 @@ class Downloader:
         self._retry_delay = retry_delay
         self._check_delay = check_delay
         self._peers = peers
+        self._fleet = fleet
+        self._from_fleet: dict[str, FleetResult] = {}
+        self._traffic = traffic or Traffic()
         self._offline = offline
         self._on_stored = on_stored
         self._on_invalid = on_invalid
@@ -150,6 +161,7 @@ class Downloader:
         download = self._running.get(record.key)
         if download is None:
             download = self._running[record.key] = PartialDownload(record.key)
+            self._traffic.start_download(record.key)
             self._run_in_background(
                 asyncio.create_task(self._run(record, download), name=f"fetch {record.filename}")
             )
@@ -188,6 +200,9 @@ class Downloader:
             raise
         finally:
             del self._running[record.key]
+            self._from_fleet.pop(record.key, None)
+            if self._fleet is not None:
+                self._fleet.release(record.key)
 
     async def _transfer(self, record: FileRecord, download: PartialDownload) -> StoredArchive:
         download.resumed = self._part(record.key).exists()
@@ -200,8 +215,8 @@ class Downloader:
             for attempt in range(1, MAX_ATTEMPTS + 1):
                 try:
                     sha256, cid, from_peer = await self._race(record, download, race, skip_reason)
-                    return await self._store(
-                        record, sha256, cid, "peer" if from_peer else "upstream"
+                    return await self._store_and_count(
+                        record, sha256, cid, race, from_peer=from_peer
                     )
                 except UpstreamInvalid as error:
                     is_temporary = is_retryable(error) and record.key not in self._invalid
@@ -221,6 +236,17 @@ class Downloader:
                 self._run_in_background(
                     asyncio.create_task(race.close(), name=f"end {record.filename}")
                 )
+
+    async def _store_and_count(
+        self, record: FileRecord, sha256: str, cid: str, race: PeerRace | None, *, from_peer: bool
+    ) -> StoredArchive:
+        shared = self._from_fleet.get(record.key, FleetResult())
+        origin = "peer" if from_peer or shared.from_peers else "upstream"
+        stored = await self._store(record, sha256, cid, origin)
+        reason = race.miss_reason if race and shared.reason is MissReason.ABSENT else shared.reason
+        from_peers = stored.size if from_peer else shared.from_peers
+        self._traffic.count_download(stored.size, from_peers, reason, self._now())
+        return stored
 
     async def _drop_part(self, download: PartialDownload) -> None:
         """Delete a partial file that is wrong or unused; clients may have received bytes of it."""
@@ -338,7 +364,7 @@ class Downloader:
     ) -> bool:
         """Download the rest of the file; return whether it came from a peer."""
         start = writer.received
-        downloading = self._download(record, download, writer, start)
+        downloading = self._download_once(record, download, writer)
         if race is None:
             await downloading
             return False
@@ -379,6 +405,61 @@ class Downloader:
         if record.sha256 is None:
             updated = self._catalog.set_sha256(record.key, record.filename, file.sha256, file.size)
             await asyncio.wrap_future(updated)
+
+    async def _download_once(
+        self, record: FileRecord, download: PartialDownload, writer: PartWriter
+    ) -> None:
+        """Get the rest of a file from the fleet, or from upstream on behalf of the fleet."""
+        part, result = self._part(record.key), FleetResult()
+        if self._fleet is not None and record.key not in self._from_fleet:
+            upstream = fetcher_for(self._upstream, record)
+            fetching = asyncio.create_task(self._fleet.fetch(record, upstream, part))
+            try:
+                await self._keep_clients_waiting(record, download, writer, fetching)
+                result = fetching.result() if fetching.done() else FleetResult(MissReason.SLOW)
+            finally:
+                fetching.cancel()
+                await asyncio.wait([fetching])
+        self._from_fleet[record.key] = result
+        if result.path is None:
+            await self._download(record, download, writer, writer.received)
+            return
+        with disk_errors(result.path):
+            download.start(part, result.path.stat().st_size)
+            async for piece in read_from(result.path, writer.received):
+                await writer.write(piece)
+
+    async def _keep_clients_waiting(
+        self,
+        record: FileRecord,
+        download: PartialDownload,
+        writer: PartWriter,
+        fetching: asyncio.Task[FleetResult],
+    ) -> None:
+        """Wait for the fleet for as long as clients can be kept from timing out.
+
+        Installers unpack files as they arrive, so they must not get unverified bytes of peers.
+        They get the start of the file from upstream instead, one byte at a time.
+        """
+        await asyncio.wait([fetching], timeout=KEEP_ALIVE_AFTER)
+        if fetching.done():
+            return
+        upstream = fetcher_for(self._upstream, record)
+        try:
+            async with asyncio.timeout(LONG_CHECK_DELAY):
+                head = await upstream.read_range(record.url, writer.received, KEEP_ALIVE_BYTES)
+        except UpstreamInvalid:
+            # It does not support ranges.
+            return
+        except (DpipError, TimeoutError):
+            await asyncio.wait([fetching])
+            return
+        download.start(self._part(record.key), head.size)
+        for byte in head.data[:-1] if head.offset == writer.received else b"":
+            if fetching.done():
+                break
+            await writer.write(bytes([byte]))
+            await asyncio.wait([fetching], timeout=KEEP_ALIVE_INTERVAL)
 
     async def _download(
         self, record: FileRecord, download: PartialDownload, writer: PartWriter, position: int

@@ -41,6 +41,8 @@ class PeerProgress:
     received: int = 0
     fraction: float = 0.0
     cancelled: bool = False
+    unreachable: bool = False
+    """Whether none of the known peers could be asked."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,9 +10,11 @@ import asyncio
 import contextlib
 import itertools
 import os
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from dpip.mirror.files.hedging import PeerProgress, ProgressMonitor
+from dpip.mirror.files.traffic import MissReason
 from dpip.simple.repository import FileNotFound, UpstreamUnavailable
 
 if TYPE_CHECKING:
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
 
     from dpip.mirror.catalog.catalog import FileRecord
     from dpip.mirror.files.hedging import PeerDownload
+    from dpip.mirror.protocols import FileFetcher
 
 POLL_INTERVAL = 0.05
 """Seconds between checks of the peers' progress."""
@@ -49,6 +52,27 @@ class PeerSource(Protocol):
 
         `from_upstream` is the number of bytes that upstream sent in the meantime.
         """
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class FleetResult:
+    """The verified file at `path`, if any, and why not all of it came from peers."""
+
+    reason: MissReason = MissReason.ABSENT
+    path: Path | None = None
+    from_peers: int = 0
+
+
+class FleetSource(Protocol):
+    """Nodes that agree on which of them downloads a file from upstream."""
+
+    async def fetch(self, record: FileRecord, upstream: FileFetcher, part: Path) -> FleetResult:
+        """Get a file. Without a path in the result, peers expect it to arrive at `part`."""
+        ...
+
+    def release(self, key: str) -> None:
+        """Delete the result of `fetch`, after the file was stored or its download failed."""
         ...
 
 
@@ -85,6 +109,13 @@ class PeerRace:
         while not self.task.done() and not pace.is_slow(self.progress, clock()):
             await asyncio.wait({self.task}, timeout=POLL_INTERVAL)
         return self.task.done() and self.task.result() is not None
+
+    @property
+    def miss_reason(self) -> MissReason:
+        """Why the file did not come from the peers."""
+        if self.progress.offered:
+            return MissReason.SLOW
+        return MissReason.UNREACHABLE if self.progress.unreachable else MissReason.ABSENT
 
     async def wait_finished(self) -> bool:
         """Wait for the peers; return whether they have the file."""

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.mirror.catalog.totals import totals
+from dpip.mirror.files.traffic import SOURCES, MissReason
 from dpip.node.http.mounts import send_text
 from dpip.node.monitoring.refusals import RecentRequests
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.files.downloads import Downloader
+    from dpip.mirror.files.traffic import Traffic
     from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
@@ -251,6 +253,30 @@ class Metrics:
             tasks.add_metric([name], name not in failing)
         yield tasks
         yield from self.guarding.collect()
+        yield from _savings_metrics(self.savings.traffic)
+
+
+def _savings_metrics(traffic: Traffic) -> Iterable[Metric]:
+    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+
+    served = CounterMetricFamily(
+        "dpip_served_bytes", "Bytes of files by their source.", labels=["source"]
+    )
+    for source in SOURCES:
+        served.add_metric([source], traffic.total[source])
+    yield served
+    missed = CounterMetricFamily(
+        "dpip_missed_bytes", "Bytes from upstream, by why no peer sent them.", labels=["reason"]
+    )
+    for reason in MissReason:
+        missed.add_metric([reason.name.lower()], traffic.total[reason.name])
+    yield missed
+    ratio = GaugeMetricFamily(
+        "dpip_savings_ratio", "Share of this month's bytes from peers or the cache."
+    )
+    if (percent := traffic.summary(time.time()).percent) is not None:
+        ratio.add_metric([], percent / 100)
+    yield ratio
 
 
 def _download_metrics(totals: DownloadTotals) -> dict[str, tuple[str, int]]:

@@ -10,7 +10,7 @@ import os
 import shutil
 import tempfile
 import time
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from math import inf
 from typing import TYPE_CHECKING, Any
 
@@ -85,6 +85,7 @@ class Status:
             "version": __version__,
             "offline": self._settings.offline,
             "peers": self._peers(),
+            "savings": asdict(self._savings.traffic.summary(time.time())),
             "files_from_peers": given.files,
             "bytes_from_peers": given.size,
             "bytes_moved_for_them": given.moved,

@@ -104,6 +104,8 @@ class PeerDownloader:
         except OSError as error:
             # A local disk error: the download from upstream reports it.
             log.warning("cannot download %s from peers: %s", record.filename, error)
+        known = self._directory.peers_for(record)
+        progress.unreachable = bool(known) and not self._scores.available(known, self._clock())
         return None
 
     async def metadata(self, record: FileRecord) -> bytes | None:

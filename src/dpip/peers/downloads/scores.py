@@ -11,6 +11,8 @@ import json
 from dataclasses import asdict, dataclass, field, fields
 from typing import TYPE_CHECKING, Any
 
+from dpip.mirror.files.traffic import Traffic
+
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
@@ -44,6 +46,7 @@ class Savings:
 
     total: DownloadTotals = field(default_factory=DownloadTotals)
     since_start: DownloadTotals = field(default_factory=DownloadTotals)
+    traffic: Traffic = field(default_factory=Traffic)
 
     def count_invalid(self) -> None:
         """Count a file with a wrong hash."""

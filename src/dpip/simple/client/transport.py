@@ -32,6 +32,7 @@ async def ask(
     *,
     data: bytes | None = None,
     raw: bool = False,
+    head: bool = False,
 ) -> AsyncIterator[aiohttp.ClientResponse]:
     """Open a request as `AsyncTransport.request` does; read its body with `body`.
 
@@ -39,7 +40,7 @@ async def ask(
     redirect that is not followed. What the caller raises between goes through untouched.
     """
     with mapped_errors(url, NoResponse):
-        response = await transport.request(url, headers, data=data, raw=raw)
+        response = await transport.request(url, headers, data=data, raw=raw, head=head)
     async with response:
         yield response
 

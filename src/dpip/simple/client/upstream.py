@@ -11,7 +11,7 @@ import contextlib
 import hashlib
 import re
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from dpip.errors import DpipError
 from dpip.http.async_transport import AsyncTransport
@@ -102,6 +102,25 @@ class Range:
     size: int | None
 
 
+class PageExchange(Protocol):
+    """Peers that pass on the pages of an index, if its ETags are hashes of the pages."""
+
+    @property
+    def has_pages(self) -> bool:
+        """Whether it is worth asking the index for an ETag first."""
+        ...
+
+    def page(
+        self, project: str, etag: str | None
+    ) -> contextlib.AbstractAsyncContextManager[bytes | None]:
+        """Yield the verified page with an ETag, or None: then peers wait for `offer_page`."""
+        ...
+
+    async def offer_page(self, project: str, etag: str | None, page: bytes) -> None:
+        """Pass on a page from the index."""
+        ...
+
+
 class Upstream:
     """Client for the index at a URL, including the files on its pages.
 
@@ -142,23 +161,48 @@ class Upstream:
         return project
 
     async def fetch(
-        self, name: str, known: Validators | None = None, *, insist: bool = True
+        self,
+        name: str,
+        known: Validators | None = None,
+        *,
+        insist: bool = True,
+        peers: PageExchange | None = None,
     ) -> Fetched:
         """Return a project page, unless it still matches the validators in `known`.
 
         `name` must be normalized. `insist` retries after temporary errors. Raises ProjectNotFound,
         UpstreamUnavailable, UpstreamInvalid.
         """
-        if not insist:
-            return await self._fetch(name, known)
-        return await self._retry(lambda: self._fetch(name, known))
 
-    async def _fetch(self, name: str, known: Validators | None) -> Fetched:
+        def attempt() -> Awaitable[Fetched]:
+            if peers is not None and peers.has_pages:
+                return self._fetch_from_peers(name, known, peers)
+            return self._fetch(name, known, peers)
+
+        return await (self._retry(attempt) if insist else attempt())
+
+    async def _fetch_from_peers(
+        self, name: str, known: Validators | None, peers: PageExchange
+    ) -> Fetched:
+        """Get the headers of a page from the index, and its body from a peer if one has it."""
         url = f"{self._root}{name}/"
-        # The node is a cache itself, so caches on the way must ask the index.
-        headers = {"Accept": ACCEPT, "Cache-Control": "max-age=0", **_conditions(known)}
-        async with ask(self._transport, url, headers) as response:
-            stale = response.headers.get("Warning", "").startswith("110")
+        async with ask(self._transport, url, _page_headers(known), head=True) as response:
+            validators, stale = _validators(response), _is_stale(response)
+        if response.status == 304 and known is not None:
+            return Fetched(None, _merge(known, validators), stale=stale)
+        async with peers.page(name, validators.etag if response.status == 200 else None) as raw:
+            if raw is not None:
+                with contextlib.suppress(UpstreamInvalid):
+                    project = await asyncio.to_thread(_decode, response, raw, name)
+                    return Fetched(project, validators, stale=stale)
+            return await self._fetch(name, known, peers)
+
+    async def _fetch(
+        self, name: str, known: Validators | None, peers: PageExchange | None
+    ) -> Fetched:
+        url = f"{self._root}{name}/"
+        async with ask(self._transport, url, _page_headers(known)) as response:
+            stale = _is_stale(response)
             if response.status == 304 and known is not None:
                 return Fetched(None, _merge(known, _validators(response)), stale=stale)
             if response.status in {404, 410}:
@@ -166,6 +210,8 @@ class Upstream:
             _check_status(response, url)
             raw = await self._read(response, url)
             validators = _validators(response)
+            if peers is not None:
+                await peers.offer_page(name, validators.etag, raw)
             if validators == Validators():
                 validators = Validators(_own_etag(response, raw))
                 if validators == known:
@@ -357,6 +403,15 @@ def _position(response: aiohttp.ClientResponse, url: str) -> tuple[int, int | No
         return int(start), None if size == "*" else int(size)
     _check_status(response, url)
     return 0, response.content_length
+
+
+def _page_headers(known: Validators | None) -> dict[str, str]:
+    # The node is a cache itself, so caches on the way must ask the index.
+    return {"Accept": ACCEPT, "Cache-Control": "max-age=0", **_conditions(known)}
+
+
+def _is_stale(response: aiohttp.ClientResponse) -> bool:
+    return response.headers.get("Warning", "").startswith("110")
 
 
 def _conditions(known: Validators | None) -> dict[str, str]:

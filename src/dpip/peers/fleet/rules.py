@@ -1,0 +1,108 @@
+"""Which node of a fleet asks upstream, and which one every other node follows. Pure.
+
+All nodes sort the members by the hash of member and content (rendezvous hashing), so they agree on
+an order without a leader, and each file has another one. Of the nodes that want a file, the first
+asks upstream. A node never downloads a file just because a peer wants it.
+
+The order is also a tree, numbered like a heap. A node asks its ancestors first and follows the
+nearest one that wants the file too; only if there is none does it ask everybody. A node waits only
+for nodes before it in the order, or for one that has a source already, so there are no cycles.
+
+Requests name content by the start of its hash, and prove that the sender knows the rest. So a peer
+learns no name, and cannot download content that it was merely asked for.
+"""
+
+from __future__ import annotations
+
+import base64
+import enum
+import hashlib
+import hmac
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+CHILDREN = 3
+PREFIX_LENGTH = 16
+MIN_DIGEST_LENGTH = 32
+"""Hexadecimal digits that an ETag needs to identify a page."""
+
+
+class Stage(enum.StrEnum):
+    """How far a node is with some content."""
+
+    FOLLOWING = "following"
+    """It gets the content from peers, or looks for a source."""
+    FETCHING = "fetching"
+    """It gets the content from upstream."""
+    COMPLETE = "complete"
+
+
+@dataclass(frozen=True, slots=True)
+class PeerHolding:
+    """What a peer claims to have: the first `available` bytes."""
+
+    url: str
+    stage: Stage
+    available: int
+
+
+def ranked_before(key: str, own_id: str, members: Mapping[str, str]) -> list[str]:
+    """Return the URLs of the members before this node, in order. `members` has IDs by URL."""
+
+    def rank(node_id: str) -> bytes:
+        return hashlib.sha256(f"{key} {node_id}".encode()).digest()
+
+    own = rank(own_id)
+    ranks = sorted((rank(node_id), url) for url, node_id in members.items())
+    return [url for other, url in ranks if other < own]
+
+
+def ancestors(before: Sequence[str]) -> list[str]:
+    """Return the ancestors of the node that comes after `before`, the nearest first."""
+    position, found = len(before), []
+    while position:
+        position = (position - 1) // CHILDREN
+        found.append(before[position])
+    return found
+
+
+def choose_source(holdings: Sequence[PeerHolding], before: Sequence[str]) -> PeerHolding | None:
+    """Return the peer to follow, or None if this node has to ask upstream."""
+    for stage in (Stage.COMPLETE, Stage.FETCHING):
+        if found := [one for one in holdings if one.stage is stage]:
+            return max(found, key=lambda one: one.available)
+    by_url = {one.url: one for one in holdings}
+    return next((by_url[url] for url in before if url in by_url), None)
+
+
+def proof(key: str, address: str) -> str:
+    """Return the proof of knowing a key. It is valid only for the node at one IP address."""
+    return hmac.digest(key.encode(), address.encode(), "sha256").hex()
+
+
+def page_key(etag: str) -> str:
+    """Return the key of the page with an ETag."""
+    return hashlib.sha256(f"page {_opaque(etag)!a}".encode()).hexdigest()
+
+
+def proves_page(etag: str, page: bytes) -> bool:
+    """Return whether an ETag is a hash of a page.
+
+    Other ETags prove nothing: a peer could send any page together with the current ETag. MD5 and
+    SHA-1 are good enough, because a forgery needs a second preimage of upstream's page.
+    """
+    tag = _opaque(etag)
+    for name in ("md5", "sha1", "sha256"):
+        digest = hashlib.new(name, page, usedforsecurity=False).digest()
+        if tag.rstrip("=") == base64.b64encode(digest).decode().rstrip("="):
+            return True
+        if len(tag) >= MIN_DIGEST_LENGTH and digest.hex().startswith(tag.lower()):
+            return True
+    return False
+
+
+def _opaque(etag: str) -> str:
+    return etag.removeprefix("W/").strip('"')

@@ -1,0 +1,91 @@
+"""Order, proofs, addresses, and the counting of savings."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import ipaddress
+import sys
+from pathlib import Path
+
+import pytest
+
+from dpip.cli.commands.pip import mention_lan
+from dpip.errors import UsageError
+from dpip.mirror.files.traffic import MissReason, Traffic
+from dpip.node.access.fleet_access import FleetAddresses
+from dpip.peers.fleet.rules import ancestors, proves_page, ranked_before
+from dpip.settings import cluster_address, coerce
+
+
+def test_nodes_agree_on_one_tree_for_each_file() -> None:
+    nodes = {str(number): str(number) for number in range(50)}
+    roots = set()
+    for key in "abcdef":
+        paths = {node: ancestors(ranked_before(key, node, nodes)) for node in nodes}
+        (root,) = (node for node, path in paths.items() if not path)
+        assert all(path[1:] == paths[path[0]] and len(path) <= 4 for path in paths.values() if path)
+        roots.add(root)
+    assert len(roots) > 3
+
+
+def test_only_a_hash_proves_a_page() -> None:
+    digest = hashlib.md5(b"page").digest()
+    for etag in (f'W/"{digest.hex()}"', f'"{base64.b64encode(digest).decode()[:22]}"'):
+        assert proves_page(etag, b"page")
+        assert not proves_page(etag, b"forged")
+    for etag in ('""', f'"{digest.hex()[:8]}"', '"5f3a-4"'):
+        assert not proves_page(etag, b"page")
+
+
+def test_addresses_of_members() -> None:
+    lan, cluster = FleetAddresses((), is_cluster=False), FleetAddresses((), is_cluster=True)
+    lan.interfaces = [ipaddress.IPv4Interface(text) for text in ("192.168.1.2/24", "8.8.8.1/24")]
+    assert lan.is_allowed("192.168.1.9")
+    assert not lan.is_allowed("10.0.0.1")
+    assert cluster.is_allowed("10.0.0.1")
+    for text in ("127.0.0.1", "::ffff:127.0.0.1", "0.0.0.0", "169.254.169.254", "8.8.8.8", "name"):
+        assert not lan.is_allowed(text)
+        assert not cluster.is_allowed(text)
+
+
+def test_the_setting_cluster() -> None:
+    assert cluster_address("dpip.default.svc") == ("dpip.default.svc", None)
+    assert cluster_address("http://[fd00::1]:4747/") == ("fd00::1", 4747)
+    with pytest.raises(UsageError):
+        coerce("cluster", "two names")
+
+
+@pytest.mark.parametrize("reason", MissReason)
+def test_low_savings_name_the_reason_that_cost_most(reason: MissReason) -> None:
+    traffic = Traffic()
+    for one in (*MissReason, reason):
+        traffic.count_download(2 * 10**9, 10**9, one, 0)
+    assert traffic.summary(0).text == (
+        f"50 % from peers or the cache, 5.0 GB saved this month; main reason: {reason} (2.0 GB)"
+    )
+    traffic.count_response("stored", 25 * 10**8, 0)
+    assert traffic.summary(0).text == "60 % from peers or the cache, 7.5 GB saved this month"
+
+
+def test_savings_survive_a_restart_and_start_again_each_month() -> None:
+    before, february = Traffic(), 32 * 86400
+    before.count_response("stored", 5, 0)
+    traffic = Traffic.decode(before.encode())
+    assert traffic.summary(0).saved_bytes == 5
+    assert traffic.summary(february).percent is None
+    traffic.count_response("stored", 2, february)
+    assert (traffic.summary(february).saved_bytes, traffic.total["cache"]) == (2, 7)
+
+
+def test_lan_is_mentioned_once_on_a_terminal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    mention_lan()
+    assert not capsys.readouterr().err
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    mention_lan()
+    mention_lan()
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "dpip config set lan on" in line

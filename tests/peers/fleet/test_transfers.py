@@ -1,0 +1,265 @@
+"""Whole nodes in one process, which know each other by one URL, and hostile peers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+from tests.peers.fleet.lab import CountingIndex
+from tests.simple.fixture_index import wheel
+
+from dpip.cli.main import main
+from dpip.mirror.files import downloads
+from dpip.node.background import fleet
+from dpip.node.compose import build
+from dpip.node.http.server import serve
+from dpip.node.lifecycle import Node
+from dpip.peers.fleet.client import CONTENT, HELLO
+from dpip.peers.fleet.rules import proof
+from dpip.settings import Settings
+from dpip.simple.server.asgi import Scope, Send, header, send_whole
+
+DEMO = wheel("demo", "1.0", size=2 * 10**6)
+SIZE = len(DEMO.content)
+FILE = f"/files/{DEMO.sha256}/{DEMO.filename}"
+PIECES = CONTENT + DEMO.sha256[:16]
+PROOF = {"dpip-proof": proof(DEMO.sha256, "127.0.0.1")}
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(100):
+        while not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+
+@dataclass
+class FakePeer:
+    """Claims to have everything at `stage`, and sends `content` in pieces."""
+
+    stage: str = "complete"
+    content: bytes = b""
+    piece: int = 2**23
+    seen: list[Scope] = field(default_factory=list)
+    port: int = 0
+
+    async def __call__(self, scope: Scope, _receive: object, send: Send) -> None:
+        offset = int(header(scope, b"dpip-offset") or 0)
+        body = self.content[offset : offset + self.piece]
+        if scope["path"] == HELLO:
+            body = b'{"id": "%016d", "port": %d}' % (self.port, self.port)
+        else:
+            self.seen.append(scope)
+        headers = [(b"dpip-holding", f"{self.stage} {len(self.content)}".encode())]
+        headers.append((b"content-length", b"%d" % len(body)))
+        await send_whole(send, 200 if self.stage else 404, headers, body)
+
+
+class LocalFleet(contextlib.AsyncExitStack):
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        self.folder = folder
+        self.index = self.enter_context(CountingIndex())
+        self.index.add("demo", DEMO)
+        self.callback(self.index.resume.set)
+        self.session = aiohttp.ClientSession()
+        self.push_async_callback(self.session.close)
+        self.urls: list[str] = []
+        self.nodes: dict[str, Node] = {}
+
+    async def listen(self, application: Any) -> str:
+        stop, url = asyncio.Event(), asyncio.Future[str]()
+        serving = serve(
+            application, host="127.0.0.1", port=0, ready=url.set_result, stop=stop, grace=0
+        )
+        self.push_async_callback(asyncio.wait, [asyncio.create_task(serving)])
+        self.callback(stop.set)
+        self.urls.append(await url)
+        return self.urls[-1]
+
+    async def fake(self, peer: FakePeer) -> FakePeer:
+        peer.port = int((await self.listen(peer)).rpartition(":")[2])
+        return peer
+
+    async def node(self) -> str:
+        home = self.folder / str(len(self.urls))
+        home.mkdir()
+        cluster = self.urls[0] if self.urls else "127.0.0.1"
+        node = build(Settings(home=home, index_url=self.index.url, cluster=cluster, peer_port=0))
+        self.push_async_callback(node.aclose)
+        node.supervisor.start("fleet", node.fleet.run)
+        url = await self.listen(node.application)
+        self.nodes[url] = node
+        await node.fleet.exchange()
+        await until(
+            lambda: all(len(one.fleet.urls()) == len(self.urls) - 1 for one in self.nodes.values())
+        )
+        return url
+
+    async def get(self, url: str, **headers: str) -> bytes | int:
+        async with self.session.get(url, headers=headers) as response:
+            return await response.read() if response.status == 200 else response.status
+
+    async def install(self, url: str) -> None:
+        assert DEMO.sha256 in str(await self.get(f"{url}/simple/demo/"))
+        is_right = await self.get(url + FILE) == DEMO.content
+        assert is_right
+
+
+Run = Callable[[Callable[[LocalFleet], Awaitable[None]]], None]
+
+
+@pytest.fixture
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
+    monkeypatch.setattr(fleet, "CLUSTER_PATIENCE", 30.0)
+    monkeypatch.setattr(downloads, "KEEP_ALIVE_AFTER", 100.0)
+
+    async def within(scenario: Callable[[LocalFleet], Awaitable[None]]) -> None:
+        async with LocalFleet(tmp_path) as local:
+            await scenario(local)
+
+    return lambda scenario: asyncio.run(within(scenario))
+
+
+@pytest.mark.parametrize("has_etag", [True, False])
+def test_a_file_is_passed_on_while_it_arrives(run: Run, has_etag: bool) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.hold_at = SIZE / 2
+        local.index.switches.etag = local.index.switches.sizes = has_etag
+        installs = asyncio.gather(*map(local.install, [await local.node() for _ in range(5)]))
+        await until(
+            lambda: sum(one.stat().st_size > 10**4 for one in local.folder.glob("*/fleet/*")) == 4
+        )
+        local.index.resume.set()
+        await installs
+        assert (local.index.file_bytes, local.index.full_pages) == (SIZE, 1 if has_etag else 5)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_honest", [True, False])
+def test_a_node_continues_where_its_peer_stopped(run: Run, is_honest: bool) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.switches.etag = False
+        start = DEMO.content[: 10**6] if is_honest else bytes(10**6)
+        peer = await local.fake(FakePeer("fetching", start))
+        install = asyncio.create_task(local.install(await local.node()))
+        await until(lambda: len(peer.seen) > 2)
+        peer.stage = ""
+        await install
+        assert local.index.file_bytes == SIZE - 10**6 + (0 if is_honest else SIZE)
+
+    run(scenario)
+
+
+HOSTILE = {
+    "lies": functools.partial(FakePeer, "complete", bytes(SIZE)),
+    "floods": functools.partial(FakePeer, "fetching", bytes(2 * SIZE)),
+    "is empty": functools.partial(FakePeer, "complete"),
+    "stalls": functools.partial(FakePeer, "fetching"),
+    "waits": functools.partial(FakePeer, "following"),
+    "trickles": functools.partial(FakePeer, "complete", DEMO.content, 1),
+    "forges": functools.partial(
+        FakePeer, "complete", b'{"meta": {"api-version": "1.0"}, "name": "demo", "files": []}'
+    ),
+}
+
+
+@pytest.mark.parametrize("target", ["page", "file"])
+@pytest.mark.parametrize("kind", HOSTILE)
+def test_a_hostile_peer_changes_nothing(
+    run: Run, monkeypatch: pytest.MonkeyPatch, kind: str, target: str
+) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.switches.etag = target == "page"
+        peer = await local.fake(HOSTILE[kind]())
+        await local.install(await local.node())
+        assert peer.seen
+        assert len(local.index.downloaders) <= 2
+
+    monkeypatch.setattr("dpip.peers.fleet.transfer.PERIOD", 0.005)
+    run(scenario)
+
+
+def test_clients_get_no_unverified_bytes_while_they_wait(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.switches.etag = False
+        peer = await local.fake(FakePeer("fetching", bytes(SIZE)))
+        url = await local.node()
+        await local.get(f"{url}/simple/demo/")
+        async with local.session.get(url + FILE) as response:
+            start = await response.content.readexactly(5)
+            assert not local.index.downloaders
+            peer.stage, peer.content = "complete", DEMO.content
+            is_right = start + await response.read() == DEMO.content
+        assert is_right
+
+    monkeypatch.setattr(downloads, "KEEP_ALIVE_AFTER", 0.0)
+    monkeypatch.setattr(downloads, "KEEP_ALIVE_INTERVAL", 0.02)
+    run(scenario)
+
+
+def test_peers_learn_no_names(run: Run) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        peer = await local.fake(FakePeer(""))
+        url = await local.node()
+        await local.install(url)
+        assert len(peer.seen) >= 2
+        assert "demo" not in str(peer.seen)
+        assert DEMO.sha256 not in str(peer.seen)
+
+        peer.seen.clear()
+        secret, node = wheel("secret", "1.0"), local.nodes[url]
+        local.index.add("secret", secret)
+        assert (
+            main(["route", "set", "secret", local.index.url, "--home", str(node.settings.home)])
+            == 0
+        )
+        node.index.routes.changed()
+        await local.get(f"{url}/simple/secret/")
+        assert await local.get(f"{url}/files/{secret.sha256}/{secret.filename}") == secret.content
+        assert not peer.seen
+        assert node.totals.savings.traffic.total["NOT_SHARED"] == len(secret.content)
+
+    run(scenario)
+
+
+def test_the_peer_port_serves_only_those_who_know_a_hash(run: Run) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        first, second = await local.node(), await local.node()
+        (port,) = local.nodes[second].fleet.urls()
+        await local.get(f"{first}/simple/demo/")
+        assert await local.get(port + PIECES, **PROOF) == 404
+        assert not local.index.downloaders
+        await local.install(first)
+        assert await local.get(port + PIECES, **PROOF) == DEMO.content
+        overheard = {"dpip-proof": proof(DEMO.sha256, "127.0.0.2")}
+        assert await local.get(port + PIECES, **overheard) == 404
+        assert await local.get(port + PIECES, **PROOF, Host="evil.example") == 404
+        for path in ("/", "/simple/", "/simple/demo/", FILE, "/metrics", "/koi-net/node"):
+            assert await local.get(port + path, **PROOF) == 404
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("command", ["route set demo private", "block demo --why malware"])
+def test_private_and_blocked_files_are_not_shared(run: Run, command: str) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        url = await local.node()
+        await local.install(url)
+        assert await local.get(url + PIECES, **PROOF) == DEMO.content
+        node = local.nodes[url]
+        assert main([*command.split(), "--home", str(node.settings.home)]) == 0
+        node.index.routes.changed()
+        node.guarding.policy.reload()
+        assert await local.get(url + PIECES, **PROOF) == 404
+
+    run(scenario)
