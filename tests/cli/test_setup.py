@@ -149,3 +149,13 @@ def test_the_users_own_index_becomes_the_nodes_upstream(user: Path, index: Publi
     assert dpip("setup").returncode == 0, "once more changes nothing"
     assert dpip("setup", "--undo").returncode == 0
     assert config.read_text() == PIP.format(url=index.url)
+
+
+def test_a_dry_run_and_invalid_options_change_nothing(user: Path) -> None:
+    assert dpip("setup", "--url", "http://node.invalid/simple/").returncode == 0
+    before = files(user / ".config")
+    assert "http://node.invalid/simple/\n" in before[str(user / ".config/pip/pip.conf")]
+    assert "would restore" in dpip("setup", "--undo", "--dry-run").stdout
+    assert dpip("setup", "--port", "99999").returncode == 2
+    assert dpip("setup", "--url", "http://[x").returncode == 2
+    assert files(user / ".config") == before

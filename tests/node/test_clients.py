@@ -7,7 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -193,3 +193,43 @@ def test_hatch_creates_its_environment_without_the_index(place: Place) -> None:
     place.index.stop()
     place.run("rm", "-rf", ".venv", ".local")
     place.run(*hatch, "run", "python", "-c", "import demo, needed", cache="empty", UV_PYTHON="")
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("name", ["uv", "poetry", "pdm"])
+def test_a_lock_made_during_an_outage_has_the_files_of_all_platforms(
+    name: str, place: Place
+) -> None:
+    tool, program = TOOLS[name], str(programs.require(name))
+    for position, platform in ((0, "win32"), (9, "win_amd64")):
+        other = wheel("needed", "2.0", files={platform: b""})
+        other = replace(other, filename=f"needed-2.0-py3-none-{platform}.whl")
+        place.index.projects["needed"].insert(position, other)
+    place.run(program, *tool.lock)
+    expected = (place.folder / tool.file).read_text()
+    place.index.add("needed", wheel("needed", "3.0"))
+    place.run(sys.executable, "-m", "dpip", "prefetch")
+    dpip("node", "stop")
+    (place.folder / tool.file).unlink()
+    through_node = (sys.executable, "-m", "dpip", "run", "--", program)
+    place.run(*through_node, *tool.lock, cache="empty", DPIP_OFFLINE="1")
+    assert (place.folder / tool.file).read_text() == expected
+
+
+def test_pip_keeps_no_page_that_an_offline_node_cannot_serve(place: Place) -> None:
+    download = (sys.executable, "-m", "dpip", "download", "-d", "out")
+    place.run(*download, "needed==1.0")
+    dpip("node", "stop")
+    assert "needed-1.0" in place.run(*download, "needed", DPIP_OFFLINE="1")
+
+
+def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
+    place.index.add("old", sdist("old", "1.0"))
+    for name in ("setuptools", "wheel", "backend"):
+        place.index.add(name, wheel(name, "99"))
+    (place.folder / "poetry.lock").write_text('[[package]]\nname = "old"\nversion = "1.0"\n')
+    prefetch = (sys.executable, "-m", "dpip", "prefetch", "--json")
+    assert "setuptools-99" in place.run(*prefetch)
+    build = '[build-system]\nrequires = ["backend"]\nbuild-backend = "backend"\n'
+    (place.folder / "pyproject.toml").write_text(PYPROJECT + build)
+    assert "backend-99" in place.run(*prefetch)

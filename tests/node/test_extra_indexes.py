@@ -130,6 +130,17 @@ def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> N
     ]
 
 
-@pytest.mark.parametrize("url", ["", "file:///a", "https://", "http://a:b/", "https://${HOST}/"])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "",
+        "file:///a",
+        "https://",
+        "http://a:b/",
+        "https://${HOST}/",
+        "https://-a.b",
+        "https://1.2.3",
+    ],
+)
 def test_invalid_index_urls_are_ignored(url: str) -> None:
     assert index_root(url) is None

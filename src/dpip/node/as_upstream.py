@@ -20,7 +20,7 @@ import contextlib
 import re
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 import msgspec
 
@@ -31,13 +31,13 @@ from dpip.node.http.mounts import send_json
 from dpip.node.tools.pip_config import PipMissing, public_index
 from dpip.node.tools.proxy import AS_UPSTREAM, STARTED
 from dpip.simple.filenames import project_from_filename
+from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, ProjectNotFound, StoredPage
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.asgi import header, send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX
 from dpip.simple.server.legacy_json import LegacyJsonApplication
 from dpip.simple.server.page_responses import PageResponses
-from dpip.simple.server.server import PAGE_MAX_AGE
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -89,11 +89,15 @@ class UpstreamHosts:
         urls = [self._index.upstream.url, *([self.public.url] if self.public else [])]
         return {"origins": origins, "urls": urls, "has_routes": has_routes}
 
-    async def _origins(self) -> list[str]:
+    async def load(self) -> None:
+        """Find out the URLs of upstream and of the public index, unless they are known."""
         if self.public is None:
             with contextlib.suppress(PipMissing):
                 self.public = await asyncio.to_thread(public_index)
         await self._index.upstream.upstream()
+
+    async def _origins(self) -> list[str]:
+        await self.load()
         found = {_origin(self._index.upstream.url)}
         if self.public is not None:
             found |= {_origin(self.public.url), f"https://{self.public.files}"}
@@ -104,10 +108,25 @@ class UpstreamHosts:
     def project_in(self, location: str) -> str | None:
         """Return the last part of a page's location, such as "flask/"; None for other locations."""
         root = _location(self._index.upstream.url).rstrip("/") + "/"
+        if project_from_filename(location.rpartition("/")[2].removesuffix(METADATA_SUFFIX)):
+            # Some indexes have their files beside the pages.
+            return None
         if location.startswith(root) and location.count("/", len(root)) <= 1:
             return location[len(root) :]
         found = _PAGE.fullmatch(location)
         return found and found[1]
+
+    def is_public(self, location: str) -> bool:
+        """Return whether a location is on a host of the public index."""
+        public, host = self.public, location.partition("/")[0]
+        return public is not None and host in {urlsplit(public.url).netloc, public.files}
+
+    def is_other_index(self, location: str) -> bool:
+        """Return whether a page belongs to another index on a host of upstream."""
+        root = unquote(_location(self._index.upstream.url)).rstrip("/")
+        own = f"{root}/", f"{root.rpartition('/')[0]}/pypi/"
+        is_json = _JSON.fullmatch(location) is not None
+        return not (self.is_public(location) or location.startswith(own if is_json else own[0]))
 
     def canonical(self, location: str, urls: dict[str, str]) -> dict[str, str]:
         """Return the URLs of files by name for a page at `location`, as far as its host has them.
@@ -164,7 +183,8 @@ class AsUpstream:
         self._is_private = is_private
         self._may_pass_on = may_pass_on
         self._check_name = check_name
-        self._page_responses = PageResponses(pages, max_age=PAGE_MAX_AGE, view=self._with_links)
+        # A page in a tool's cache would list files that an offline node cannot serve.
+        self._page_responses = PageResponses(pages, max_age=0, view=self._with_links)
         self._json = LegacyJsonApplication(pages, read_metadata, self._with_links)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -174,13 +194,18 @@ class AsUpstream:
             return
         location: str = scope["path"].removeprefix(PREFIX)
         try:
+            if header(scope, _THROUGH_PROXY):
+                # The node may have been restarted while a tool runs.
+                await self._hosts.load()
             if not location:
                 await send_json(send, 200, await self._hosts.describe())
             elif (component := self._hosts.project_in(location)) is not None:
                 scope = self._unless_confirmed(scope, component.removesuffix("/"))
+                self._check_index(scope, location, component.removesuffix("/"))
                 send = _not_to_store(send) if header(scope, STARTED.encode()) else send
                 await self._page_responses.project(scope, send, component)
             elif found := _JSON.fullmatch(location):
+                self._check_index(scope, location, found[1].split("/")[1])
                 await self._json({**scope, "path": f"/{found[1]}"}, receive, send)
             else:
                 path = await self._file_path(scope, location)
@@ -201,36 +226,44 @@ class AsUpstream:
         refresh = (b"cache-control", b"max-age=0")
         return {**scope, "headers": [each for each in scope["headers"] if each != refresh]}
 
+    def _check_index(self, scope: Scope, location: str, name: str) -> None:
+        """Raise NotForPackages for a page of another index, unless the name is private."""
+        is_other = header(scope, _THROUGH_PROXY) and self._hosts.is_other_index(location)
+        if is_other and not self._is_private(normalize(name)):
+            raise NotForPackages("this is another index than upstream")
+
     async def _file_path(self, scope: Scope, location: str) -> str:
         """Return where the node has the file that a host has at `location`."""
         filename = location.rpartition("/")[2]
         name = project_from_filename(filename.removesuffix(METADATA_SUFFIX))
         if name is None:
             raise NotForPackages(f"{location[:200]!r} is no package")
-        record = None if self._is_private(name) else self._find(name, location)
+        record = None if self._is_private(name) else self._find(scope, name, location)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
         for read_page in (self._pages.page, self._pages.confirmed):
             if record is None:
                 with contextlib.suppress(ProjectNotFound):
                     await read_page(name)
-                    record = self._find(name, location)
+                    record = self._find(scope, name, location)
         if record is None:
             await self._check_name(filename.removesuffix(METADATA_SUFFIX))
             self._pass_on(scope, name)
             raise FileNotFound(f"no page lists a file {filename!r}")
         return f"/files/{record.key}/{filename}"
 
-    def _find(self, name: str, location: str) -> FileRecord | None:
+    def _find(self, scope: Scope, name: str, location: str) -> FileRecord | None:
         """Return the file at a location; if none is there, that with the same name.
 
-        A mirror has other URLs than the index that a lock file names.
+        A mirror has other URLs than the public index, which a lock file names. On other hosts, a
+        file of the same name may belong to another index.
         """
         location = location.removesuffix(METADATA_SUFFIX)
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
         found = self._catalog.files_named(name, filename, listed=self._is_private(name))
-        same = [record for record in found if _location(record.url) == location]
-        return next(iter(same or found), None)
+        same = [record for record in found if unquote(_location(record.url)) == location]
+        by_name = self._hosts.is_public(location) or not header(scope, _THROUGH_PROXY)
+        return next(iter(same or (found if by_name or self._is_private(name) else ())), None)
 
     def _pass_on(self, scope: Scope, name: str) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""

@@ -17,6 +17,7 @@ import contextlib
 import time
 from base64 import b64decode
 from hashlib import blake2b
+from posixpath import commonpath
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
@@ -39,7 +40,13 @@ from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.render import render
-from dpip.simple.repository import AccessDenied, FileNotFound, ProjectNotFound, StoredPage
+from dpip.simple.repository import (
+    AccessDenied,
+    FileNotFound,
+    ProjectNotFound,
+    StoredPage,
+    UpstreamUnavailable,
+)
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.asgi import BadRequest, header, send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX
@@ -55,10 +62,12 @@ if TYPE_CHECKING:
     from dpip.simple.client.upstream import Fetched, Validators
     from dpip.simple.model import ProjectEntry
     from dpip.simple.routing import Routes
-    from dpip.simple.server.asgi import Receive, Scope, Send
+    from dpip.simple.server.asgi import Message, Receive, Scope, Send
 
 MAX_OPEN = 64
 """Number of extra indexes that a running node opens. Tools reach further ones directly."""
+DENIES_UNKNOWN_NAMES = ("https://download.pytorch.org/",)
+"""Indexes that answer 403 instead of 404. uv makes the same exception."""
 
 
 class ExtraIndex:
@@ -79,7 +88,10 @@ class ExtraIndex:
             catalog=catalog,
             render=render,
             # Nothing watches this index in the background, so each request finds out if it is up.
-            policy=FreshnessPolicy(settings.page_max_age, offline=offline).for_confirmed_pages(),
+            # A 404 may mean that credentials are missing, which the next request has.
+            policy=FreshnessPolicy(
+                settings.page_max_age, max_absent_age=0, offline=offline
+            ).for_confirmed_pages(),
             now=time.time,
             available=AvailableFiles(catalog, time.time, None),
         )
@@ -122,8 +134,15 @@ class ExtraIndex:
         try:
             return await self._client.fetch(name, known, insist=False)
         except AccessDenied:
-            self._denied.add(name)
-            raise
+            if not self._client.url.startswith(DENIES_UNKNOWN_NAMES):
+                self._denied.add(name)
+                raise
+        except UpstreamUnavailable:
+            # Tools ask for every name, and continue with the next index only after a 404.
+            record = self._catalog.page_record(name)
+            if record is None or not record.absent:
+                raise
+        raise ProjectNotFound(f"there is no project {name!r}")
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the project list of the index."""
@@ -187,6 +206,8 @@ class ExtraIndexes:
             url = bytes.fromhex(encoded).decode()
         except ValueError:
             raise BadRequest("invalid path") from None
+        if path.startswith("simple/"):
+            self._check_source(normalize(path.split("/")[1]), url)
         await (await self._index(url, scope)).serve({**scope, "path": f"/{path}"}, receive, send)
 
     def before(self, as_upstream: Application) -> Application:
@@ -231,18 +252,44 @@ class ExtraIndexes:
         name = project_from_filename(last.removesuffix(METADATA_SUFFIX))
         if name is None:
             return False
-        for refresh in (False, True):
-            for url in indexes.urls:
-                index = await self._index(url, scope)
-                if path := await index.file_path(name, location, refresh=refresh):
-                    await index.serve({**scope, "path": path}, receive, send)
-                    return True
+        return await self._send_file(indexes, name, scope, receive, send)
+
+    async def _send_file(
+        self, indexes: ProxiedIndexes, name: str, scope: Scope, receive: Receive, send: Send
+    ) -> bool:
+        """Send a file of a project; return whether one of the indexes has it."""
+        location: str = scope["path"].removeprefix(PREFIX)
+        urls = [
+            url
+            for url in indexes.urls
+            if url not in indexes.for_all_names or self._may_ask(name, url)
+        ]
+        # Indexes on one host may have different owners and credentials.
+        nearest = _nearest(urls, location)
+        for url, refresh in [*((url, False) for url in urls), *((url, True) for url in nearest)]:
+            index = await self._index(url, scope, log_in=refresh)
+            if path := await index.file_path(name, location, refresh=refresh):
+                await index.serve({**scope, "path": path}, receive, self._or_from_host(send))
+                return True
         return False
+
+    def _or_from_host(self, send: Send) -> Send:
+        """Turn a failed download into 421: the host may need credentials that only the tool has."""
+
+        async def changed(message: Message) -> None:
+            if message.get("status") in {404, 503, 504}:
+                message = {**message, "status": 421}
+            await send(message)
+
+        return send if self._settings.offline else changed
+
+    def _may_ask(self, name: str, url: str) -> bool:
+        source = self._routes().source_of(name)
+        return source == DEFAULT_SOURCE or index_root(source) == url
 
     def _check_source(self, name: str, url: str) -> None:
         """Raise ProjectNotFound for a private name: a stranger may own it on an extra index."""
-        source = self._routes().source_of(name)
-        if source != DEFAULT_SOURCE and index_root(source) != url:
+        if not self._may_ask(name, url):
             raise ProjectNotFound(f"{name!r} is private, so it is not requested from {url}")
 
     async def _send_page(self, url: str, name: str, scope: Scope, send: Send) -> None:
@@ -253,7 +300,7 @@ class ExtraIndexes:
                 raise
             raise NotForPackages(error.message) from None
 
-    async def _index(self, url: str, scope: Scope) -> ExtraIndex:
+    async def _index(self, url: str, scope: Scope, *, log_in: bool = True) -> ExtraIndex:
         """Return an index, logged in with the credentials that a request has for its host."""
         if url not in self._open:
             connection = await asyncio.to_thread(connection_settings)
@@ -263,6 +310,14 @@ class ExtraIndexes:
                 self._open[url] = ExtraIndex(url, self._settings, connection)
         index, host = self._open[url], location_of(url).partition("/")[0]
         authorization = header(scope, INDEX_AUTHORIZATION.encode())
-        if authorization and scope["path"].startswith(f"{PREFIX}{host}/"):
+        if log_in and authorization and scope["path"].startswith(f"{PREFIX}{host}/"):
             index.log_in(authorization)
         return index
+
+
+def _nearest(urls: list[str], location: str) -> list[str]:
+    """Return the indexes whose URLs have the most leading folders in common with a location."""
+    shared = {
+        url: len(commonpath([f"/{unquote(location_of(url))}", f"/{location}"])) for url in urls
+    }
+    return [url for url in urls if shared[url] == max(shared.values())]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import time
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import lru_cache, partial
 from pathlib import Path
@@ -157,6 +157,46 @@ class StoredPackages:
                 yield path
 
 
+class StoredWithExtraIndex(StoredPackages):
+    """The packages of an extra index, and those of `others` for the names that it does not have."""
+
+    def __init__(self, catalog: Catalog, archives: Archives, others: StoredPackages) -> None:
+        super().__init__(catalog, archives)
+        self._others = others
+
+    def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
+        """Return the files that are not stored for the index that lists them."""
+        is_own = {file: self._lists(file) for file in files}
+        missing = super().missing(file for file in is_own if is_own[file])
+        return missing + self._others.missing(file for file in is_own if not is_own[file])
+
+    def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
+        """Import the files of upstream that pip's cache has; return their names."""
+        return self._others.import_cached([file for file in files if not self._lists(file)])
+
+    def listed(self, name: str) -> ProjectPage | UnavailableFact:
+        """Return a project with all files on its stored page."""
+        return self._others.listed(name) if self._lacks(name) else super().listed(name)
+
+    def project(self, name: str) -> ProjectPage | UnavailableFact:
+        """Return a project with the files that are stored."""
+        return self._others.project(name) if self._lacks(name) else super().project(name)
+
+    def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
+        """Return the dependencies of a stored file, without building it."""
+        return (super() if self._lists(file) else self._others).dependencies(file)
+
+    def build_requires(self, file: CandidateFile) -> tuple[UserRequirement, ...]:
+        """Return what the build of a stored source archive requires. Raises DpipError."""
+        return (super() if self._lists(file) else self._others).build_requires(file)
+
+    def _lacks(self, name: str) -> bool:
+        return self._page(name) is None
+
+    def _lists(self, file: CandidateFile) -> bool:
+        return self._catalog.file(_key(file.url), file.filename) is not None
+
+
 def _key(url: str) -> str:
     """Return the key of a file in its URL on a node."""
     return url.rsplit("/", 2)[-2]
@@ -188,15 +228,16 @@ class Planner:
         plan = self.plan_locked(needs.locked, target)
         plan.problems[:0] = needs.problems
         waiting, built = needs.requests, set[str]()
-        while waiting:
+        while True:
             for alternatives in waiting:
                 self._add_solution(alternatives, plan)
             sources = [file for file in plan.files.values() if file.kind == "sdist"]
             missing = {*built, *(file.filename for file in self._stored.missing(sources))}
             sources = [file for file in sources if file.filename not in missing]
+            if not sources:
+                return plan
             built |= {file.filename for file in sources}
             waiting = [self.build(file, target, plan) for file in sources]
-        return plan
 
     def plan_locked(self, packages: Sequence[LockedPackage], target: Target) -> Plan:
         """Return the files of locked packages."""
@@ -237,7 +278,7 @@ class Planner:
         for number in listed.universe.members(listed.matching(given.requirement)):
             for file in listed.installable(number):
                 return file
-        where = f"; the lock file names {package.index}" if package.index else ""
+        where = f"; the lock file names {index}" if (index := index_root(package.index)) else ""
         return f"the index has no such file for Python {target.python}{where}"
 
     def _listed(self, name: str) -> ProjectPage | UnavailableFact:
@@ -282,23 +323,39 @@ def _no_fetch(_needed: FactRequest) -> None:
 
 
 @contextmanager
-def stored_packages(home: Path) -> Iterator[StoredPackages]:
-    """Open the packages in a home. Raises HomeNotWritable and StoreDamaged."""
-    with opened(home) as archives, closing(Catalog(home / "catalog.sqlite3")) as catalog:
-        yield StoredPackages(catalog, archives)
+def stored_packages(home: Path, extra: Sequence[str] = ()) -> Iterator[StoredPackages]:
+    """Open the packages in a home; those of `extra` indexes have priority.
+
+    Raises HomeNotWritable and StoreDamaged.
+    """
+    with ExitStack() as stack:
+
+        def parts(folder: Path) -> tuple[Catalog, Archives]:
+            archives = stack.enter_context(opened(folder))
+            return stack.enter_context(closing(Catalog(folder / "catalog.sqlite3"))), archives
+
+        stored = StoredPackages(*parts(home))
+        for url in reversed(extra):
+            stored = StoredWithExtraIndex(*parts(extra_index_folder(home, url)), stored)
+        yield stored
 
 
 @contextmanager
 def node_resolver(
-    settings: Settings, url: str, progress: Callable[[int, int], Any], extra_index: str = ""
+    settings: Settings,
+    url: str,
+    progress: Callable[[int, int], Any],
+    extra: Sequence[str] = (),
+    *,
+    with_upstream: bool = True,
 ) -> Iterator[Resolver]:
     """Give a resolver that reads everything through the home's node, and builds nothing."""
-    index = f"{readable_url(settings, url)}/simple/"
-    if extra_index:
-        as_owner = url.replace("://", f"://__token__:{Owner(settings.home).token()}@")
-        index = f"{as_owner}/extra/{extra_index.encode().hex()}/simple/"
+    as_owner = url.replace("://", f"://__token__:{Owner(settings.home).token()}@")
+    indexes = tuple(f"{as_owner}/extra/{index.encode().hex()}/simple/" for index in extra)
+    if with_upstream:
+        indexes += (f"{readable_url(settings, url)}/simple/",)
     # Its own cache would hide from the node which pages are needed.
-    places = IndexConfig((index,), refresh=True, connection=ConnectionSettings(), may_build=False)
+    places = IndexConfig(indexes, refresh=True, connection=ConnectionSettings(), may_build=False)
     directory = Path(default_directory())
     resolver = Resolver(places, ResolveCache(None), directory, time.time(), progress)
     try:
@@ -437,16 +494,26 @@ def check(tasks: Sequence[InstallTask], home: Path) -> list[list[str]]:
     for url in locked_indexes(tasks):
         if extra_index_folder(home, url).exists():
             tasks = from_extra_index(tasks, home, url)
-    with stored_packages(home) as stored:
-        planner = Planner(stored)
-        plans = [planner.plan(task.needs, task.target) for task in tasks]
-        return [
-            [
-                *plan.problems,
-                *(f"{file.filename} is not stored" for file in stored.missing(plan.files.values())),
-            ]
-            for plan in plans
-        ]
+    lacks: list[list[str]] = [[] for _ in tasks]
+    for extra, group in by_indexes(tasks, lambda url: extra_index_folder(home, url).exists()):
+        with stored_packages(home, extra) as stored:
+            planner = Planner(stored)
+            for position, task in group.items():
+                plan = planner.plan(task.needs, task.target)
+                missing = stored.missing(plan.files.values())
+                lacks[position] += plan.problems
+                lacks[position] += [f"{file.filename} is not stored" for file in missing]
+    return lacks
+
+
+def by_indexes(
+    tasks: Sequence[InstallTask], is_extra: Callable[[str], bool]
+) -> Iterable[tuple[tuple[str, ...], dict[int, InstallTask]]]:
+    """Group tasks, with their positions, by the extra indexes that they ask before upstream."""
+    groups: dict[tuple[str, ...], dict[int, InstallTask]] = {}
+    for position, task in enumerate(tasks):
+        groups.setdefault(tuple(filter(is_extra, task.needs.indexes)), {})[position] = task
+    return groups.items()
 
 
 def count_missing(folder: Path, home: Path) -> dict[str, int]:

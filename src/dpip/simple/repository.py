@@ -98,6 +98,8 @@ class StoredPage:
     json_gzip: bytes = b""
     html: bytes = b""
     html_gzip: bytes = b""
+    complete: StoredPage | None = None
+    """The page with all files, if some are left out here because of an outage."""
 
 
 class PageSource(Protocol):

@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError, PortTaken
+from dpip.errors import DpipError, PortTaken, UsageError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -115,6 +115,16 @@ def mention_lan() -> None:
             )
 
 
+def _check_proxy_option(command: Sequence[str]) -> None:
+    """Raise UsageError for pip's `--proxy`, which replaces the proxy that leads to the node."""
+    is_pip = any(Path(word).stem in {"pip", "pip3"} for word in command[:3])
+    if is_pip and any(word.partition("=")[0] == "--proxy" for word in command):
+        raise UsageError(
+            "--proxy bypasses the node",
+            hint="run `pip config set global.proxy URL` and `dpip node stop` instead",
+        )
+
+
 @contextlib.contextmanager
 def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator[Mapping[str, str]]:
     """Yield an environment in which tools use the node, which is started if necessary.
@@ -131,6 +141,7 @@ def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator
 
     loaded = settings.load()
     try:
+        _check_proxy_option(command)
         url = control.ensure_running(loaded).url
         found = control.indexes(loaded.home, url)
     except DpipError as error:
@@ -146,12 +157,17 @@ def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator
         return
     is_install = tuple(command[1:3]) == ("-m", "pip") and not LOOK_AHEAD.isdisjoint(command)
     node = NodeAccess(url, Owner(loaded.home).token(), time.time() if is_install else None)
-    known = [*found["urls"], f"{url}/simple/"]
     directory = loaded.home.absolute() / "tools"
-    extra = None
+    aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
+    known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
     has_own_tls = any(word.startswith(_OWN_TLS) for word in (*os.environ, *command))
-    if loaded.cache_extra_indexes and not has_own_tls:
-        extra = extra_indexes(command, Path.cwd(), os.environ, known)
+    extra = [
+        index
+        for index in extra_indexes(command, Path.cwd(), os.environ, known)
+        if (loaded.cache_extra_indexes and not (has_own_tls and index.url.startswith("https:")))
+        # Only the node keeps private names from such an index.
+        or (found["has_routes"] and index.for_all_names)
+    ]
     with (
         through_node(
             node,

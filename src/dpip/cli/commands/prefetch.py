@@ -5,6 +5,7 @@ Exit code 1 means that a project cannot be installed offline.
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -140,8 +141,11 @@ def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace)
     known = set(
         map(index_root, [*control.indexes(loaded.home, node.url)["urls"], f"{node.url}/simple/"])
     )
-    extra = [url for url in prefetch.locked_indexes(tasks) if url not in known]
+    resolver_for = partial(prefetch.node_resolver, loaded, node.url, reading.show)
     extra_files: dict[CandidateFile, None] = {}
+
+    def is_extra(url: str) -> bool:
+        return loaded.cache_extra_indexes and url not in known
 
     def fetch(files: list[CandidateFile]) -> dict[str, str]:
         errors = {} if args.dry_run else prefetch.download(files, resolver.transport, loading.show)
@@ -149,15 +153,22 @@ def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace)
         return errors
 
     try:
-        for url in extra[:MAX_INDEXES] if loaded.cache_extra_indexes else ():
-            with prefetch.node_resolver(loaded, node.url, reading.show, url) as resolver:
+        for url in [*filter(is_extra, prefetch.locked_indexes(tasks))][:MAX_INDEXES]:
+            with resolver_for([url], with_upstream=False) as resolver:
                 tasks = prefetch.from_extra_index(tasks, loaded.home, url, resolver, fetch)
-        with (
-            prefetch.stored_packages(loaded.home) as stored,
-            prefetch.node_resolver(loaded, node.url, reading.show) as resolver,
-        ):
-            result = prefetch.prefetch(tasks, stored, resolver, loading.show, dry_run=args.dry_run)
-        result.files += extra_files
+        result = prefetch.PrefetchResult([*extra_files], problems=[[] for _ in tasks])
+        for extra, group in prefetch.by_indexes(tasks, is_extra):
+            with (
+                prefetch.stored_packages(loaded.home, extra) as stored,
+                resolver_for(extra) as resolver,
+            ):
+                part = prefetch.prefetch(
+                    [*group.values()], stored, resolver, loading.show, dry_run=args.dry_run
+                )
+            result.files += part.files
+            result.imported += part.imported
+            for position, problems in zip(group, part.problems, strict=True):
+                result.problems[position] = problems
         return result
     finally:
         reading.clear()

@@ -60,24 +60,30 @@ def run(args: argparse.Namespace) -> int:
     config = settings.load()
     record = SetupRecord.of(config.home)
     if args.undo:
-        restored = list(_undo(config.home, record, args.scope))
-        lines = [f"restored {path}" for path in restored] or ["nothing to undo"]
+        restored = [name for name, scope in record.files.items() if args.scope in {None, scope}]
+        if not args.dry_run:
+            _undo(config.home, record, restored)
+        verb = "would restore" if args.dry_run else "restored"
+        lines = [f"{verb} {path}" for path in restored] or ["nothing to undo"]
         print_result({"restored": restored}, *lines, as_json=args.json)
         return 0
     answer = _set_up(args, config, record)
-    print_result(answer, *_lines(answer), as_json=args.json)
+    print_result(answer, *_lines(answer, dry_run=args.dry_run), as_json=args.json)
     return 0
 
 
 def _set_up(args: argparse.Namespace, config: Settings, record: SetupRecord) -> dict[str, Any]:
     """Start the node and change all files; returns what was done, or would be with `--dry-run`."""
     from dpip.node.tools import setup
+    from dpip.node.tools.project_indexes import index_root
 
     scope, own = args.scope or "user", {}
     if args.url:
-        node = args.url.rstrip("/")
-        if not node.startswith(("http://", "https://")):
+        node = args.url.rstrip("/").removesuffix("/simple")
+        if index_root(node) is None or len(node.split()) > 1:
             raise UsageError("--url is not an http or https URL")
+    elif not 0 <= (args.port or 0) < 2**16:
+        raise UsageError("--port must be between 1 and 65535")
     else:
         # The port of the home counts here, not that of the environment.
         own = _own_settings(config, args.port)
@@ -116,12 +122,12 @@ def _set_up(args: argparse.Namespace, config: Settings, record: SetupRecord) -> 
     return answer
 
 
-def _lines(answer: dict[str, Any]) -> Iterator[str]:
+def _lines(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
     yield f"node:    {answer['node']}"
     if "service" in answer:
         yield f"started: {answer['service'] or 'now; after a restart, run `dpip node start`'}"
     for each in answer["changed"]:
-        yield f"changed: {each['path']} ({each['tool']})"
+        yield f"{'would change' if dry_run else 'changed'}: {each['path']} ({each['tool']})"
     for each in answer["not_changed"]:
         yield f"not set up: {each['tool']}: {each['reason']}"
     yield from answer.get("warnings", ())
@@ -265,14 +271,14 @@ def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
         output.check(path)
 
 
-def _undo(home: Path, record: SetupRecord, scope: str | None) -> Iterator[str]:
-    """Restore files, and in the end the settings of the home; yields what was restored."""
+def _undo(home: Path, record: SetupRecord, names: list[str]) -> None:
+    """Restore files, and in the end the settings of the home."""
     from dpip.node import service
     from dpip.node.tools.config_lines import restore
     from dpip.node.tools.setup import read, write
 
     with record.saved():
-        for name in [name for name, of in record.files.items() if scope in {None, of}]:
+        for name in names:
             path = Path(name)
             if path.is_file():
                 text = restore(read(path))
@@ -281,7 +287,6 @@ def _undo(home: Path, record: SetupRecord, scope: str | None) -> Iterator[str]:
                 else:
                     path.unlink()
             del record.files[name]
-            yield name
         if record.files:
             return
         service.uninstall(home)

@@ -62,6 +62,7 @@ class AvailableFiles:
             selected = page
             if 0 < len(keys & files.keys()) < len(files):
                 selected = await asyncio.to_thread(_with_files, project, keys)
+                selected.complete = page
             self._cache.put(selected, self._now(), SHARED_FOR)
         return replace(selected, stale=True)
 

@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError
+from dpip.errors import DpipError, UsageError
 from dpip.http.urls import origin
 from dpip.node.tools.certificates import certificate_for, trusted
 from dpip.node.tools.pip_config import connection_settings, settings_on
@@ -31,7 +31,6 @@ OUTSIDE = "DPIP_OUTSIDE"
 """Variable with the values of those that were changed, for dpip itself (`cli/main.py`)."""
 _PROXIES = ("HTTPS_PROXY", "https_proxy")
 _PLAIN_PROXIES = ("HTTP_PROXY", "http_proxy")
-_MORE_INDEXES = ("PIP_EXTRA_INDEX_URL", "UV_INDEX", "UV_EXTRA_INDEX_URL")
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
@@ -50,16 +49,15 @@ def through_node(
     environ: Mapping[str, str],
     *,
     has_routes: bool = False,
-    extra: Sequence[NamedIndex] | None = None,
+    extra: Sequence[NamedIndex] = (),
 ) -> Iterator[dict[str, str]]:
     """Run the proxy, and yield a copy of `environ` in which tools use it.
 
     `indexes` are the origins for which the node answers; `directory` keeps the certificate. It
-    also answers for the `extra` indexes, which it never asks for private names. If that is None and
-    the home `has_routes`, the variables that add indexes are cleared instead.
+    also answers for the `extra` indexes, which it never asks for private names.
     """
     places = [origin(index) for index in indexes]
-    proxied = _by_origin(extra or (), places)
+    proxied = _by_origin(extra, places)
     places += proxied
     certificate = certificate_for({host for _, host, _ in places}, directory)
     if has_routes:
@@ -78,11 +76,13 @@ def through_node(
             changed["PIP_PROXY"] = proxy.url
         for name, own in _trusting(environ, pip.get("cert")).items():
             path = Path(folder, f"{name}.pem")
-            path.write_bytes(trusted(own, certificate))
+            try:
+                bundle = trusted(own, certificate)
+            except OSError as error:
+                message = f"cannot read the certificates in {own}: {error.strerror}"
+                raise UsageError(message, hint=f"correct or unset {name}") from None
+            path.write_bytes(bundle)
             changed[name] = str(path)
-        if has_routes and extra is None:
-            # An empty value would not override pip's configuration, but a space does.
-            changed |= {name: " " for name in _MORE_INDEXES if name[:3] == "PIP" or name in environ}
         before = {name: environ.get(name) for name in changed}
         yield {**environ, **changed, OUTSIDE: json.dumps(before)}
 

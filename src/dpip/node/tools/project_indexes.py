@@ -6,6 +6,7 @@ import os
 import re
 import tomllib
 from dataclasses import dataclass, replace
+from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -21,14 +22,19 @@ LARGEST_LOCK = 16 * 2**20
 MAX_INDEXES = 32
 MAX_FILES = 32
 """Number of requirements and lock files that are searched for indexes."""
-_VARIABLES = {
-    **dict.fromkeys(("PIP_EXTRA_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_INDEX"), True),
-    **dict.fromkeys(("PIP_INDEX_URL", "UV_INDEX_URL", "UV_DEFAULT_INDEX", "PDM_PYPI_URL"), False),
-}
-"""Variables that name indexes, and whether they add to the default index."""
+_VARIABLES = (
+    *("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "PDM_PYPI_URL", "PIPENV_PYPI_MIRROR"),
+    *("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX"),
+)
+_PIP_OPTIONS = ("index-url", "extra-index-url")
+_LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
+_HOST_NAME = re.compile(rf"(?!.{{254}})(?:{_LABEL}\.)*(?!\d+$){_LABEL}")
+"""One invalid name in the proxy's certificate would make tools reject it for all hosts."""
 _URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
 _OPTION = re.compile(r"(?<!\S)(--(?:extra-|default-)?index(?:-url)?|-i)[=\s]+(\S+)")
+_VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
 _INPUT_FILE = re.compile(r"(?<![^\s=])[^\s=]{1,255}\.(?:txt|in|toml)(?!\S)")
+_PROJECT = re.compile(r"\0--(?:project|directory)[=\0]([^\0]{1,255})")
 _LOCKED = re.compile(r'(?:registry|index) = "(https?://[^"\s]+)"')
 _LOCKED_FILE = re.compile(r'url = "(https?://[^/"\s]+)')
 _TABLES = (
@@ -48,7 +54,7 @@ class NamedIndex:
     tool: str = ""
     """Empty if it is not known."""
     for_all_names: bool = False
-    """Whether it is asked in addition to the default index, as with `--extra-index-url`."""
+    """False if the user has chosen it for certain packages, or for one command."""
     file_origin: str = ""
     """Where a lock file says that its files are, such as "https://files.example"."""
 
@@ -59,10 +65,10 @@ def index_root(url: str) -> str | None:
         parts = urlsplit(url)
         default_port = {"http": 80, "https": 443}[parts.scheme]
         port = "" if parts.port in {None, default_port} else f":{parts.port}"
+        host = parts.hostname or ""
+        if not _HOST_NAME.fullmatch(host):
+            ip_address(host)
     except (ValueError, KeyError):
-        return None
-    host = parts.hostname or ""
-    if not re.fullmatch(r"[a-z0-9_:-]{1,63}(\.[a-z0-9_-]{1,63})*", host):
         return None
     host = f"[{host}]" if ":" in host else host
     root = f"{parts.scheme}://{host}{port}{parts.path.rstrip('/')}/"
@@ -92,16 +98,16 @@ def extra_indexes(
 def _configured(
     command: Sequence[str], folder: Path, environ: Mapping[str, str]
 ) -> Iterator[NamedIndex]:
-    texts = [(environ.get(name, ""), adds) for name, adds in _VARIABLES.items()]
-    pip = settings_on(["extra-index-url"], environ)
-    texts += [(section.get("extra-index-url", ""), True) for section in pip.values.values()]
+    texts = [environ.get(name, "") for name in _VARIABLES]
+    sections: list[Mapping[str, Any]] = [*settings_on(_PIP_OPTIONS, environ).values.values()]
     for document in uv_documents(folder, environ).values():
-        texts += [(str(row.get("url")), False) for row in rows(document, "index")]
-        for keys in (document, table(document, "pip")):
-            texts += [(str(keys.get("index-url")), False), (str(keys.get("extra-index-url")), True)]
-    for text, adds in texts:
-        yield from (NamedIndex(url, for_all_names=adds) for url in _URL.findall(text))
-    yield from project_indexes(folder)
+        yield from (_in_row(row) for row in rows(document, "index"))
+        sections += [document, table(document, "pip")]
+    texts += [str(section.get(key)) for section in sections for key in _PIP_OPTIONS]
+    yield from (NamedIndex(url, for_all_names=True) for url in _URL.findall(" ".join(texts)))
+    named = _PROJECT.search("\0".join(command))
+    project = Path(os.path.normpath(folder / named[1])) if named else folder
+    yield from project_indexes(project)
     arguments = " ".join(command)
     yield from _in_options(arguments)
     paths = [folder / name for name in _INPUT_FILE.findall(arguments)][:MAX_FILES]
@@ -110,12 +116,21 @@ def _configured(
         if path.suffix == ".toml":
             yield from _in_lock(text)
             continue
-        options = "\n".join(line for line in text.splitlines() if line.startswith("-"))
-        yield from _in_options(options)
+        lines = text.replace("\\\n", "").splitlines()
+        options = "\n".join(line for line in lines if line.lstrip().startswith("-"))
+        options = _VARIABLE.sub(lambda found: environ.get(found[1], found[0]), options)
+        yield from (replace(index, for_all_names=True) for index in _in_options(options))
         paths += [path.parent / name for name in _INPUT_FILE.findall(options)]
         del paths[MAX_FILES:]
-    locks = (_read(parent / "uv.lock", LARGEST_LOCK) for parent in (folder, *folder.parents))
+    locks = (_read(parent / "uv.lock", LARGEST_LOCK) for parent in (project, *project.parents))
     yield from _in_lock(next(filter(None, locks), ""))
+
+
+def _in_row(row: Mapping[str, Any], tool: str = "", position: int = 0) -> NamedIndex:
+    """Return the index in an array of tables. In a Pipfile, all but the first are explicit."""
+    is_explicit = row.get("explicit") or row.get("priority") == "explicit"
+    is_explicit = is_explicit or row.get("include_packages") or (tool == "pipenv" and position)
+    return NamedIndex(str(row.get("url")), tool, for_all_names=not is_explicit)
 
 
 def _in_options(text: str) -> Iterator[NamedIndex]:
@@ -136,7 +151,9 @@ def _in_lock(text: str) -> set[NamedIndex]:
 def _read(path: Path, limit: int) -> str:
     """Return the text of a regular file; empty if it is too large or cannot be read."""
     try:
-        return path.read_text("utf-8") if path.is_file() and path.stat().st_size <= limit else ""
+        return (
+            path.read_text("utf-8-sig") if path.is_file() and path.stat().st_size <= limit else ""
+        )
     except (OSError, ValueError):
         return ""
 
@@ -145,13 +162,13 @@ def project_indexes(folder: Path) -> Iterator[NamedIndex]:
     """Yield the indexes for a folder, from the nearest project above it."""
     for parent in (folder, *folder.parents):
         found = [
-            NamedIndex(str(row["url"]), tool)
+            _in_row(row, tool, position)
             for tool, name, keys in _TABLES
-            for row in rows(read_toml(parent / name), *keys)
+            for position, row in enumerate(rows(read_toml(parent / name), *keys))
             if "url" in row
         ]
         yield from found
-        if found or (parent / "pyproject.toml").is_file():
+        if found or _read(parent / "pyproject.toml", LARGEST):
             return
 
 

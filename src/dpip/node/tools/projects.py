@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from dpip.errors import DpipError, UsageError
 from dpip.http.urls import without_credentials
 from dpip.node.tools.pip_config import environment_python
+from dpip.node.tools.project_indexes import MAX_INDEXES, index_root, project_indexes
 from dpip.resolve.fetch.find_links import local_path
 from dpip.resolve.formats import pyproject, read_locks, requirements_txt
 from dpip.resolve.formats.pyproject import PROJECT_FILE
@@ -84,6 +85,13 @@ class Needs:
     folders: set[Path] = field(default_factory=set)
     """Local projects whose packages are in the lock file."""
     problems: list[str] = field(default_factory=list)
+    indexes: tuple[str, ...] = ()
+    """Indexes to ask before upstream, if the files do not say which one has a package."""
+
+    def add_indexes(self, urls: Iterable[str]) -> None:
+        """Add indexes, without their credentials."""
+        roots = filter(None, map(index_root, urls))
+        self.indexes = tuple(dict.fromkeys((*self.indexes, *roots)))[:MAX_INDEXES]
 
     def __bool__(self) -> bool:
         return bool(self.locked or self.requests or self.problems)
@@ -115,15 +123,23 @@ def read(
     found += [_active()] if installed else []
     projects = {(each.folder.resolve(), each.files[0].name): each for each in found}.values()
     target_of = lru_cache(maxsize=None)(_target)
-    tasks = []
+    tasks: list[InstallTask] = []
     for project in projects:
         for python in pythons or (python_for(project),):
             for platform in platforms or (None,):
-                target = target_of(python, platform)
-                if needs := needs_of(project, target):
-                    tasks.append(InstallTask(project, target, needs))
+                tasks += _tasks(project, target_of(python, platform))
     covered = {folder for task in tasks for folder in task.needs.folders}
     return [task for task in tasks if not _is_covered(task.project, covered)]
+
+
+def _tasks(project: LocalProject, target: Target) -> Iterator[InstallTask]:
+    """Yield the task for a project; one for each file if they may use different indexes."""
+    needs = needs_of(project, target)
+    if needs.indexes and len(project.files) > 1:
+        for path in project.files:
+            yield from _tasks(LocalProject(project.folder, (path,)), target)
+    elif needs:
+        yield InstallTask(project, target, needs)
 
 
 def _is_covered(project: LocalProject, covered: Set[Path]) -> bool:
@@ -217,11 +233,15 @@ def _read(path: Path, target: Target, needs: Needs) -> None:
         needs.locked += _installed(path.parent)
         return
     text = _text(path)
+    if path.name in {PROJECT_FILE, "pdm.lock"}:
+        needs.add_indexes(index.url for index in project_indexes(path.parent))
     if path.name == PROJECT_FILE:
         _add_project(path.parent, target, needs)
     elif (lock := read_locks.read(path.name, text, target)) is not None:
         needs.locked += lock.packages
-        for name in lock.folders:
+        # These lock files do not list the project itself, which their tools build and install.
+        own = ["."] if path.name in {"poetry.lock", "pdm.lock"} else []
+        for name in (*lock.folders, *own):
             folder = path.parent / name
             needs.folders.add(folder.resolve())
             _add_build(folder, target, needs)
@@ -296,6 +316,7 @@ def _add_requirements(path: Path, target: Target, needs: Needs) -> None:
     inputs = requirements_txt.read(
         str(path), text_of, working_directory=str(path.parent), environ={}
     )
+    needs.add_indexes([*inputs.extra_index_urls, inputs.index_url or ""])
     kept = []
     for given in inputs.requirements:
         url = given.requirement.url

@@ -87,7 +87,7 @@ class ProxiedIndexes(NamedTuple):
 
     urls: list[str]
     for_all_names: list[str]
-    """Those that tools ask in addition to upstream, whatever the name."""
+    """Those that tools may ask for any name."""
     has_upstream: bool
     """Whether the host is also one of upstream."""
 

@@ -314,9 +314,20 @@ class _PipenvPackage(msgspec.Struct):
     git: str = ""
     file: str = ""
     path: str = ""
+    index: str = ""
+
+
+class _PipenvSource(msgspec.Struct):
+    name: str = ""
+    url: str = ""
+
+
+class _PipenvMeta(msgspec.Struct):
+    sources: list[_PipenvSource] = []
 
 
 class _Pipfile(msgspec.Struct):
+    meta: _PipenvMeta = msgspec.field(name="_meta", default_factory=_PipenvMeta)
     default: dict[str, _PipenvPackage] = {}
     develop: dict[str, _PipenvPackage] = {}
 
@@ -325,12 +336,16 @@ def _read_pipenv(parsed: Any, target: Target) -> Lock:
     lock = msgspec.convert(parsed, _Pipfile)
     listed = [*lock.default.items(), *lock.develop.items()]
     needed = [(name, each) for name, each in listed if _applies(each.markers, target)]
+    # A source may also be a variable.
+    urls = {each.name: each.url if _REMOTE.match(each.url) else "" for each in lock.meta.sources}
+    default = next(iter(urls.values()), "")
     return Lock(
         _unique(
             LockedPackage(
                 normalize(name),
                 each.version.lstrip("="),
                 _hashes(each.hashes),
+                index=urls.get(each.index, default),
                 url=each.git or each.file,
             )
             for name, each in needed

@@ -66,11 +66,16 @@ class LegacyJsonApplication:
         stored = json_codec.decode_project(page.json)
         if stored.status == "quarantined":
             raise ProjectNotFound(f"{name!r} is quarantined")
+        available = {file.filename for file in stored.files}
+        if page.complete is not None:
+            # Tools copy these files into lock files, and poetry caches them for ever.
+            page = page.complete
+            stored = json_codec.decode_project(page.json)
         linked = page if self._view is None else await self._view(scope, page)
         project = stored if linked is page else json_codec.decode_project(linked.json)
         content = legacy(project, _origin(scope), page.last_serial)
         if version:
-            content = await self._release(content, version[0], stored)
+            content = await self._release(content, version[0], stored, available)
         headers = [(b"content-type", b"application/json"), (b"cache-control", b"max-age=10")]
         if page.last_serial is not None:
             headers.append((b"x-pypi-last-serial", b"%d" % page.last_serial))
@@ -79,7 +84,7 @@ class LegacyJsonApplication:
         await send_whole(send, 200, headers, body if scope["method"] != "HEAD" else b"")
 
     async def _release(
-        self, content: dict[str, Any], version: str, project: Project
+        self, content: dict[str, Any], version: str, project: Project, available: set[str]
     ) -> dict[str, Any]:
         """Return the part of a project's answer that is about one version, with its metadata."""
         releases = content.pop("releases")
@@ -91,7 +96,7 @@ class LegacyJsonApplication:
         # The metadata of a wheel is final, and cheap to get.
         found = min(
             (file for file in project.files if file.filename in named),
-            key=lambda file: not file.is_wheel,
+            key=lambda file: (file.filename not in available, not file.is_wheel),
         )
         assert self._read_metadata is not None, "checked for each request"
         try:
@@ -103,7 +108,7 @@ class LegacyJsonApplication:
             "name": raw.get("name", project.name),
             "version": raw.get("version", version),
             "summary": raw.get("summary", ""),
-            "requires_dist": raw.get("requires_dist", [] if found.is_wheel else None),
+            "requires_dist": raw.get("requires_dist", [] if raw and found.is_wheel else None),
             "requires_python": raw.get("requires_python"),
             "yanked": yanked,
             "yanked_reason": files[0]["yanked_reason"] if yanked else None,

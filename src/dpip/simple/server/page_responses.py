@@ -21,6 +21,7 @@ from dpip.simple.render import add_gzip, add_html
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server.asgi import BadRequest, header, send_whole
 from dpip.simple.server.conditions import is_not_modified
+from dpip.simple.server.lock_writers import locks_all_files, with_all_files
 from dpip.simple.server.negotiation import PageFormat, accepts_gzip, choose_format
 
 if TYPE_CHECKING:
@@ -71,6 +72,8 @@ class PageResponses:
         await self._send_page(scope, send, page)
 
     async def _send_page(self, scope: Scope, send: Send, page: StoredPage) -> None:
+        if page.complete is not None and locks_all_files(scope):
+            page = await asyncio.to_thread(with_all_files, page)
         if self._view is not None:
             page = await self._view(scope, page)
         form, gzipped, known = _request_options(scope)

@@ -6,13 +6,22 @@ are `DpipError`s and become small JSON responses.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.simple.filenames import release_of
-from dpip.simple.repository import FileNotFound, FileNotListed, FileUnreadable, UpstreamUnavailable
+from dpip.simple.repository import (
+    FileNotFound,
+    FileNotListed,
+    FileUnreadable,
+    ProjectNotFound,
+    UpstreamUnavailable,
+)
 from dpip.simple.server.asgi import BadRequest, MethodNotAllowed, send_error, send_whole
 from dpip.simple.server.file_responses import METADATA_SUFFIX, FileResponses
+from dpip.simple.server.lock_writers import locks_all_files, other_wheel
 from dpip.simple.server.page_responses import PageResponses
 
 if TYPE_CHECKING:
@@ -81,6 +90,21 @@ class SimpleApplication:
                 raise
             # The client has to retry, because access control must check the file with the new page.
             raise FileUnreadable("the project page had to be fetched again") from None
+        except UpstreamUnavailable:
+            other = await self._other_metadata(filename) if locks_all_files(scope) else None
+            if other is None:
+                raise
+            await self._files.answer(scope, send, *other)
+
+    async def _other_metadata(self, filename: str) -> tuple[str, str] | None:
+        """Return the key and name of a stored metadata file that can replace a missing one."""
+        wheel = filename.removesuffix(METADATA_SUFFIX)
+        if wheel != filename and (release := release_of(wheel)):
+            with contextlib.suppress(ProjectNotFound):
+                page = await self._source.only_stored(release[0])
+                if other := await asyncio.to_thread(other_wheel, page, wheel):
+                    return other.url.rsplit("/", 2)[-2], other.filename + METADATA_SUFFIX
+        return None
 
     async def _may_be_listed(self, key: str, filename: str) -> bool:
         """Fetch the project page of a file, and return whether it may list the file.

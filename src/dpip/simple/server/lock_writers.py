@@ -1,0 +1,63 @@
+"""What tools that write lock files get during an outage.
+
+Installers get a page with only the files that can be served (`mirror/pages/available.py`). A tool
+that locks copies the files of a release from the page, so it would remove those of all other
+platforms from the lock, and replace locked versions that are not stored. It therefore gets all
+files, and releases without an available file are marked as yanked: tools do not choose these, but
+keep them if they are locked already.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.simple.json_codec import decode_project
+from dpip.simple.model import version_in
+from dpip.simple.render import encode_page
+from dpip.simple.server.asgi import header
+
+if TYPE_CHECKING:
+    from dpip.simple.model import File
+    from dpip.simple.repository import StoredPage
+    from dpip.simple.server.asgi import Scope
+
+YANK_REASON = "not available offline"
+_USER_AGENTS = re.compile(
+    r'poetry/|pdm/|pip/.*"pipenv"|uv/.*"subcommand":\[(?!"tool"|"pip","(?:install|sync)")'
+)
+
+
+def locks_all_files(scope: Scope) -> bool:
+    """Return whether the client of a request may write all files of a release into a lock file."""
+    return _USER_AGENTS.match(header(scope, b"user-agent") or "") is not None
+
+
+def with_all_files(page: StoredPage) -> StoredPage:
+    """Return an outage page with the files that were left out."""
+    if page.complete is None:
+        return page
+    available = {file.filename for file in decode_project(page.json).files}
+    versions = set(map(version_in, available))
+
+    def marked(file: File) -> File:
+        if version_in(file.filename) not in versions:
+            return msgspec.structs.replace(file, yanked=file.yanked or YANK_REASON)
+        if file.core_metadata and file.filename not in available:
+            # No hash, because the metadata may be that of `other_wheel`.
+            return msgspec.structs.replace(file, core_metadata={})
+        return file
+
+    project = decode_project(page.complete.json)
+    files = tuple(map(marked, project.files))
+    return replace(encode_page(replace(project, files=files)), stale=True)
+
+
+def other_wheel(page: StoredPage, filename: str) -> File | None:
+    """Return a wheel of the same release on a page. Tools that lock read the metadata of any."""
+    wheels = (file for file in decode_project(page.json).files if file.is_wheel)
+    version = version_in(filename)
+    return next((file for file in wheels if version_in(file.filename) == version), None)

@@ -1,0 +1,179 @@
+"""Indexes as companies have them: several on one host, with passwords, and files elsewhere."""
+
+from __future__ import annotations
+
+import json
+import os
+from base64 import b64encode
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests import programs
+from tests.node.nodes import dpip, node
+from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler, Switches, wheel
+
+pytestmark = pytest.mark.process
+
+
+class Repository(FixtureIndex):
+    """An index below a path of a `SharedHost`."""
+
+    files_at = "../../packages"
+    login = ""
+    """Requests without it get a 404, as from GitLab."""
+
+    def _file_url(self, archive: Archive) -> str:
+        return f"{self.files_at}/{archive.filename}"
+
+
+class SharedHost(FixtureIndex):
+    """A host with the repositories "main", which is upstream, "a" and "b"."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.main, self.a, self.b = Repository(), Repository(), Repository()
+
+    def handler(self) -> type[IndexHandler]:
+        host = self
+
+        class RepositoryHandler(IndexHandler):
+            def answer(self) -> None:
+                _, name, path = self.path.split("/", 2)
+                self.fixture = repository = getattr(host, name)
+                self.path = f"/packages/{path}" if ".whl" in path else f"/{path}"
+                expected = f"Basic {b64encode(repository.login.encode()).decode()}"
+                if repository.login and self.headers["Authorization"] != expected:
+                    return self.send(404, "text/plain", b"")
+                return super().answer()
+
+        return RepositoryHandler
+
+    def of(self, name: str) -> str:
+        return f"{self.origin}/{name}/simple/"
+
+
+@pytest.fixture
+def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SharedHost]:
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    home = Path(os.environ["DPIP_HOME"])
+    with SharedHost() as found, node(home, "--index-url", found.of("main")):
+        for name, value in {
+            "PIP_INDEX_URL": found.of("main"), "PIP_NO_CACHE_DIR": "1", "PIP_RETRIES": "0",
+            "UV_DEFAULT_INDEX": found.of("main"), "UV_NO_CACHE": "1", "UV_HTTP_RETRIES": "0",
+        }.items():  # fmt: skip
+            monkeypatch.setenv(name, value)
+        found.main.add("demo", wheel("demo", "1.0"))
+        yield found
+
+
+def succeed(*words: str, **environ: str) -> str:
+    done = dpip(*words, **environ)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def uv_install(*words: str, **environ: str) -> str:
+    uv = str(programs.require("uv"))
+    return succeed(
+        "run", "--", uv, "pip", "install", "--reinstall", "--target=out", *words, **environ
+    )
+
+
+def test_upstream_does_not_answer_for_another_index_on_its_host(host: SharedHost) -> None:
+    patched = wheel("demo", "1.0", files={"patch": b""})
+    host.a.add("demo", patched)
+    for cached in ("off", "on"):
+        succeed(
+            "download", "demo", "-d", cached, "-i", host.of("a"), DPIP_CACHE_EXTRA_INDEXES=cached
+        )
+        assert Path(cached, patched.filename).read_bytes() == patched.content
+
+
+def test_upstream_may_have_files_beside_its_pages(host: SharedHost) -> None:
+    host.main.files_at = "."
+    assert "demo==1.0" in uv_install("demo")
+
+
+def test_a_404_before_the_login_does_not_lead_to_the_public_package(host: SharedHost) -> None:
+    host.a.add("demo", wheel("demo", "0.1"))
+    host.a.login = "me:secret"
+    Path("netrc").write_text("machine 127.0.0.1 login me password secret\n")
+    assert "demo==0.1" in uv_install("demo", "--index", host.of("a"), NETRC="netrc")
+
+
+def test_an_index_gets_no_names_or_passwords_of_another_on_its_host(host: SharedHost) -> None:
+    host.b.add("acme", wheel("acme", "1.0"))
+    host.b.login = "me:secret"
+    url = host.of("b").replace("//", "//me:secret@")
+    succeed("download", "acme", "-i", url, PDM_PYPI_URL=host.of("a"))
+    assert host.a.requests == []
+    assert host.main.count("/simple/acme") == 0
+
+
+def test_files_may_be_on_a_host_with_its_own_password(host: SharedHost) -> None:
+    archive = wheel("acme", "1.0")
+    with FixtureIndex(Switches(credentials=("me", "secret"))) as files:
+        files.add("acme", archive)
+        host.a.add("acme", archive)
+        host.a.files_at = f"{files.origin}/packages"
+        Path("uv.lock").write_text(f'registry = "{host.of("a")}"\nurl = "{files.origin}/a.whl"\n')
+        Path("netrc").write_text("machine 127.0.0.1 login me password secret\n")
+        succeed("download", "acme", "-i", host.of("a"), NETRC="netrc")
+
+
+@pytest.mark.parametrize("hashes", [True, False])
+def test_requirements_with_an_extra_index_install_during_an_outage(
+    host: SharedHost, hashes: bool
+) -> None:
+    host.a.switches = Switches(json=False, hashes=hashes, metadata=False)
+    host.a.add("acme", wheel("acme", "1.0+cpu", requires=["demo"]))
+    Path("requirements.txt").write_text(f"--extra-index-url {host.of('a')}\nacme\n")
+    assert "1 of 1 projects" in succeed("prefetch")
+    assert host.main.count("/simple/acme") == 0
+    host.a.switches.status = host.main.switches.status = 503
+    assert "acme==1.0+cpu" in uv_install("-r", "requirements.txt")
+    succeed("download", "-r", "requirements.txt")
+
+
+def test_prefetch_follows_the_sources_of_pipenv_and_pdm(host: SharedHost) -> None:
+    host.a.add("acme", wheel("acme", "1.0"), wheel("acme", "2.0"))
+    sources = [{"name": name, "url": host.of(name)} for name in ("main", "a")]
+    packages = {"acme": {"version": "==1.0", "index": "a"}, "demo": {"version": "==1.0"}}
+    Path("Pipfile.lock").write_text(
+        json.dumps({"_meta": {"sources": sources}, "default": packages})
+    )
+    Path("pdm.lock").write_text('[[package]]\nname = "acme"\nversion = "2.0"\n')
+    Path("pyproject.toml").write_text(f'[[tool.pdm.source]]\nurl = "{host.of("a")}"\n')
+    assert "downloaded: 3 files" in succeed("prefetch")
+    assert host.main.count("/simple/acme") == 0
+
+
+def test_no_option_or_project_file_sends_a_private_name_to_another_index(host: SharedHost) -> None:
+    succeed("route", "set", "acme", "private")
+    uv = ("run", "--", str(programs.require("uv")), "pip", "install", "--target=out")
+    with FixtureIndex() as other:
+        other.add("acme", wheel("acme", "99"))
+        Path("sub").mkdir()
+        Path("sub/uv.toml").write_text(f'[[index]]\nurl = "{other.url}"\n')
+        Path("variable.txt").write_text("  --extra-index-url \\\n  ${OTHER}\nacme\n")
+        Path("requirements.txt").write_text(f"-i {other.url}\nacme\n")
+        for words, reason in (
+            ((*uv, "--directory", "sub", "acme"), "has a route"),
+            (("download", "-r", "variable.txt"), "has a route"),
+            (("download", "-r", "requirements.txt", "--trusted-host", "a.invalid"), "has a route"),
+            (("download", "acme", "--proxy", other.origin), "--proxy bypasses the node"),
+            (("prefetch",), "0 of 1 projects"),
+        ):
+            done = dpip(*words, OTHER=other.url)
+            assert done.returncode != 0, words
+            assert reason in done.stdout + done.stderr, words
+        assert other.requests == []
+    assert host.main.count("/simple/acme") == 0
+
+
+@pytest.mark.usefixtures("host")
+def test_a_missing_certificate_file_is_named() -> None:
+    done = dpip("download", "demo", REQUESTS_CA_BUNDLE="missing.pem")
+    assert "error: cannot read the certificates in missing.pem" in done.stderr
