@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from pathlib import Path
 
@@ -20,6 +21,19 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_nothing_to_find(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["doctor"]) == 0
     assert "nothing bypasses the node" in capsys.readouterr().out
+
+
+def test_hostile_project_files_are_reported(capsys: pytest.CaptureFixture[str]) -> None:
+    Path("pdm.lock").write_text('[[package]]\nname = "a"\npath = "\\u0000"\n')
+    Path("requirements.txt").write_text(
+        f"-r ../{Path.cwd().name}/requirements.txt\n-c https://a.invalid/c.txt\n"
+    )
+    assert main(["doctor"]) == 0
+    assert "0 of 1 projects" in capsys.readouterr().out
+    os.mkfifo("endless")
+    Path("requirements.txt").write_text("-r endless\n")
+    assert main(["doctor"]) == 2
+    assert "no regular file" in capsys.readouterr().err
 
 
 def test_bypasses_are_found_everywhere(

@@ -87,6 +87,8 @@ def test_plain_pip_and_uv_use_the_node_until_it_is_undone(user: Path, index: Pub
     assert answer["service"] is None
 
     assert pip("download", "demo").returncode == 0
+    assert dpip("lock", "demo").returncode == 0
+    assert "127.0.0.1" not in Path("pylock.toml").read_text()
     Path("pyproject.toml").write_text(PROJECT)
     index.stop()
     assert pip("download", "--dest", "again", "demo").returncode == 0

@@ -223,6 +223,14 @@ def test_pip_keeps_no_page_that_an_offline_node_cannot_serve(place: Place) -> No
     assert "needed-1.0" in place.run(*download, "needed", DPIP_OFFLINE="1")
 
 
+def test_pip_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
+    place.index.switches.max_age = 600
+    place.run(*PIP, "download", "needed", "-d", "out")
+    assert dpip("route", "set", "needed", "private").returncode == 0
+    with pytest.raises(AssertionError, match="No matching distribution"):
+        place.run(sys.executable, "-m", "dpip", "download", "needed", "-d", "out")
+
+
 def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
     place.index.add("old", sdist("old", "1.0"))
     for name in ("setuptools", "wheel", "backend"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import sys
@@ -14,8 +15,12 @@ from tests.node.nodes import dpip, node
 from tests.node.test_clients import PYPROJECT, TOOLS, Place, place  # noqa: F401 - a fixture
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
+from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.transport import Request, Transport
+from dpip.node.extra_indexes import ExtraIndex
 from dpip.node.tools.project_indexes import NamedIndex, extra_indexes, index_root
+from dpip.settings import Settings
+from dpip.simple.repository import AccessDenied, ProjectNotFound
 
 DPIP = (sys.executable, "-m", "dpip")
 SPECIAL = wheel("demo", "1.1+cpu", requires=["needed"])
@@ -112,6 +117,24 @@ def test_an_extra_index_is_for_its_owner_and_never_gets_private_names(
                 assert response.status != 200 or b"cpu" not in response.read(2**20), path
         transport.close()
         assert extra.requests == []
+
+
+def test_a_403_means_not_found_only_on_indexes_known_for_it(
+    extra: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fetch() -> None:
+        index = ExtraIndex(extra.url, Settings(home=tmp_path), ConnectionSettings())
+        try:
+            await index.fetch("demo")
+        finally:
+            await index.aclose()
+
+    extra.switches.status = 403
+    with pytest.raises(AccessDenied):
+        asyncio.run(fetch())
+    monkeypatch.setattr("dpip.node.extra_indexes.DENIES_UNKNOWN_NAMES", (extra.url,))
+    with pytest.raises(ProjectNotFound):
+        asyncio.run(fetch())
 
 
 def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> None:

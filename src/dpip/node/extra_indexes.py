@@ -81,6 +81,7 @@ class ExtraIndex:
         self._client = client = Upstream(
             url, connection, timeout=settings.upstream_timeout, max_page_size=settings.max_page_size
         )
+        self._url = url
         self._authorization = ""
         self._denied: set[str] = set()
         self._pages = Pages(
@@ -134,7 +135,7 @@ class ExtraIndex:
         try:
             return await self._client.fetch(name, known, insist=False)
         except AccessDenied:
-            if not self._client.url.startswith(DENIES_UNKNOWN_NAMES):
+            if not self._url.startswith(DENIES_UNKNOWN_NAMES):
                 self._denied.add(name)
                 raise
         except UpstreamUnavailable:

@@ -184,11 +184,13 @@ class StoredWithExtraIndex(StoredPackages):
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
-        return (super() if self._lists(file) else self._others).dependencies(file)
+        read = super().dependencies if self._lists(file) else self._others.dependencies
+        return read(file)
 
     def build_requires(self, file: CandidateFile) -> tuple[UserRequirement, ...]:
         """Return what the build of a stored source archive requires. Raises DpipError."""
-        return (super() if self._lists(file) else self._others).build_requires(file)
+        read = super().build_requires if self._lists(file) else self._others.build_requires
+        return read(file)
 
     def _lacks(self, name: str) -> bool:
         return self._page(name) is None

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
-from dpip.errors import NotRunning, UsageError
+from dpip.errors import NotRunning
 
 if TYPE_CHECKING:
     import argparse
@@ -118,22 +118,21 @@ def _node(config: settings.Settings) -> tuple[str | None, str]:
 
 def _lines(given: list[Path] | None) -> dict[str, list[str]]:
     """Return the lines of requirements files, including nested ones, by file name."""
+    from dpip.node.tools.projects import read_text
+
+    seen: set[str] = set()
     waiting = list(given or sorted(Path().glob("requirements*.txt")))
     lines: dict[str, list[str]] = {}
     while waiting:
         path = waiting.pop(0)
-        if str(path) in lines:
+        text = read_text(path).splitlines()
+        if (real := os.path.realpath(path)) in seen:
             continue
-        lines[str(path)] = text = _read(path)
+        seen.add(real)
+        lines[str(path)] = text
         for line in text:
             words = line.split()
-            if len(words) > 1 and words[0] in {"-r", "--requirement", "-c", "--constraint"}:
+            is_local = len(words) > 1 and "://" not in words[1]
+            if is_local and words[0] in {"-r", "--requirement", "-c", "--constraint"}:
                 waiting.append(path.parent / words[1])
     return lines
-
-
-def _read(path: Path) -> list[str]:
-    try:
-        return path.read_text("utf-8", "replace").splitlines()
-    except OSError as error:
-        raise UsageError(f"cannot read {path}: {error.strerror}") from None

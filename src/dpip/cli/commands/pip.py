@@ -179,6 +179,9 @@ def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator
         ) as environ,
         _guarded(command, loaded, url),
     ):
+        if "lock" in command and _pip_is_set_up(url):
+            # pip would write the URLs of the node into the lock file.
+            environ.setdefault("PIP_INDEX_URL", found["urls"][0])
         if is_install:
             threading.Thread(target=_look_ahead, args=(command, node, known), daemon=True).start()
         yield environ
@@ -190,6 +193,15 @@ def _look_ahead(command: Sequence[str], node: NodeAccess, indexes: Sequence[str]
         from dpip.node.tools.look_ahead import look_ahead
 
         look_ahead(command, node, indexes)
+
+
+def _pip_is_set_up(node_url: str) -> bool:
+    """Return whether pip's configuration names the node as its index, as after `dpip setup`."""
+    from dpip.node.tools.pip_config import settings_on
+    from dpip.node.tools.project_indexes import index_root
+
+    configured = settings_on(["index-url"], os.environ).get("index-url")
+    return index_root(configured or "") == f"{node_url}/simple/"
 
 
 @contextlib.contextmanager

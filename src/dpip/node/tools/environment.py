@@ -83,6 +83,9 @@ def through_node(
                 raise UsageError(message, hint=f"correct or unset {name}") from None
             path.write_bytes(bundle)
             changed[name] = str(path)
+        if has_routes:
+            # pip's cache may have the public page of a private name, from a run without dpip.
+            changed["PIP_REFRESH_PACKAGE"] = ":all:"
         before = {name: environ.get(name) for name in changed}
         yield {**environ, **changed, OUTSIDE: json.dumps(before)}
 

@@ -206,7 +206,7 @@ def python_for(project: LocalProject) -> str | None:
     current = current_target().python
     for name, pattern in _NAMES_PYTHON.items():
         try:
-            match = re.search(pattern, _text(project.folder / name))
+            match = re.search(pattern, read_text(project.folder / name))
         except UsageError:
             continue
         if match and (name != PROJECT_FILE or version(match[1]) > version(current)):
@@ -225,6 +225,9 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
             needs.problems.append(error.message)
         except RecursionError:
             needs.problems.append(f"{path} is nested too deeply")
+        except (OSError, ValueError, RuntimeError) as error:
+            # Such as a path that is too long, has a null byte, or is a loop of links.
+            needs.problems.append(f"{path} is invalid: {error}")
     return needs
 
 
@@ -232,7 +235,7 @@ def _read(path: Path, target: Target, needs: Needs) -> None:
     if path.name == ENVIRONMENT:
         needs.locked += _installed(path.parent)
         return
-    text = _text(path)
+    text = read_text(path)
     if path.name in {PROJECT_FILE, "pdm.lock"}:
         needs.add_indexes(index.url for index in project_indexes(path.parent))
     if path.name == PROJECT_FILE:
@@ -265,7 +268,7 @@ def _installed(folder: Path) -> Iterator[LockedPackage]:
 def _add_project(folder: Path, target: Target, needs: Needs) -> None:
     """Add the requirements of a project without a lock file, and of its build."""
     path = folder / PROJECT_FILE
-    parts = pyproject.project(_text(path), str(path)).parts
+    parts = pyproject.project(read_text(path), str(path)).parts
     _add_build(folder, target, needs)
     everything = tuple(each for part in parts.values() for each in part)
     if everything:
@@ -277,7 +280,7 @@ def _add_project(folder: Path, target: Target, needs: Needs) -> None:
 def _add_build(folder: Path, target: Target, needs: Needs) -> None:
     """Add the build requirements of a local project, if it is one that can be built."""
     path = folder / PROJECT_FILE
-    text = _text(path) if path.exists() else ""
+    text = read_text(path) if path.exists() else ""
     if "[build-system]" in text or (folder / "setup.py").exists():
         needs.requests.append((ResolveRequest(build_requires(text, str(path)), target),))
 
@@ -306,7 +309,7 @@ def _add_requirements(path: Path, target: Target, needs: Needs) -> None:
     def text_of(name: str) -> str:
         # Few small files can include each other so often that reading them never ends.
         nonlocal size
-        text = _text(Path(name))
+        text = read_text(Path(name))
         size += len(text) + INCLUDE_COST
         if size > MAX_SIZE:
             raise UsageError(f"{path} includes too many files")
@@ -338,7 +341,7 @@ def _add_requirements(path: Path, target: Target, needs: Needs) -> None:
         needs.requests.append((request,))
 
 
-def _text(path: Path) -> str:
+def read_text(path: Path) -> str:
     """Return the text of a regular file of limited size. Raises UsageError."""
     try:
         if not path.is_file() or path.stat().st_size > MAX_SIZE:

@@ -78,6 +78,10 @@ def mapped_errors(
         raise unavailable(f"{shown} cannot be trusted: {error}") from None
     except (aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError, ValueError) as error:
         raise UpstreamInvalid(f"{shown} is not a URL that can be fetched: {error}") from None
+    except aiohttp.ClientConnectorError as error:
+        # Its own text includes the address of a Python object.
+        reason = f"cannot connect to {error.host}:{error.port}: {error.strerror}"
+        raise unavailable(f"{shown} cannot be fetched: {reason}", retry_after=0) from None
     except (aiohttp.ClientError, OSError) as error:
         reason = str(error) or type(error).__name__
         raise unavailable(f"{shown} cannot be fetched: {reason}", retry_after=0) from None
