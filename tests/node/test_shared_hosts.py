@@ -6,12 +6,15 @@ import json
 import os
 from base64 import b64encode
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from tests import programs
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler, Switches, wheel
+
+from dpip.http.transport import Request, Transport
 
 pytestmark = pytest.mark.process
 
@@ -171,6 +174,22 @@ def test_no_option_or_project_file_sends_a_private_name_to_another_index(host: S
             assert reason in done.stdout + done.stderr, words
         assert other.requests == []
     assert host.main.count("/simple/acme") == 0
+
+
+def test_blocks_apply_to_the_outage_page_of_a_tool_that_locks(host: SharedHost) -> None:
+    host.main.add("demo", wheel("demo", "2.0"), wheel("demo", "3.0"))
+    succeed("download", "demo==1.0")
+    succeed("block", "demo==3.0", "--why", "malware")
+    succeed("node", "stop")
+    headers = {"User-Agent": "poetry/2", "Accept": "application/vnd.pypi.simple.v1+json"}
+    with (
+        node(Path(os.environ["DPIP_HOME"]), "--offline") as running,
+        closing(Transport()) as transport,
+        transport.send(Request(f"{running.simple}demo/", headers)) as response,
+    ):
+        files = json.loads(response.read(2**20))["files"]
+    yanked = {file["filename"].split("-")[1]: bool(file.get("yanked")) for file in files}
+    assert yanked == {"1.0": False, "2.0": True}
 
 
 @pytest.mark.usefixtures("host")

@@ -132,7 +132,13 @@ class GuardedPages:
                 until, shown = self._filter(page, rules) if rules else (inf, None)
             view = _View(page.etag, version, min(until, self._guard.now() + VIEW_AGE), shown)
             self._remember(page.name, view)
-        return self._shown(page, view)
+        result = self._shown(page, view)
+        if page.complete is None:
+            return result
+        complete = None
+        if rules := self._guard.rules(page.name):
+            _, complete = await asyncio.to_thread(self._filter, page.complete, rules)
+        return replace(result, complete=complete or page.complete)
 
     def _remember(self, name: str, view: _View) -> None:
         if (old := self._views.pop(name, None)) is not None:

@@ -181,7 +181,7 @@ class Refusals:
             return Refusal(name, refusal.error, message, "see `dpip route list`")
         if refusal.error in _UNKNOWN and (rule := await self._rule(name)) is not None:
             return rule
-        if refusal.error == UpstreamUnavailable.slug and (failure := self._index.upstream.failure):
+        if refusal.error in _UNAVAILABLE and (failure := self._index.upstream.failure):
             message = f"The upstream index does not answer. {failure.message}"[:LONGEST_TEXT]
         if (peer := self._untrusted_peer(name)) is not None:
             message = f"{message}; {peer} has {name}, but is not trusted"
