@@ -118,6 +118,8 @@ class Settings:
     """Maximum disk space for complete archives that are also stored as chunks."""
     store_size: int = 0
     """Maximum disk space for all packages, such as 50GB; 0 means no limit."""
+    archive_url: str = ""
+    """Object store for archives, such as s3://bucket/prefix. Default: the home."""
     engine: str = "embedded"
     """Where content is stored: "embedded", or "kubo" for a separate IPFS daemon."""
     kubo_api: str = "http://127.0.0.1:5001"

@@ -233,6 +233,7 @@ def _downloader(
         check_delay=CHECK_DELAY,
         on_stored=on_stored,
         on_invalid=index.forget_page,
+        is_private=index.is_private,
     )
 
 

@@ -18,13 +18,15 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Protocol
+from typing import TYPE_CHECKING, BinaryIO, Protocol, runtime_checkable
 
 from ..errors import InvalidArgument
 from .packs import sync_folder
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
+
+    from ..cid import CID
 
 _SHA256 = re.compile(r"[0-9a-f]{64}")
 _FILENAME = re.compile(r"[^./\\\0][^/\\\0]{0,254}")
@@ -56,6 +58,13 @@ class StoredArchive:
             while data := file.read(2**20):
                 digest.update(data)
         return digest.hexdigest()
+
+    def hash_if_present(self) -> str | None:
+        """Like `hash`, but return None if the file is gone. A remote store finds out only now."""
+        try:
+            return self.hash()
+        except FileNotFoundError:
+            return None
 
     @contextmanager
     def as_file(self) -> Iterator[Path]:
@@ -107,6 +116,27 @@ class ArchiveStore(Protocol):
         ...
 
 
+@runtime_checkable
+class SharedArchiveStore(ArchiveStore, Protocol):
+    """A remote store that other homes use, too. These methods wait for the network."""
+
+    def share(self, sha256: str) -> None:
+        """Let other homes adopt an archive. Never raises."""
+        ...
+
+    def adopt(self, sha256: str, filename: str, max_size: int) -> tuple[StoredArchive, CID] | None:
+        """Verify and add an archive that another home has shared, or return None."""
+        ...
+
+    def upload_local(self, stop: Callable[[], bool]) -> None:
+        """Upload archives that are still on the local disk, until `stop`. Raises Unavailable."""
+        ...
+
+
+class RemoteStoreError(OSError):
+    """A remote store does not answer or refuses a request. Its archives may be intact."""
+
+
 class LocalArchives:
     """Archives in a folder, as `whole/ab/<sha256>/<filename>`; partial files in `arriving/`.
 
@@ -136,7 +166,7 @@ class LocalArchives:
 
     def put(self, source: Path, sha256: str, filename: str) -> StoredArchive:
         """Move a finished file in: fsync, then one atomic rename."""
-        _check(sha256, filename)
+        check_names(sha256, filename)
         folder = self._whole / sha256[:2] / sha256
         folder.mkdir(parents=True, exist_ok=True)
         with source.open("rb+") as file:
@@ -183,7 +213,7 @@ class MemoryArchives:
 
     def put(self, source: Path, sha256: str, filename: str) -> StoredArchive:
         """Read a finished file and remove it."""
-        _check(sha256, filename)
+        check_names(sha256, filename)
         data, known = source.read_bytes(), self.find(sha256)
         name, opened = known.filename if known else filename, partial(io.BytesIO, data)
         found = StoredArchive(sha256, name, len(data), time.time(), opened)
@@ -219,7 +249,8 @@ def is_sha256(text: str) -> bool:
     return bool(_SHA256.fullmatch(text))
 
 
-def _check(sha256: str, filename: str) -> None:
+def check_names(sha256: str, filename: str) -> None:
+    """Raise InvalidArgument unless both are safe as parts of a path."""
     if not is_sha256(sha256) or not _FILENAME.fullmatch(filename):
         raise InvalidArgument(f"not a sha256 and the name of a file: {sha256!r}, {filename!r}")
 

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from ..cid import CID, RAW
 from ..errors import ContentMismatch, InvalidArchive, NotFound
 from ..unixfs.dag import children
-from .archive_store import LocalArchives, is_sha256
+from .archive_store import LocalArchives, SharedArchiveStore, is_sha256
 from .index import mapped
 from .journal import Added, Removed
 from .pins import Pins
@@ -117,6 +117,8 @@ class Archives:
             file = self.files.find(sha256)
             if file is None:
                 raise NotFound(f"no archive {sha256}")
+            # Chunks would bring the content of a remote store back to the local disk.
+            apart = apart and not isinstance(self.files, SharedArchiveStore)
             archive = self._import(file, search, apart=apart)
         Pins(self.store).add(archive.root, PIN)
         return archive

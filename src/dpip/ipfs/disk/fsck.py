@@ -103,7 +103,7 @@ def _stray_packs(store: DiskBlockstore, *, repair: bool) -> Iterator[FsckProblem
 def _archive(archives: Archives, archive: Archive, *, repair: bool) -> Iterator[FsckProblem]:
     whole = archives.whole(archive)
     is_whole = whole is not None
-    if whole is not None and whole.hash() != archive.sha256:
+    if whole is not None and whole.hash_if_present() != archive.sha256:
         if repair:
             archives.files.delete(archive.sha256)
         is_whole = False

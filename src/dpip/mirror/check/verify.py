@@ -130,9 +130,11 @@ class Verifier:
             detail = f"{whole.size} bytes instead of {record.size}"
             yield DamagedArchive("different", record.filename, record.sha256, detail=detail)
         elif whole is not None and deep:
-            found = whole.hash()
+            found = whole.hash_if_present()
             state.size += whole.size
-            if found != record.sha256:
+            if found is None:
+                yield DamagedArchive("missing", record.filename, record.sha256)
+            elif found != record.sha256:
                 yield DamagedArchive("different", record.filename, record.sha256, found)
         if deep and contents is not None and contents.recipe is not None:
             yield from self._rebuild(record, contents.recipe, state)

@@ -18,14 +18,16 @@ from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING
 
-from dpip.errors import DiskFull, DpipError, HomeNotWritable
+from dpip import settings
+from dpip.errors import DiskFull, DpipError, HomeNotWritable, UsageError
 from dpip.home import disk_errors, prepare
-from dpip.ipfs.disk.archive_store import LocalArchives
+from dpip.ipfs.disk.archive_store import LocalArchives, RemoteStoreError, SharedArchiveStore
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.errors import (
     ContentMismatch,
     Damaged,
+    InvalidArgument,
     IpfsError,
     NewerFormat,
     NotFound,
@@ -69,6 +71,13 @@ class StoreBusy(DpipError):
     default_hint = "try again; another dpip may be working on the same home"
 
 
+class ObjectStoreUnavailable(DpipError):
+    """The object store with the archives does not answer, or refuses a request."""
+
+    slug = "object-store-unavailable"
+    default_hint = "check the setting archive_url, the credentials and the network"
+
+
 class NotInStore(DpipError):
     """The requested content is not in the content store."""
 
@@ -93,6 +102,8 @@ def mapped() -> Iterator[None]:
     """Convert errors of `dpip.ipfs` to `DpipError`."""
     try:
         yield
+    except RemoteStoreError as error:
+        raise ObjectStoreUnavailable(str(error.strerror)) from None
     except NotFound as error:
         raise NotInStore(str(error)) from None
     except Damaged as error:
@@ -125,10 +136,25 @@ def told() -> Iterator[None]:
 def open_archives(home: Path) -> ArchiveStore:
     """Open the whole archives of a home: the one place that says where they are kept.
 
-    Raises DiskFull and HomeNotWritable.
+    Raises DiskFull, HomeNotWritable and UsageError.
     """
+    url = settings.load({"home": home}).archive_url
     with disk_errors(home):
-        return LocalArchives(home / "archives")
+        return _open_bucket(home / "archives", url) if url else LocalArchives(home / "archives")
+
+
+def _open_bucket(root: Path, url: str) -> ArchiveStore:
+    try:
+        from dpip.ipfs.bucket import BucketArchives
+
+        return BucketArchives(root, url)
+    except ImportError as error:
+        raise UsageError(
+            f"the setting archive_url needs a package that is not installed: {error.name}",
+            hint="install dpip with the extra object-store, or run `pip install obstore`",
+        ) from None
+    except InvalidArgument as error:
+        raise UsageError(f"setting archive_url: {error}") from None
 
 
 @contextmanager
@@ -314,6 +340,8 @@ def tend(
         for archive in _taken_in(archives, Search(), stop, apart=apart):
             took(archive)
             taken += 1
+        if isinstance(archives.files, SharedArchiveStore):
+            archives.files.upload_local(stop)
         trimmed = size_limit.trim(archives, hot_size, stop=stop)
         freed = trimmed.freed
         if limit is not None and not stop():

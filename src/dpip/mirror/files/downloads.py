@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.home import disk_errors
+from dpip.ipfs.disk.archive_store import SharedArchiveStore
 from dpip.mirror.catalog.catalog import ArchiveRecord, FileRecord
 from dpip.mirror.files.hedging import update_rate
 from dpip.mirror.files.partial_download import (
@@ -93,7 +94,8 @@ class Downloader:
     `peers` are asked before upstream, and in parallel if they are slow (`hedging.py`). With
     `offline`, upstream is never asked. `now` returns seconds since the epoch. `check_delay`: see
     `PartialDownload`. `on_stored` is called for each stored file, after its clients were notified;
-    `on_invalid` with the project of a file whose hash differs from its page.
+    `on_invalid` with the project of a file whose hash differs from its page. Files of projects for
+    which `is_private` is true are not offered to other homes in a shared store.
     `fleet` is asked in place of upstream; `traffic` counts where files came from.
     """
 
@@ -113,6 +115,7 @@ class Downloader:
         offline: bool = False,
         on_stored: Callable[[FileRecord], Coroutine[None, None, None]] | None = None,
         on_invalid: Callable[[str], None] = lambda _: None,
+        is_private: Callable[[str], bool] = lambda _: True,
     ) -> None:
         self._upstream = upstream
         self._archives = archives
@@ -128,6 +131,8 @@ class Downloader:
         self._offline = offline
         self._on_stored = on_stored
         self._on_invalid = on_invalid
+        self._is_private = is_private
+        self._shared = archives if isinstance(archives, SharedArchiveStore) else None
         self.editions = Editions(catalog)
         self._invalid: dict[str, _InvalidFile] = {}
         self._running: dict[str, PartialDownload] = {}
@@ -186,7 +191,7 @@ class Downloader:
 
     async def _run(self, record: FileRecord, download: PartialDownload) -> None:
         try:
-            download.finish(await self._transfer(record, download))
+            download.finish(await self._adopt_or_transfer(record, download))
             if self._on_stored is not None:
                 self._run_in_background(asyncio.create_task(self._on_stored(record)))
         except DpipError as error:
@@ -203,6 +208,23 @@ class Downloader:
             self._from_fleet.pop(record.key, None)
             if self._fleet is not None:
                 self._fleet.release(record.key)
+
+    async def _adopt_or_transfer(
+        self, record: FileRecord, download: PartialDownload
+    ) -> StoredArchive:
+        """Use another home's copy in a shared store, or download the file and offer it there."""
+        if self._shared is None or record.sha256 is None or self._is_private(record.project):
+            return await self._transfer(record, download)
+        found = await asyncio.to_thread(
+            self._shared.adopt, record.sha256, record.filename, self._max_size
+        )
+        if found is not None:
+            stored, cid = found
+            await self._record(record, stored, str(cid), "bucket")
+        else:
+            stored = await self._transfer(record, download)
+            await asyncio.to_thread(self._shared.share, stored.sha256)
+        return stored
 
     async def _transfer(self, record: FileRecord, download: PartialDownload) -> StoredArchive:
         download.resumed = self._part(record.key).exists()

@@ -213,6 +213,7 @@ async def opened(
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
         peers = await until_done.enter_async_context(_nearby(settings, savings or Savings()))
+        is_own = _own_names(settings.home, catalog)
         downloader = Downloader(
             upstream=upstream,
             archives=archives,
@@ -221,6 +222,7 @@ async def opened(
             max_size=settings.max_file_size,
             peers=peers,
             on_stored=ProvenanceStore(catalog, upstream).prefetch,
+            is_private=lambda name: not is_own(name),
         )
         until_done.push_async_callback(downloader.close)
         files = Files(
@@ -237,7 +239,7 @@ async def opened(
             changelog=upstream.changelog if configured.selection.changelog else None,
             scope=scope,
             rules=scope.fingerprint,
-            is_own=_own_names(settings.home, catalog),
+            is_own=is_own,
             catalog=catalog,
             queue=queue,
             archives=archives,

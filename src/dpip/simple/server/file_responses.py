@@ -84,6 +84,9 @@ def _cache_control(key: str) -> tuple[bytes, bytes]:
 async def _send_whole_file(scope: Scope, send: Send, found: WholeFile, key: str) -> None:
     try:
         file = found.archive.open()
+        if found.archive.path is None:
+            # A remote store fails at the first read, which must come before the status line.
+            await asyncio.to_thread(file.read, 1)
     except OSError as error:
         # Not a 404, which installers do not retry.
         raise FileUnreadable(f"the stored file cannot be opened: {error.strerror}") from None

@@ -1,0 +1,289 @@
+"""Archives in a bucket of an object store (S3, GCS, Azure) that several homes may share.
+
+    <sha256>/archive       the bytes
+    <sha256>/homes/<id>    empty: this home uses the archive; the last one to leave deletes it
+    <sha256>/public        empty: other homes may use it
+
+Each home lists its archives in small local files. So `find` needs no network, and a home never
+serves what only another one has stored, such as a private package. It adds a public archive of
+another home with `adopt`, which checks the hash first.
+
+A bucket has no transactions: one home may delete an archive at the moment when another adopts it. A
+home that misses an object takes it off its list, and downloads it again at the next request.
+
+While the bucket is unavailable, new archives stay on the local disk until `upload_local`.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import io
+import json
+import logging
+import os
+import secrets
+import time
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from functools import cached_property, partial
+from heapq import merge
+from itertools import groupby
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, BinaryIO
+from urllib.parse import parse_qsl, urlsplit
+
+from obstore.exceptions import BaseError
+from obstore.store import from_url
+
+from .errors import InvalidArgument, Unavailable
+from .names.records import write_atomically
+from .unixfs.importer import FileHasher
+from .disk.archive_store import LocalArchives, RemoteStoreError, StoredArchive, check_names
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+    from pathlib import Path
+
+    from obstore.store import ObjectStore
+
+    from .cid import CID
+
+log = logging.getLogger(__name__)
+OPTIONS = ("endpoint", "region", "account_name")
+"""Query parameters of a bucket's URL. Credentials come from the environment."""
+PAUSE = 30.0
+"""Seconds after a failure in which downloads do not wait for the bucket."""
+MIN_READ, MAX_READ = 2**18, 2**23
+
+
+class BucketArchives:
+    """A SharedArchiveStore at `url`, such as s3://bucket/prefix; `root` is its local folder."""
+
+    def __init__(self, root: Path, url: str) -> None:
+        """Raises InvalidArgument for an invalid URL. Does not use the network."""
+        self._bucket = connect(url)
+        self._url = url.partition("?")[0].rstrip("/")
+        self._list = root / "buckets" / hashlib.sha256(self._url.encode()).hexdigest()[:16]
+        self._local = LocalArchives(root)
+        self._paused_until = 0.0
+        self.scratch = self._local.scratch
+
+    def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
+        """Return an archive of this home."""
+        return self._local.find(sha256, filename) or self._listed(sha256, filename)
+
+    def put(self, source: Path, sha256: str, filename: str) -> StoredArchive:
+        """Upload a finished file, or keep it on the disk if that fails."""
+        check_names(sha256, filename)
+        known = self.find(sha256)
+        name = known.filename if known else filename
+        if not self._is_paused() and source.exists():
+            try:
+                stored = self._upload(source, sha256, name)
+            except OSError as error:
+                log.warning("%s stays on the local disk for now: %s", name, error.strerror)
+            else:
+                source.unlink()
+                return stored
+        return self._local.put(source, sha256, name)
+
+    def delete(self, sha256: str) -> None:
+        """Remove an archive from this home, and from the bucket unless another home uses it."""
+        self._local.delete(sha256)
+        if self._listed(sha256) is None:
+            return
+        self._entry(sha256).unlink(missing_ok=True)
+        try:
+            with self._errors():
+                self._delete_object(f"{sha256}/homes/{self._home_id}")
+                if not self._bucket.list(f"{sha256}/homes").collect():
+                    self._delete_object(f"{sha256}/public")
+                    self._delete_object(f"{sha256}/archive")
+        except OSError as error:
+            log.warning("%s stays in the bucket: %s", sha256, error.strerror)
+
+    def __iter__(self) -> Iterator[StoredArchive]:
+        """Iterate over the archives of this home in order of their hash."""
+        paths = (path for part in sorted(self._list.glob("??")) for path in sorted(part.iterdir()))
+        listed = filter(None, (self._listed(path.name) for path in paths))
+        key = attrgetter("sha256")
+        return (next(same) for _, same in groupby(merge(self._local, listed, key=key), key))
+
+    def strays(self) -> Iterable[Path]:
+        """Return local files that are not archives."""
+        return self._local.strays()
+
+    def share(self, sha256: str) -> None:
+        """Let other homes adopt an archive. If this fails, they download it themselves."""
+        if not self._is_paused():
+            with suppress(OSError), self._errors():
+                self._bucket.put(f"{sha256}/public", b"")
+
+    def adopt(self, sha256: str, filename: str, max_size: int) -> tuple[StoredArchive, CID] | None:
+        """Add an archive that another home has shared; None if the bucket has no good copy."""
+        if self._is_paused():
+            return None
+        try:
+            check_names(sha256, filename)
+            with self._errors():
+                self._bucket.head(f"{sha256}/public")
+                self._bucket.put(f"{sha256}/homes/{self._home_id}", b"")
+                size = self._bucket.head(f"{sha256}/archive")["size"]
+            if size > max_size:
+                return None
+            digest, hasher = hashlib.sha256(), FileHasher()
+            for start in range(0, size, MAX_READ):
+                data = self._read(sha256, size, start, min(size, start + MAX_READ))
+                digest.update(data)
+                hasher.update(data)
+            if digest.hexdigest() == sha256:
+                return self._add_entry(sha256, filename, size), hasher.finish().cid
+            log.error("%s is damaged in %s, and is downloaded again", filename, self._url)
+        except (FileNotFoundError, InvalidArgument):
+            pass
+        except OSError as error:
+            log.warning("cannot look for %s: %s", filename, error.strerror)
+        return None
+
+    def upload_local(self, stop: Callable[[], bool]) -> None:
+        """Move the archives on the local disk into the bucket. Raises Unavailable."""
+        for archive in self._local:
+            if stop():
+                return
+            try:
+                # A damaged file must not replace the object that other homes have checked.
+                if archive.hash() == archive.sha256:
+                    with archive.as_file() as path:
+                        self._upload(path, archive.sha256, archive.filename)
+            except OSError as error:
+                raise Unavailable(f"cannot upload an archive: {error.strerror}") from None
+
+    def _upload(self, source: Path, sha256: str, filename: str) -> StoredArchive:
+        size = source.stat().st_size
+        with self._errors():
+            self._bucket.put(f"{sha256}/homes/{self._home_id}", b"")
+            self._bucket.put(f"{sha256}/archive", source, max_concurrency=4)
+        stored = self._add_entry(sha256, filename, size)
+        self._local.delete(sha256)
+        return stored
+
+    def _read(self, sha256: str, size: int, start: int, stop: int) -> bytes:
+        try:
+            with self._errors():
+                response = self._bucket.get(f"{sha256}/archive", options={"range": (start, stop)})
+                if response.meta["size"] != size:
+                    raise FileNotFoundError
+                return bytes(response.bytes())
+        except FileNotFoundError:
+            self._entry(sha256).unlink(missing_ok=True)
+            raise
+
+    def _delete_object(self, key: str) -> None:
+        with suppress(FileNotFoundError):
+            self._bucket.delete(key)
+
+    def _entry(self, sha256: str) -> Path:
+        return self._list / sha256[:2] / sha256
+
+    def _add_entry(self, sha256: str, filename: str, size: int) -> StoredArchive:
+        entry = filename, size, time.time()
+        write_atomically(self._entry(sha256), json.dumps(entry).encode())
+        return self._archive(sha256, *entry)
+
+    def _listed(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
+        try:
+            check_names(sha256, sha256 if filename is None else filename)
+            return self._archive(sha256, *json.loads(self._entry(sha256).read_bytes()))
+        except (InvalidArgument, OSError, TypeError, ValueError):
+            return None
+
+    def _archive(self, sha256: str, filename: str, size: int, modified: float) -> StoredArchive:
+        def opened() -> BinaryIO:
+            return io.BufferedReader(_ObjectReader(partial(self._read, sha256, size), size))
+
+        return StoredArchive(sha256, filename, size, modified, opened)
+
+    @cached_property
+    def _home_id(self) -> str:
+        path = self._list / "home-id"
+        with suppress(FileExistsError):
+            write_atomically(path, secrets.token_hex(16).encode(), only_new=True)
+        return path.read_text("ascii")
+
+    def _is_paused(self) -> bool:
+        return time.monotonic() < self._paused_until
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        """Raise errors of the object store as those of files."""
+        try:
+            yield
+        except FileNotFoundError:
+            raise FileNotFoundError(errno.ENOENT, f"{self._url}: not found") from None
+        except BaseError as error:
+            self._paused_until = time.monotonic() + PAUSE
+            raise RemoteStoreError(errno.EIO, f"{self._url}: {_summary(error)}") from None
+
+
+class _ObjectReader(io.RawIOBase):
+    """A file made of range requests, which grow while it is read sequentially."""
+
+    def __init__(self, read: Callable[[int, int], bytes], size: int) -> None:
+        self._read = read
+        self._size = size
+        self._position = self._start = 0
+        self._data = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        position = offset + (0, self._position, self._size)[whence]
+        if position < 0:
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+        self._position = position
+        return position
+
+    def readinto(self, buffer: Any) -> int:
+        if self._position >= self._size:
+            return 0
+        offset = self._position - self._start
+        if not 0 <= offset < len(self._data):
+            ahead = 4 * offset if offset == len(self._data) else 0
+            stop = self._position + min(MAX_READ, max(MIN_READ, len(buffer), ahead))
+            self._data = memoryview(self._read(self._position, min(stop, self._size)))
+            self._start, offset = self._position, 0
+        piece = self._data[offset : offset + len(buffer)]
+        buffer[: len(piece)] = piece
+        self._position += len(piece)
+        return len(piece)
+
+
+def connect(url: str) -> ObjectStore:
+    """Return the client for a bucket. Raises InvalidArgument."""
+    location, _, query = url.partition("?")
+    options: dict[str, Any] = dict(parse_qsl(query))
+    if options.keys() - OPTIONS:
+        raise InvalidArgument(f"the only query parameters are {', '.join(OPTIONS)}")
+    try:
+        parts = urlsplit(location)
+        if parts.scheme not in {"s3", "gs", "az"} or "@" in parts.netloc:
+            raise InvalidArgument(
+                "expected s3://, gs:// or az://BUCKET/PREFIX, without credentials"
+            )
+        # Plain HTTP is used only if the endpoint says so. The library's default is to retry for
+        # minutes, which is longer than installers wait.
+        options["client_options"] = {"allow_http": True, "connect_timeout": timedelta(seconds=3)}
+        options["retry_config"] = {"max_retries": 3, "retry_timeout": timedelta(seconds=5)}
+        return from_url(location, **options)
+    except (BaseError, ValueError) as error:
+        raise InvalidArgument(_summary(error)) from None
+
+
+def _summary(error: Exception) -> str:
+    """Return an error's first line without the server's response, which may repeat credentials."""
+    return str(error).partition("\n")[0].partition("<")[0].rstrip(": ")

@@ -1,0 +1,52 @@
+"""A real S3 server (MinIO) on loopback."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from unittest import mock
+
+from tests import programs
+
+
+@dataclass
+class S3Server:
+    endpoint: str
+    folder: Path
+
+    def bucket(self, name: str) -> str:
+        """Create a bucket and return its URL."""
+        (self.folder / name).mkdir()
+        return f"s3://{name}/dpip?endpoint={self.endpoint}"
+
+
+@contextlib.contextmanager
+def s3_server(folder: Path) -> Iterator[S3Server]:
+    """Run a server, with its credentials in the environment."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    command = [str(programs.require("minio")), "server", str(folder), "--address", address]
+    environ = {"HOME": f"{folder}-home", "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
+    environ |= {"MINIO_ROOT_USER": "tester", "MINIO_ROOT_PASSWORD": "password", "MINIO_CI_CD": "1"}
+    folder.mkdir(exist_ok=True)
+    log, deadline = folder.with_suffix(".log"), time.monotonic() + 90
+    with (
+        log.open("w") as output,
+        subprocess.Popen(command, stdout=output, stderr=output, env=environ) as process,
+    ):
+        try:
+            while f"API: http://{address}" not in log.read_text():
+                assert process.poll() is None, log.read_text()
+                assert time.monotonic() < deadline, log.read_text()
+                time.sleep(0.05)
+            keys = {"AWS_ACCESS_KEY_ID": "tester", "AWS_SECRET_ACCESS_KEY": "password"}
+            with mock.patch.dict(os.environ, keys):
+                yield S3Server(f"http://{address}", folder)
+        finally:
+            process.kill()

@@ -1,0 +1,87 @@
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStoreConformance, put
+from tests.ipfs.s3 import S3Server, s3_server
+
+from dpip.ipfs.disk.archive_store import ArchiveStore
+from dpip.ipfs.bucket import BucketArchives, connect
+from dpip.ipfs.errors import InvalidArgument, Unavailable
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
+    with s3_server(tmp_path_factory.mktemp("s3")) as running:
+        yield running
+
+
+@pytest.fixture
+def url(server: S3Server) -> str:
+    return server.bucket(f"bucket-{secrets.token_hex(4)}")
+
+
+class TestBucketArchives(ArchiveStoreConformance):
+    @pytest.fixture(autouse=True)
+    def _bucket(self, url: str) -> None:
+        self.url = url
+
+    @pytest.fixture
+    def store(self, tmp_path: Path) -> ArchiveStore:
+        return BucketArchives(tmp_path, self.url)
+
+
+def test_large_archive_is_uploaded_in_parts(url: str, tmp_path: Path) -> None:
+    stored = put(BucketArchives(tmp_path, url), DATA * 10)
+    assert (stored.path, stored.hash()) == (None, stored.sha256)
+
+
+def test_homes_adopt_only_shared_archives_and_the_last_deletes(url: str, tmp_path: Path) -> None:
+    first, second = (BucketArchives(tmp_path / name, url) for name in "ab")
+    put(first)
+    assert second.adopt(SHA256, NAME, len(DATA)) is None
+    first.share(SHA256)
+    assert second.find(SHA256) is None
+    assert second.adopt(SHA256, NAME, len(DATA) - 1) is None
+    assert second.adopt(SHA256, NAME, len(DATA)) is not None
+    first.delete(SHA256)
+    assert [archive.read() for archive in second] == [DATA]
+    second.delete(SHA256)
+    assert not connect(url).list().collect()
+
+
+def test_forged_object_is_not_adopted(url: str, tmp_path: Path) -> None:
+    store = BucketArchives(tmp_path, url)
+    connect(url).put(f"{SHA256}/archive", DATA[::-1])
+    store.share(SHA256)
+    assert store.adopt(SHA256, NAME, len(DATA)) is None
+
+
+def test_archives_wait_on_the_disk_while_the_bucket_refuses_them(
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    working = BucketArchives(tmp_path, url)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
+    refused = BucketArchives(tmp_path, url)
+    assert put(refused).path is not None
+    with pytest.raises(Unavailable, match="403"):
+        refused.upload_local(lambda: False)
+    working.upload_local(lambda: False)
+    assert [(archive.path, archive.read()) for archive in working] == [(None, DATA)]
+
+
+@pytest.mark.parametrize("text", ["", "memory:///", "s3://a:hidden@b", "s3://b?token=hidden"])
+def test_invalid_urls_are_refused_without_repeating_them(text: str) -> None:
+    with pytest.raises(InvalidArgument) as refused:
+        connect(text)
+    assert "hidden" not in str(refused.value)
+
+
+def test_other_providers_are_chosen_by_the_scheme() -> None:
+    stores = connect("gs://bucket/dpip"), connect("az://container/dpip?account_name=team")
+    assert [type(store).__name__ for store in stores] == ["GCSStore", "AzureStore"]

@@ -1,0 +1,60 @@
+"""A mirror and nodes that keep their archives in one S3 bucket."""
+
+from __future__ import annotations
+
+import urllib.error
+from pathlib import Path
+
+import pytest
+from tests.ipfs.s3 import s3_server
+from tests.node.nodes import node
+from tests.node.test_following import ask, get, run
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+
+from dpip.ipfs.bucket import connect
+
+pytestmark = pytest.mark.process
+
+
+def download(url: str, file: Archive) -> bytes:
+    get(f"{url}/simple/{file.filename.partition('-')[0]}/")
+    return get(f"{url}/files/{file.sha256}/{file.filename}")
+
+
+def test_homes_share_public_archives(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    demo, secret = wheel("demo", "1.0", size=1_500_000), wheel("secret", "1.0")
+    mirror, home = tmp_path / "mirror", tmp_path / "home"
+    with s3_server(tmp_path / "s3") as server, FixtureIndex() as index, FixtureIndex() as company:
+        index.add("demo", demo)
+        company.add("secret", secret)
+        url = server.bucket("shared")
+        monkeypatch.setenv("DPIP_ARCHIVE_URL", url)
+        monkeypatch.setenv("DPIP_INDEX_URL", index.url)
+        run(mirror, "mirror", "init", "--allow", "demo", "--publish", "self")
+        name = ask(mirror, "mirror", "sync")["published"]["name"]
+        run(home, "route", "set", "secret", company.url)
+        with node(mirror) as first, node(home) as second:
+            assert get(f"{first.url}/ipns/{name}/demo/{demo.filename}") == demo.content
+            assert download(second.url, demo) == demo.content
+            assert index.count("/packages/") == 1
+            assert download(second.url, secret) == secret.content
+            shared = [path.parent.name for path in server.folder.rglob("public")]
+            assert shared == [demo.sha256]
+
+            connect(url).delete(f"{demo.sha256}/archive")
+            with pytest.raises(urllib.error.HTTPError, match="500") as lost:
+                download(second.url, demo)
+            lost.value.close()
+            assert download(second.url, demo) == demo.content
+        run(home, "gc", "--cache", "--grace", "0")
+        run(mirror, "fsck")
+        connect(url).delete(f"{demo.sha256}/archive")
+        assert "missing: demo" in run(mirror, "mirror", "verify", "--repair", code=1)
+        run(mirror, "mirror", "sync")
+    for folder in (mirror / "archives", mirror / "blocks", home / "archives"):
+        assert sum(path.stat().st_size for path in folder.rglob("*")) < len(demo.content) / 2
+    # The server is gone: that is an error, not a reason to discard archives.
+    run(mirror, "fsck", "--repair", code=1)
+    run(mirror, "mirror", "verify", "--repair", code=1)
+    run(mirror, "mirror", "verify", "--quick")
+    assert ask(mirror, "mirror", "status")["stored"] == 1
