@@ -41,6 +41,13 @@ def files(tmp_path: Path) -> Path:
     return tmp_path / "files"
 
 
+def test_flags_take_a_value_only_after_an_equals_sign(run: Run, files: Path) -> None:
+    add = "add", "-Q", "--profile=unixfs-v0-2015", "--pin"
+    assert run(*add, files / "a.txt").startswith("Qm")
+    assert run(*add, "--raw-leaves", files / "a.txt").startswith("bafk")
+    assert run(*add, "--raw-leaves=false", files / "a.txt").startswith("Qm")
+
+
 def test_added_files_can_be_read(run: Run, files: Path, tmp_path: Path) -> None:
     root = run("add", "-r", "-Q", files)
     assert run("cat", f"{root}/a.txt") == "hi"

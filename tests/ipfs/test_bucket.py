@@ -8,8 +8,8 @@ import pytest
 from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStoreConformance, put
 from tests.ipfs.s3 import S3Server, s3_server
 
-from dpip.ipfs.disk.archive_store import ArchiveStore
 from dpip.ipfs.bucket import BucketArchives, connect
+from dpip.ipfs.disk.archive_store import ArchiveStore
 from dpip.ipfs.errors import InvalidArgument, Unavailable
 
 pytestmark = pytest.mark.process

@@ -11,7 +11,6 @@ from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
 from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import InvalidBlock, IpfsError, LimitExceeded
-from dpip.ipfs.gateway import tar
 from dpip.ipfs.unixfs import dag, files, hamt, nodes
 
 if TYPE_CHECKING:
@@ -69,12 +68,6 @@ def test_file_with_too_many_levels_is_rejected(store: MemoryBlockstore) -> None:
         list(car.select(store, dag.resolve(store, cid, []), "entity"))
     with pytest.raises(LimitExceeded):
         list(car.select(store, dag.resolve(store, cid, []), "all"))
-
-
-def test_tree_with_too_many_levels_is_rejected(store: MemoryBlockstore) -> None:
-    cid = deep_directory(store)
-    with pytest.raises(LimitExceeded):
-        list(tar.members(store, cid, dag.load(store, cid), str(cid)))
 
 
 def test_shards_with_too_many_levels_are_rejected(store: MemoryBlockstore) -> None:

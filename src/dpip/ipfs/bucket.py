@@ -36,10 +36,10 @@ from urllib.parse import parse_qsl, urlsplit
 from obstore.exceptions import BaseError
 from obstore.store import from_url
 
+from .disk.archive_store import LocalArchives, RemoteStoreError, StoredArchive, check_names
 from .errors import InvalidArgument, Unavailable
 from .names.records import write_atomically
 from .unixfs.importer import FileHasher
-from .disk.archive_store import LocalArchives, RemoteStoreError, StoredArchive, check_names
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import InvalidKey
+from dpip.ipfs.multibase import encode_base58
 from dpip.ipfs.names.keystore import SELF, Keystore
 from dpip.ipfs.names.records import DiskRecords
 from dpip.ipfs.routing import DelegatedRouter, RoutingPeer
@@ -105,7 +106,8 @@ def own_provider(settings: Settings, port: int) -> RoutingPeer | None:
     if not addresses:
         return None
     try:
-        return RoutingPeer(keys(settings).get(SELF).name.encode("k"), addresses)
+        # Helia ignores providers whose ID is not in base58.
+        return RoutingPeer(encode_base58(keys(settings).get(SELF).name.multihash), addresses)
     except InvalidKey as error:
         log.warning("IPFS clients cannot find this node as a provider: %s", error)
         return None

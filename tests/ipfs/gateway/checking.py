@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import io
 import re
-import tarfile
 from typing import TYPE_CHECKING
 
 from dpip.ipfs.cid import CID, inline
@@ -68,10 +66,6 @@ def _check_content(fixtures: Fixtures, clause: Clause, reply: Reply) -> None:
         assert filled(fixtures, part) in text
     for part in clause.lacks:
         assert filled(fixtures, part) not in text
-    if clause.members:
-        with tarfile.open(fileobj=io.BytesIO(reply.body)) as archive:
-            names = archive.getnames()
-        assert {filled(fixtures, name) for name in clause.members} <= set(names)
 
 
 def _body(fixtures: Fixtures, text: str) -> bytes:

@@ -17,7 +17,6 @@ public conformance suite group by group:
 | CORS; orders of fields | 2; 4 | `CORS`: 2, `ORDERS`: 4 |
 | path-raw (23) | 7 | `PATH_RAW`: 8 |
 | path-ipns (14) | 10 | `PATH_IPNS`: 10 |
-| path-tar (18) | 6 | `TAR`: 6 |
 
 A check of the suite is one header, status or body of a case. Here a clause is a case with its whole
 response. Cases were counted in the suite's sources, whose stored versions
@@ -66,8 +65,6 @@ class Clause:
     """Label of the IPNS record in the body."""
     holds: tuple[str, ...] = ()
     lacks: tuple[str, ...] = ()
-    members: tuple[str, ...] = ()
-    """Names of files in a tar."""
 
     def __str__(self) -> str:
         sent = "".join(f" {name}={value}" for name, value in self.sent.items())
@@ -352,26 +349,6 @@ PATH_IPNS = [
     Clause("/ipns/{ipns:dojlm57c}/", holds=("Index of", "root3")),
     Clause("/ipns/{ipns:dojlm57c}/root3/root4/index.html", text="hello\n"),
 ]  # fmt: skip
-_TAR_FILE = "{listing/ą/ę/file-źł.txt}"
-_TAR_HEADERS: dict[str, str | None] = {
-    "content-disposition": "attachment;.*",
-    "etag": f'W/"{_TAR_FILE}.x-tar.*',
-    "content-type": "application/x-tar.*",
-}
-TAR = [
-    Clause(f"/ipfs/{_TAR_FILE}?format=tar", headers=_TAR_HEADERS, members=(_TAR_FILE,)),
-    Clause(f"/ipfs/{_TAR_FILE}", {"accept": "application/x-tar"}, headers=_TAR_HEADERS,
-           members=(_TAR_FILE,)),
-    Clause("/ipfs/{listing}?format=tar", members=("{listing}/ą/ę/file-źł.txt",)),
-    Clause(
-        f"/ipfs/{{listing}}?filename={_UTF8_NAME}.tar&format=tar",
-        headers={"content-disposition": re.escape(
-            f"attachment; filename=\"test____.tar\"; filename*=UTF-8''{_UTF8_NAME}.tar")},
-    ),
-    Clause("/ipfs/{outside}?format=tar",
-           holds=("relative UnixFS paths outside the root are not allowed",)),
-    Clause("/ipfs/{inside}?format=tar", members=("{inside}/foobar/file",)),
-]  # fmt: skip
 
 
 def _both_ways(clause: Clause) -> list[Clause]:
@@ -390,5 +367,5 @@ EVERY = [
     *(found for clause in CARS for found in _both_ways(clause)),
     *CARS_BY_ACCEPT, *RAW, *ORDERS_RAW, *RECORDS,
     *LISTING, *CACHE, *NAMES_CACHE, *SYMLINKS, *RANGES, *CORS, *ORDERS,
-    *PATH_RAW, *PATH_IPNS, *TAR,
+    *PATH_RAW, *PATH_IPNS,
 ]  # fmt: skip

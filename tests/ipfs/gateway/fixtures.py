@@ -119,7 +119,6 @@ def load() -> Fixtures:
         _add_record(found, record)
     _add_century(found)
     _add_orders(found)
-    _add_tars(found)
     return found
 
 
@@ -153,11 +152,3 @@ def _add_orders(found: Fixtures) -> None:
         links = dagpb.encode(dagpb.PBNode((dagpb.Link(leaf.cid, f"{prefix}hello.txt", 6),)))
         for order in ("data-first", "links-first"):
             found.add_node(f"{name}-{order}", links, data, data_first=order == "data-first")
-
-
-def _add_tars(found: Fixtures) -> None:
-    """Add directories whose entries' names lead out of them, and only seem to."""
-    leaf = found.cid("hello")
-    for name, entry in (("outside", "../../file"), ("inside", "foobar/x/../file")):
-        links = dagpb.encode(dagpb.PBNode((dagpb.Link(leaf, entry, 11),)))
-        found.add_node(name, links, nodes.DIRECTORY)

@@ -49,7 +49,7 @@ QUESTIONS: list[tuple[str, dict[str, str]]] = [
     ("/ipfs/{absent}", {"cache-control": "only-if-cached"}),
     ("/ipfs/{hello}", {"cache-control": "only-if-cached"}),
     ("/ipfs/{root}", {"service-worker": "script"}),
-    ("/ipfs/{root}/sub?format=tar", {}),
+    ("/ipfs/{data}?format=dag-json", {}),
     ("/ipns/{name}/", {}), ("/ipns/{name}/hello.txt", {}), ("/ipns/{name}?format=raw", {}),
     ("/ipns/{name}?format=car&dag-scope=block", {}), ("/ipns/{name}?format=ipns-record", {}),
     ("/ipns/{name}/x?format=ipns-record", {}),
@@ -89,13 +89,11 @@ def compare(ours: Reply, theirs: Reply) -> None:
     if kind.startswith(CAR):
         assert car.read(io.BytesIO(ours.body)).roots == car.read(io.BytesIO(theirs.body)).roots
         assert ours.car() == theirs.car()
-    elif ours.status in {200, 206} and kind != "application/x-tar":
+    elif ours.status in {200, 206}:
         kept = [reply.headers.get("cache-control", "")[:15] for reply in (ours, theirs)]
         assert kept[0] == kept[1]
         if "DirIndex" not in ours.headers.get("etag", ""):
             assert ours.body == theirs.body
-    elif kind == "application/x-tar":
-        assert len(ours.body) == len(theirs.body)
 
 
 @pytest.mark.parametrize(("path", "headers"), QUESTIONS)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import io
-import tarfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,7 +11,7 @@ from hypothesis import strategies as st
 from tests.ipfs.gateway.asking import LONG
 
 from dpip.ipfs.blockstore import Location, MemoryBlockstore
-from dpip.ipfs.cid import CID, DAG_CBOR
+from dpip.ipfs.cid import CID, DAG_CBOR, DAG_JSON
 from dpip.ipfs.codecs import dagcbor
 from dpip.ipfs.codecs.dagpb import Link, PBNode, encode
 from dpip.ipfs.gateway import sniff
@@ -140,10 +138,9 @@ def test_data_page_is_escaped_and_limited(world: World) -> None:
     assert len(page) < 3_000_000
 
 
-def test_data_blocks_are_converted_on_request(world: World) -> None:
+def test_data_blocks_are_not_converted(world: World) -> None:
     assert world.ask("/ipfs/{data}").headers["content-type"] == "application/vnd.ipld.dag-cbor"
-    reply = world.ask("/ipfs/{data}?format=dag-json")
-    assert reply.body.decode() == f'{{"n":1,"file":{{"/":"{world.cids["hello"]}"}}}}'
+    assert world.ask("/ipfs/{data}?format=dag-json").status == 406
     assert world.ask("/ipfs/{data}/n").status == 501
     assert world.ask("/ipfs/{hello}?format=dag-json").status == 406
 
@@ -157,7 +154,8 @@ def test_data_blocks_are_converted_on_request(world: World) -> None:
         ("/ipfs/nope", 400),
         ("/ipfs/", 400),
         ("/ipfs/{root}/../..", 400),
-        ("/ipns/not.a.key", 500),
+        ("/ipns/not.a.key", 400),
+        ("/ipns/nokey", 500),
         ("/ipfs/{root}?format=car;x", 301),
         ("/ipfs/{hello}?uri=http://x", 400),
     ],
@@ -207,35 +205,14 @@ def test_circular_ipns_names(world: World) -> None:
     assert world.ask("/ipns/{name}/").status == 400
 
 
-def tar(world: World, path: str) -> list[tuple[str, int, bytes]]:
-    with tarfile.open(fileobj=io.BytesIO(world.ask(path + "?format=tar").body)) as archive:
-        return [(m.name, m.size, m.type) for m in archive]
+def test_tar_is_refused(world: World) -> None:
+    assert world.ask("/ipfs/{hello}?format=tar").status == 400
 
 
-def test_tar(world: World) -> None:
-    cids = world.cids
-    assert tar(world, "/ipfs/{hello}") == [(cids["hello"], 11, b"0")]
-    assert tar(world, "/ipfs/{root}/sub") == [
-        (cids["sub"], 0, b"5"),
-        (cids["sub"] + "/copy.txt", 11, b"0"),
-        (cids["sub"] + "/hello.txt", 11, b"0"),
-        (cids["sub"] + "/long", 5000, b"0"),
-    ]
-    reply = world.ask("/ipfs/{sub}", accept="application/x-tar")
-    assert reply.headers["etag"] == f'W/"{cids["sub"]}.x-tar"'
-    assert reply.headers["content-type"] == "application/x-tar"
-    assert world.ask("/ipfs/{data}?format=tar").status == 400
-
-
-@pytest.mark.parametrize(("name", "allowed"), [("../x", False), ("a/../b", True), ("/etc/x", True)])
-def test_tar_rejects_paths_outside_its_root(world: World, name: str, allowed: bool) -> None:
-    leaf, _ = world.add(b"evil")
-    cid, _ = world.block(encode(PBNode((Link(leaf, name, 4),), DIRECTORY)), 0x70)
-    body = world.ask(f"/ipfs/{cid}?format=tar").body
-    assert (b"outside the root are not allowed" in body) is not allowed
-    if allowed:
-        with tarfile.open(fileobj=io.BytesIO(body)) as archive:
-            assert all(member.name.startswith(str(cid)) for member in archive)
+def test_dag_json_can_be_downloaded(world: World) -> None:
+    cid, _ = world.block(b"{}", DAG_JSON)
+    for query, kind in (("", "inline;"), ("?download=true", "attachment;")):
+        assert world.ask(f"/ipfs/{cid}{query}").headers["content-disposition"].startswith(kind)
 
 
 class OnDisk(MemoryBlockstore):
@@ -282,6 +259,9 @@ def test_any_range_header_is_parsed_or_rejected(text: str, size: int) -> None:
 @pytest.mark.parametrize(
     ("start", "expected"),
     [
+        (b'{"a": [1]}', "application/json"),
+        (b'[{"a": "'.ljust(512), "application/json"),
+        (b"[section]", "text/plain; charset=utf-8"),
         (b"plain", "text/plain; charset=utf-8"),
         (b"", "text/plain; charset=utf-8"),
         (b"\x00\x01", "application/octet-stream"),

@@ -30,9 +30,6 @@ PIECE = 256 * 1024
 """Small pieces are joined to this size, in bytes, before they are sent."""
 IMMUTABLE = "public, max-age=29030400, immutable"
 SHARED_HEADERS = {
-    # Anybody can publish content. The sandbox gives its scripts a separate origin, so that they
-    # cannot access other services on this host. Never add allow-same-origin.
-    "content-security-policy": "sandbox allow-scripts allow-downloads",
     "access-control-allow-origin": "*",
     "access-control-allow-methods": "GET, HEAD, OPTIONS",
     "access-control-allow-headers": "Content-Type, Range, User-Agent, X-Requested-With",

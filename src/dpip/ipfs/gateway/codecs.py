@@ -1,9 +1,7 @@
-"""Responses with data blocks: JSON, CBOR, DAG-JSON and DAG-CBOR, converted if requested."""
+"""Responses with data blocks: JSON, CBOR, DAG-JSON and DAG-CBOR. They are never converted."""
 
 from __future__ import annotations
 
-import base64
-import json
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
@@ -52,17 +50,19 @@ def data(
     if not target.format.media_type and "text/html" in target.request.header("accept"):
         return _page(source, target, cid, headers)
     media_type = target.format.media_type or _OWN[cid.codec]
+    if media_type != _OWN[cid.codec] and _SAME.get(media_type) != cid.codec:
+        message = f"{cid.codec_name} cannot be converted to other formats"
+        return error_response(HTTPStatus.NOT_ACCEPTABLE, message)
     short = media_type.rpartition("/")[2].rpartition(".")[2]
     headers["etag"] = f'"{cid}.{short}"'
     if etag_matches(target.request.header("if-none-match"), headers["etag"]):
         return not_modified(headers)
     block = dag.get(source.store, cid)
-    if media_type != _OWN[cid.codec] and _SAME.get(media_type) != cid.codec:
-        block = _converted(cid, block, media_type)
+    is_download = "cbor" in short or target.request.query.get("download") == "true"
     filename = target.request.query.get("filename") or f"{cid}.{short.removeprefix('dag-')}"
     headers |= {
         "content-type": media_type,
-        "content-disposition": disposition("attachment" if "cbor" in short else "inline", filename),
+        "content-disposition": disposition("attachment" if is_download else "inline", filename),
         "x-content-type-options": "nosniff",
         "accept-ranges": "bytes",
     }
@@ -90,14 +90,9 @@ def _page(
         return not_modified(headers)
     value = _value(cid, dag.get(source.store, cid))
     headers |= {"content-type": "text/html", "x-content-type-options": "nosniff"}
-    return GatewayResponse(HTTPStatus.OK, headers, html_pages.data_page(cid, value))
-
-
-def _converted(cid: CID, block: bytes, media_type: str) -> bytes:
-    value = _value(cid, block)
-    if media_type.endswith("cbor"):
-        return dagcbor.encode(value)
-    return json.dumps(_plain(value), ensure_ascii=False, separators=(",", ":")).encode()
+    return GatewayResponse(
+        HTTPStatus.OK, headers, html_pages.data_page(cid, value, target.request.subdomain)
+    )
 
 
 def _value(cid: CID, block: bytes) -> Any:
@@ -107,15 +102,3 @@ def _value(cid: CID, block: bytes) -> Any:
     if cid.codec in {CBOR, DAG_CBOR}:
         return dagcbor.decode(block)
     raise InvalidBlock(f"cannot read {cid.codec_name}")
-
-
-def _plain(value: Any) -> Any:
-    if isinstance(value, CID):
-        return {"/": str(value)}
-    if isinstance(value, bytes):
-        return {"/": {"bytes": base64.b64encode(value).decode().rstrip("=")}}
-    if isinstance(value, dict):
-        return {key: _plain(child) for key, child in value.items()}
-    if isinstance(value, list):
-        return [_plain(child) for child in value]
-    return value

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING
 
 from ..cid import CID, inline
 from ..errors import InvalidCid, IpfsError
+from ..names.dnslink import is_domain
 from ..names.keys import parse_name
 from ..unixfs import dag
-from . import tar, trustless, unixfs
+from . import trustless, unixfs
 from .answer import GatewayResponse, error_response, redirect, response_for_error
 from .content import ContentRequest, ContentSource, resolve_names
 from .formats import (
@@ -21,16 +22,19 @@ from .formats import (
     FORMATS,
     IPNS_RECORD,
     RAW,
-    TAR,
     ResponseFormat,
     content_location,
     negotiate,
 )
 from .request import ContentPath, quote_path
+from .subdomains import GATEWAY_HOST, Subdomain
 
 if TYPE_CHECKING:
     from .request import GatewayRequest
 
+SANDBOX = "sandbox allow-scripts allow-downloads"
+"""Anybody can publish content. On the path gateway, this gives its scripts a separate origin, so
+that they cannot access other services on this host. Never add allow-same-origin."""
 _NOT_NORMALIZED = re.compile(r"//|/\.{1,2}(/|$)")
 _BARE_ROOT = re.compile(r"/ip[fn]s/[^/]+")
 
@@ -38,14 +42,50 @@ _BARE_ROOT = re.compile(r"/ip[fn]s/[^/]+")
 def answer(source: ContentSource, request: GatewayRequest) -> GatewayResponse:
     """Return the response to a GET or HEAD request. Errors of content become error responses."""
     try:
-        return _redirects(request) or _answer(source, request, ContentPath.parse(request.path))
+        found = (
+            _to_subdomain(request)
+            or _redirects(request)
+            or _answer(source, request, ContentPath.parse(request.path))
+        )
     except IpfsError as error:
-        return response_for_error(error)
+        found = response_for_error(error)
+    subdomain = request.subdomain
+    if subdomain is None:
+        found.headers["content-security-policy"] = SANDBOX
+        return found
+    for name in ("location", "content-location"):
+        if found.headers.get(name, "").startswith("/"):
+            found.headers[name] = subdomain.link(found.headers[name])
+    return found
+
+
+def _to_subdomain(request: GatewayRequest) -> GatewayResponse | None:
+    """Redirect browsers on localhost, and other spellings of a subdomain, to the canonical one.
+
+    Other clients stay on the path gateway: many systems cannot resolve names below localhost.
+    """
+    current, host = request.subdomain, request.header("host")
+    _, namespace, root, rest = (*request.raw_path.split("/", 3), "", "", "")[:4]
+    if current is not None:
+        wanted = current if is_domain(root) else Subdomain.of(namespace, root, current.gateway)
+    elif request.header("sec-fetch-mode") == "navigate" and GATEWAY_HOST.fullmatch(host):
+        try:
+            wanted = Subdomain.of(namespace, root, host)
+        except InvalidCid:
+            return None
+    else:
+        return None
+    if wanted == current:
+        return None
+    query = f"?{request.raw_query}" if request.raw_query else ""
+    found = redirect(HTTPStatus.MOVED_PERMANENTLY, f"{request.scheme}://{wanted}/{rest}{query}")
+    found.headers["vary"] = "Sec-Fetch-Mode"
+    return found
 
 
 def _redirects(request: GatewayRequest) -> GatewayResponse | None:
     """Return the response if the URL and headers alone decide it, otherwise None."""
-    if request.query.get("uri"):
+    if request.query.get("uri") and request.subdomain is None:
         return _protocol_handler(request.query["uri"])
     normalized = _normalized_path(request.raw_path)
     if normalized is not None:
@@ -140,8 +180,6 @@ def _by_format(
             return trustless.block(source, target)
         case media_type if media_type == CAR:
             return trustless.archive(source, target)
-        case media_type if media_type == TAR:
-            return tar.tree(source, target)
     return error_response(HTTPStatus.BAD_REQUEST, f"unsupported format {chosen.media_type!r}")
 
 

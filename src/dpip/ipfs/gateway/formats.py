@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 RAW = "application/vnd.ipld.raw"
 CAR = "application/vnd.ipld.car"
 TAR = "application/x-tar"
+"""Recognized only to be refused: a client must not take a file for a tar of it."""
 IPNS_RECORD = "application/vnd.ipfs.ipns-record"
 FORMATS = {
     "raw": RAW,

@@ -14,9 +14,10 @@ if TYPE_CHECKING:
 
     from ..codecs.dagpb import Link
     from .request import ContentPath
+    from .subdomains import Subdomain
 
 
-VERSION = "1"
+VERSION = "2"
 """Part of the ETag: change it when the pages change."""
 _BATCH = 500
 
@@ -42,17 +43,23 @@ td:last-child {{ text-align: right; white-space: nowrap }}
 
 
 def directory_page(
-    path: ContentPath, url_path: str, cid: CID, links: Iterable[Link]
+    path: ContentPath,
+    url_path: str,
+    cid: CID,
+    links: Iterable[Link],
+    subdomain: Subdomain | None = None,
 ) -> Iterator[bytes]:
     """Yield the HTML page of a directory. `url_path` is decoded and ends with a slash."""
-    head = _HEAD.format(title=_text(str(path)), breadcrumbs=_breadcrumbs(path), cid=cid)
+    gateway = f"//{subdomain.gateway}" if subdomain else ""
+    url_path = subdomain.link(url_path) if subdomain else url_path
+    head = _HEAD.format(title=_text(str(path)), breadcrumbs=_breadcrumbs(path, gateway), cid=cid)
     rows = [head]
     if path.segments:
         rows.append(
             f'<tr><td><a href="{_href(url_path + "..")}">..</a></td><td></td><td></td></tr>\n'
         )
     for link in links:
-        rows.append(_row(url_path, link))
+        rows.append(_row(url_path, link, gateway))
         if len(rows) == _BATCH:
             yield "".join(rows).encode()
             rows = []
@@ -61,23 +68,23 @@ def directory_page(
 
 
 # The file name is encoded twice, because Kubo does so and clients parse these pages.
-def _row(url_path: str, link: Link) -> str:
+def _row(url_path: str, link: Link, gateway: str) -> str:
     cid = str(link.cid)
     short = f"{cid[:4]}…{cid[-4:]}"
     return (
         f'<tr><td><a href="{_href(url_path + link.name)}">{_text(link.name)}</a></td>'
         f'<td><a class="ipfs-hash" translate="no" '
-        f'href="/ipfs/{cid}?filename={_href(quote_path(link.name, ""))}">{short}</a></td>'
+        f'href="{gateway}/ipfs/{cid}?filename={_href(quote_path(link.name, ""))}">{short}</a></td>'
         f"<td>{_amount(link.tsize)}</td></tr>\n"
     )
 
 
-def _breadcrumbs(path: ContentPath) -> str:
+def _breadcrumbs(path: ContentPath, gateway: str) -> str:
     parts = (path.root, *path.segments)
     links = []
     for count, part in enumerate(parts, 1):
         target = "/".join(("", path.namespace, *parts[:count]))
-        links.append(f'/<a href="{_href(target)}">{_text(part)}</a>')
+        links.append(f'/<a href="{gateway}{_href(target)}">{_text(part)}</a>')
     return f"/{path.namespace}{''.join(links)}"
 
 
@@ -116,9 +123,7 @@ dl {{ margin: 0 0 0 1rem }} dt {{ float: left; clear: left; margin-right: .7rem;
 <body>
 <h1>{codec}</h1>
 <p>CID: <code translate="no">{cid}</code></p>
-<p>Download: <a href="?format=raw" rel="nofollow">raw block</a>,
-<a href="?format=dag-json" rel="nofollow">DAG-JSON</a>,
-<a href="?format=dag-cbor" rel="nofollow">DAG-CBOR</a></p>
+<p>Download: <a href="?format=raw" rel="nofollow">raw block</a></p>
 <section translate="no">
 {value}
 </section>
@@ -127,16 +132,17 @@ dl {{ margin: 0 0 0 1rem }} dt {{ float: left; clear: left; margin-right: .7rem;
 """
 
 
-def data_page(cid: CID, value: Any) -> bytes:
+def data_page(cid: CID, value: Any, subdomain: Subdomain | None = None) -> bytes:
     """Return the HTML page of a data block, with its links as HTML links."""
-    text = "".join(_HtmlWriter().write(value))
+    text = "".join(_HtmlWriter(f"//{subdomain.gateway}" if subdomain else "").write(value))
     return _PAGE.format(codec=cid.codec_name, cid=cid, value=text).encode("utf-8", "replace")
 
 
 class _HtmlWriter:
     """Writes values as HTML, up to `MAX_VALUES`."""
 
-    def __init__(self) -> None:
+    def __init__(self, gateway: str) -> None:
+        self._gateway = gateway
         self._left = MAX_VALUES
 
     def write(self, value: Any) -> Iterator[str]:
@@ -150,7 +156,8 @@ class _HtmlWriter:
         elif isinstance(value, list):
             yield from self._entries(enumerate(value))
         elif isinstance(value, CID):
-            yield f'<a class="ipfs-hash" href="/ipfs/{value}"><code>{value}</code></a>'
+            yield f'<a class="ipfs-hash" href="{self._gateway}/ipfs/{value}">'
+            yield f"<code>{value}</code></a>"
         elif isinstance(value, bytes):
             yield f"<code>0x{value[:256].hex()}{'…' if len(value) > 256 else ''}</code>"
         else:

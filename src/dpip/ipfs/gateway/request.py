@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ..errors import InvalidPath
+from .subdomains import Subdomain
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -25,10 +26,16 @@ class GatewayRequest:
     raw_query: str
     query: dict[str, str]
     headers: dict[str, str]
+    scheme: str = "http"
 
     @classmethod
     def parse(
-        cls, method: str, raw_path: bytes, query: bytes, headers: Iterable[tuple[bytes, bytes]]
+        cls,
+        method: str,
+        raw_path: bytes,
+        query: bytes,
+        headers: Iterable[tuple[bytes, bytes]],
+        scheme: str = "http",
     ) -> GatewayRequest:
         """Parse the values of an ASGI scope. Header names must be in lower case."""
         text, raw_query = raw_path.decode("latin-1"), query.decode("latin-1")
@@ -38,7 +45,12 @@ class GatewayRequest:
             name, value = raw_name.decode("latin-1"), raw_value.decode("latin-1")
             merged[name] = f"{merged[name]}, {value}" if name in merged else value
         path = urllib.parse.unquote(text, errors="surrogateescape")
-        return cls(method, path, text, raw_query, dict(reversed(pairs)), merged)
+        return cls(method, path, text, raw_query, dict(reversed(pairs)), merged, scheme)
+
+    @property
+    def subdomain(self) -> Subdomain | None:
+        """The subdomain in the Host header. The server has then put its prefix before `path`."""
+        return Subdomain.parse(self.header("host"))
 
     def header(self, name: str) -> str:
         """Return a header, or an empty string. Repeated headers are joined by commas."""

@@ -36,6 +36,7 @@ MAX_CACHED_BODY = 256 * 1024
 PIECE = 1 << 20
 _VARYING = frozenset({
     b"accept", b"cache-control", b"if-none-match", b"if-range", b"range", b"service-worker",
+    b"host", b"sec-fetch-mode",
 })  # fmt: skip
 """Request headers that influence the response."""
 _SHARED = [(name.encode(), value.encode()) for name, value in SHARED_HEADERS.items()]
@@ -85,7 +86,11 @@ class GatewayApplication:
             await _refuse_method(scope, send)
             return
         request = GatewayRequest.parse(
-            scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]
+            scope["method"],
+            scope["raw_path"],
+            scope["query_string"],
+            scope["headers"],
+            scope.get("scheme", "http"),
         )
         found = await asyncio.to_thread(answer, self._source, request)
         if isinstance(found.body, bytes) and len(found.body) <= MAX_CACHED_BODY:

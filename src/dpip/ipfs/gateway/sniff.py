@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import mimetypes
+import re
 
 SNIFFED = 512
 """Number of bytes that are needed to detect the type."""
@@ -27,6 +29,7 @@ _MAGIC = (
     (b"OggS", "application/ogg"),
     (b"ID3", "audio/mpeg"),
 )
+_JSON_START = re.compile(rb'[\s\[]*\{\s*"[^"]*"\s*:')
 _BINARY = bytes(set(range(32)) - set(b"\t\n\f\r\x1b"))
 
 
@@ -54,7 +57,16 @@ def by_content(start: bytes) -> str:
         return "image/svg+xml"
     if head.startswith(b"<?xml"):
         return "image/svg+xml" if b"<svg" in head else "text/xml; charset=utf-8"
-    return "text/plain; charset=utf-8"
+    return "application/json" if _is_json(start) else "text/plain; charset=utf-8"
+
+
+def _is_json(start: bytes) -> bool:
+    if len(start) >= SNIFFED:
+        return _JSON_START.match(start) is not None
+    try:
+        return isinstance(json.loads(start), dict | list)
+    except ValueError:
+        return False
 
 
 def _is_text(start: bytes) -> bool:

@@ -189,5 +189,7 @@ def _listing(
     if target.request.method == "HEAD":
         return GatewayResponse(HTTPStatus.OK, headers)
     links = dag.entries(source.store, entry)
-    page = html_pages.directory_page(target.path, target.request.path, cid, links)
+    page = html_pages.directory_page(
+        target.path, target.request.path, cid, links, target.request.subdomain
+    )
     return GatewayResponse(HTTPStatus.OK, headers, buffered(page))

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from ..codecs import dagcbor
 from ..codecs.protobuf import blob, fields, number
 from ..errors import InvalidBlock, InvalidKey, InvalidRecord
-from .keys import PublicKey
+from .keys import PublicKey, RsaKey, parse_public_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -140,12 +140,12 @@ def _message(raw: bytes) -> dict[int, int | bytes]:
         raise InvalidRecord(f"not an IPNS record: {error}") from None
 
 
-def _key(message: dict[int, int | bytes], name: CID) -> PublicKey:
+def _key(message: dict[int, int | bytes], name: CID) -> PublicKey | RsaKey:
     """Return the public key of a name. Keys that are too long for a name are inside the record."""
     embedded = message.get(7)
     try:
         if isinstance(embedded, bytes) and embedded:
-            key = PublicKey.from_protobuf(embedded)
+            key = parse_public_key(embedded)
             if key.name.multihash != name.multihash:
                 raise InvalidRecord("the key in the IPNS record does not match the name")
             return key

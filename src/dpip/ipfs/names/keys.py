@@ -1,4 +1,4 @@
-"""Ed25519 keys and their IPNS names.
+"""Ed25519 keys and their IPNS names. RSA keys are supported only for verifying records.
 
 A libp2p key is a protobuf message with key type (1) and data (2). Ed25519 is type 1; the data of a
 private key is the seed and the public key. An IPNS name is the CIDv1 (libp2p-key, identity hash) of
@@ -18,8 +18,10 @@ from ..multibase import decode_base58
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 
-ED25519 = 1
+RSA, ED25519 = 0, 1
+RSA_BITS = range(2048, 8193)
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +63,44 @@ class PublicKey:
         except (InvalidSignature, ValueError):
             return False
         return True
+
+
+@dataclass(frozen=True, slots=True)
+class RsaKey:
+    """An RSA public key, as older IPFS nodes have. Its IPNS name is the hash of its message."""
+
+    name: CID
+    key: RSAPublicKey
+
+    def verifies(self, signature: bytes, message: bytes) -> bool:
+        """Return whether this key made the signature of the message."""
+        from cryptography.exceptions import InvalidSignature
+        from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
+        from cryptography.hazmat.primitives.hashes import SHA256
+
+        try:
+            self.key.verify(signature, message, PKCS1v15(), SHA256())
+        except InvalidSignature:
+            return False
+        return True
+
+
+def parse_public_key(message: bytes) -> PublicKey | RsaKey:
+    """Parse a libp2p PublicKey message. Raises InvalidKey."""
+    kind, data = _key_fields(message)
+    if kind != RSA:
+        return PublicKey.from_protobuf(message)
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+    from cryptography.hazmat.primitives.serialization import load_der_public_key
+
+    try:
+        key = load_der_public_key(data)
+    except (ValueError, UnsupportedAlgorithm):
+        raise InvalidKey("cannot read the RSA key") from None
+    if not isinstance(key, RSAPublicKey) or key.key_size not in RSA_BITS:
+        raise InvalidKey(f"expected an RSA key of {RSA_BITS[0]} to {RSA_BITS[-1]} bits")
+    return RsaKey(CID.of(message, LIBP2P_KEY), key)
 
 
 class PrivateKey:
@@ -151,7 +191,7 @@ def parse_name(text: str) -> CID:
     return found
 
 
-def _key_data(message: bytes, length: int) -> bytes:
+def _key_fields(message: bytes) -> tuple[object, bytes]:
     kind, data = None, b""
     try:
         for field, _, value in fields(message):
@@ -161,6 +201,11 @@ def _key_data(message: bytes, length: int) -> bytes:
                 data = value
     except InvalidBlock as error:
         raise InvalidKey(f"not a libp2p key: {error}") from None
+    return kind, data
+
+
+def _key_data(message: bytes, length: int) -> bytes:
+    kind, data = _key_fields(message)
     if kind != ED25519:
         raise InvalidKey("only Ed25519 keys are supported")
     if len(data) != length:

@@ -11,6 +11,9 @@ too. Three checks, in this order:
    or the owner's session, and allowed nodes that sign. For all others such packages do not exist.
    Applications ask `Readers` about it.
 
+Hosts of the subdomain gateway, `<cid>.ipfs.localhost`, run anybody's scripts. Their requests reach
+only the content that the host names, and always count as those of another site.
+
 Nothing here grants the right to change anything: uploads need a token, and settings, routes and
 mirrors are changed by whoever may write the home's files.
 """
@@ -22,6 +25,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.errors import DpipError, UsageError
+from dpip.ipfs.gateway.subdomains import Subdomain
 from dpip.simple.server.asgi import header, send_error
 
 if TYPE_CHECKING:
@@ -60,13 +64,14 @@ class AccessControl:
         public = urlsplit(settings.public_url)
         self._public_origin = public.netloc.lower()
         named = {settings.host, public.hostname or "", *settings.allowed_hosts}
+        named = {name for name in named if Subdomain.parse(name) is None}
         self._hosts = {"localhost", *(name.strip("[]").lower() for name in named if name)}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request, or refuse it."""
         host = header(scope, b"host")
         if host is not None and not self._is_ours(host, scope):
-            await send_error(send, HostNotAllowed(f"this node is not {host[:200]!r}"), status=421)
+            await self._other_host(host, scope, receive, send)
             return
         cross_site = self._is_cross_site(scope, host or "")
         if cross_site and scope["method"] not in _SAFE_METHODS:
@@ -74,6 +79,16 @@ class AccessControl:
             await send_error(send, refused, status=403)
             return
         scope[CROSS_SITE] = cross_site
+        await self._application(scope, receive, send)
+
+    async def _other_host(self, host: str, scope: Scope, receive: Receive, send: Send) -> None:
+        subdomain = Subdomain.parse(host)
+        if subdomain is None:
+            await send_error(send, HostNotAllowed(f"this node is not {host[:200]!r}"), status=421)
+            return
+        scope["path"] = subdomain.prefix + scope["path"]
+        scope["raw_path"] = subdomain.prefix.encode() + scope["raw_path"]
+        scope[CROSS_SITE] = True
         await self._application(scope, receive, send)
 
     def _is_ours(self, host: str, scope: Scope) -> bool:

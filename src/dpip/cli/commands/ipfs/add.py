@@ -46,7 +46,7 @@ def declare(actions: Actions) -> None:
         type=boolean,
         nargs="?",
         const=True,
-        metavar="BOOL",
+        metavar="=BOOL",
         help="Store file data in raw blocks",
     )
     parser.add_argument(
@@ -58,7 +58,7 @@ def declare(actions: Actions) -> None:
         nargs="?",
         const=True,
         default=True,
-        metavar="BOOL",
+        metavar="=BOOL",
         help="Pin what is added (default: true)",
     )
     parser.add_argument("--pin-name", default="", metavar="NAME", help="Name of the pin")

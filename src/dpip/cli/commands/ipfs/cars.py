@@ -38,7 +38,7 @@ def declare(actions: Actions) -> None:
         nargs="?",
         const=True,
         default=True,
-        metavar="BOOL",
+        metavar="=BOOL",
         help="Pin the roots (default: true)",
     )
     parser = action(cars, "export", export, "Export IPFS content with everything that it links to")

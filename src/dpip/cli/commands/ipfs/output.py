@@ -68,10 +68,13 @@ def resolve_path(store: Blockstore, path: str) -> CID:
 
     from dpip.ipfs.gateway.content import ContentSource, resolve_names
     from dpip.ipfs.gateway.request import ContentPath
+    from dpip.ipfs.names.dnslink import DnsLinks
     from dpip.ipfs.unixfs import dag
     from dpip.node import ipfs_content
 
     full = path if path.startswith("/") else f"/ipfs/{path}"
-    source = ContentSource(store, ipfs_content.records(home_settings()), time.time_ns)
+    config = home_settings()
+    dns = None if config.offline else DnsLinks(config.dnslink_servers)
+    source = ContentSource(store, ipfs_content.records(config), time.time_ns, dns)
     root, segments, _ = resolve_names(source, ContentPath.parse(full))
     return dag.resolve(store, root, segments).cid
