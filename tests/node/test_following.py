@@ -99,6 +99,20 @@ def test_follower_gets_all_of_upstream_with_and_without_the_publisher(
             assert get(f"{follower.url}/files/{file.sha256}/{file.filename}") == file.content
 
 
+def test_outage_of_upstream_leaves_what_can_be_installed(
+    upstream: FixtureIndex, head: Any, tmp_path: Path
+) -> None:
+    with node(tmp_path / "mirror") as publisher:
+        follow(tmp_path / "home", f"{head['name']}@{publisher.url}")
+        with node(tmp_path / "home", DPIP_PAGE_MAX_AGE="0") as follower:
+            get(f"{follower.simple}demo/")
+            get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}")
+            upstream.switches.status = 503
+            assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
+    with node(tmp_path / "home", DPIP_PAGE_MAX_AGE="0") as follower:
+        assert offered(f"{follower.simple}demo/") == [OLD]
+
+
 def test_conflict_is_found_by_verify_and_refused_by_followers(
     upstream: FixtureIndex, head: Any, tmp_path: Path
 ) -> None:
@@ -112,7 +126,7 @@ def test_conflict_is_found_by_verify_and_refused_by_followers(
         upstream.projects["demo"] = [FORGED, NEW]
         report = ask(home, "verify", "--index", index, code=1)
         assert [one["kind"] for one in report["differences"]] == ["extra", "different"]
-        follow(home, index)
+        run(home, "index", "use", index)
         with node(home) as follower:
             assert offered(f"{follower.simple}demo/") == [OLD, NEW]
         assert f"refused: {LISTED.filename}: hash mismatch" in run(home, "index", "list")

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.gateway.client import GatewayBlockstore
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.protocols import FileFetcher, PageFetcher
+    from dpip.mirror.published.merged import MergedFiles
     from dpip.mirror.published.subscribed import PublishedIndex
     from dpip.peers.downloads.peer_blocks import PeerBlockstore
     from dpip.settings import Settings
@@ -48,6 +49,8 @@ class FollowedIndexes:
     peer_blocks: PeerBlockstore | None = None
     roots: dict[str, CID] = field(default_factory=dict)
     """The last known root of each index, by its name."""
+    publishers: list[MergedFiles] = field(default_factory=list)
+    """The files of the indexes that `before` has merged with upstream."""
 
     def before(
         self, pages: PageFetcher, files: FileFetcher, catalog: Catalog
@@ -70,13 +73,17 @@ class FollowedIndexes:
             timeout = merged.PublisherTimeout()
             pages = merged.MergedPages(index, pages, saved, catalog, timeout)
             files = merged.MergedFiles(index, files, saved, timeout)
+            self.publishers.append(files)
         return pages, files
 
     async def refresh(self) -> None:
         """Search for new heads once."""
         from dpip.node.background.refresh_heads import refresh
 
-        await asyncio.to_thread(refresh, self.settings)
+        search = asyncio.create_task(asyncio.to_thread(refresh, self.settings))
+        for index in self.indexes:
+            index.first_search = index.first_search or search
+        await search
 
     async def compare(self, doubt: Doubt) -> None:
         """Call `doubt` with each project that a new head has changed since the last call."""

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.connections import Dial
+    from dpip.mirror.catalog.catalog import FileRecord
     from dpip.mirror.pages.available import PeerFiles
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.node.followed_indexes import Urls
@@ -146,6 +147,13 @@ class Index:
         pages, files = self.following.before(self.filtered, self.upstream, self._stored.catalog)
         return pages, FilesByProject(files, self._index_of)
 
+    async def _remote_files(self, record: FileRecord) -> set[str]:
+        """Return the hashes that peers and publishers have of the project of a file."""
+        found = set(await self._peer_files(record)) if self._peer_files else set()
+        for publisher in self.following.publishers:
+            found |= await publisher.available(record.project, self._stored.catalog)
+        return found
+
     def _index_of(self, project: str) -> ConfiguredUpstream | None:
         return self._routed.get(self.routes().source_of(project))
 
@@ -159,7 +167,8 @@ class Index:
         policy = FreshnessPolicy(
             max_age=settings.page_max_age, first_delay=FIRST_PAUSE, offline=settings.offline
         )
-        upstream, source_pages, peers = self.upstream, self._default, self._peer_files
+        upstream, source_pages = self.upstream, self._default
+        peers: PeerFiles | None = self._remote_files
         if source != DEFAULT_SOURCE:
             upstream = ConfiguredUpstream(replace(settings, index_url=source))
             source_pages, peers = upstream, None

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import json
 import sys
+from contextlib import closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -100,10 +101,14 @@ def _drop(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, lis
 
 def _save(config: settings.Settings, followed: list[str]) -> tuple[Any, list[str]]:
     from dpip.cli.commands.config import change
+    from dpip.mirror.catalog.catalog import Catalog
     from dpip.node.process import read_record
 
     # An empty list is written, too: without the setting, a default index would come back.
     change(config.home, "index", ",".join(followed))
+    if tuple(followed) != config.index and (path := config.home / "catalog.sqlite3").exists():
+        with closing(Catalog(path)) as catalog:
+            catalog.expire_all_pages().result()
     if read_record(config.home) is not None:
         sys.stderr.write("hint: restart the node to apply this: dpip node stop; dpip node start\n")
     return followed, followed

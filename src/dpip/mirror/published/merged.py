@@ -181,6 +181,9 @@ class MergedPages:
                 raise
             fetched = Fetched(Project(name), Validators())
             if isinstance(error, UpstreamUnavailable):
+                if _upstream_validators(known, listing) is not None:
+                    # The stored page has this listing, and is served as in any outage.
+                    raise
                 stored = await asyncio.to_thread(self._available, name, listing)
                 fetched = Fetched(stored, Validators(), listing.refused, stale=True)
         return await self._merged(name, listing, fetched)
@@ -318,6 +321,18 @@ class MergedFiles(FilesByUrl):
                         raise
                     stream = await enter(self._index.open_file(copy, offset=offset))
             yield stream
+
+    async def available(self, project: str, catalog: Catalog) -> set[str]:
+        """Return the hashes of a project's files that are not stored, if the publisher answers."""
+        listing = await asyncio.to_thread(self._saved.get, project)
+        urls = {f.sha256: f.url for f in listing.page.files if f.sha256} if listing else {}
+        missing = urls.keys() - await asyncio.to_thread(catalog.stored_keys, urls)
+        if missing:
+            with contextlib.suppress(DpipError):
+                async with self._timeout():
+                    await self._index.read_tail(urls[min(missing)], 1)
+                return missing
+        return set()
 
     def _is_first_try(self, url: str) -> bool:
         is_first = url not in self._tried

@@ -13,7 +13,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from itertools import islice
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import quote, unquote
 
 from msgspec import structs
@@ -47,6 +47,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 READ_AHEAD = 8
 """Blocks of a file that are fetched in parallel."""
+HEAD_TIMEOUT = 10.0
 MAX_PAGE = 64 * 2**20
 MAX_PROJECTS = 5_000_000
 SCHEME = "ipfs://"
@@ -85,6 +86,8 @@ class PublishedIndex:
         self.label = label
         self._store = store
         self._target = target
+        self.first_search: asyncio.Future[Any] | None = None
+        """The first search for a head. Without a head, requests for pages wait for it."""
         self._threads = ThreadPoolExecutor(2 * READ_AHEAD, thread_name_prefix="subscribed")
 
     async def aclose(self) -> None:
@@ -122,6 +125,9 @@ class PublishedIndex:
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a project's page from the current head."""
+        search = self.first_search
+        if search is not None and not search.done() and await self._run(self._target) is None:
+            await asyncio.wait([search], timeout=HEAD_TIMEOUT)
         return await self._run(lambda: self._page(name, known), missing=ProjectNotFound)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
