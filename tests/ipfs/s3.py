@@ -19,6 +19,11 @@ from tests import programs
 class S3Server:
     endpoint: str
     folder: Path
+    process: subprocess.Popen[bytes]
+
+    def stop(self) -> None:
+        self.process.kill()
+        self.process.wait()
 
     def bucket(self, name: str) -> str:
         """Create a bucket and return its URL."""
@@ -47,6 +52,6 @@ def s3_server(folder: Path) -> Iterator[S3Server]:
                 time.sleep(0.05)
             keys = {"AWS_ACCESS_KEY_ID": "tester", "AWS_SECRET_ACCESS_KEY": "password"}
             with mock.patch.dict(os.environ, keys):
-                yield S3Server(f"http://{address}", folder)
+                yield S3Server(f"http://{address}", folder, process)
         finally:
             process.kill()

@@ -9,7 +9,7 @@ from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStor
 from tests.ipfs.s3 import S3Server, s3_server
 
 from dpip.ipfs.bucket import BucketArchives, connect
-from dpip.ipfs.disk.archive_store import ArchiveStore
+from dpip.ipfs.disk.archive_store import ArchiveStore, RemoteStoreError
 from dpip.ipfs.errors import InvalidArgument, Unavailable
 
 pytestmark = pytest.mark.process
@@ -53,6 +53,28 @@ def test_homes_adopt_only_shared_archives_and_the_last_deletes(url: str, tmp_pat
     assert [archive.read() for archive in second] == [DATA]
     second.delete(SHA256)
     assert not connect(url).list().collect()
+
+
+def test_missing_bucket_is_an_outage(server: S3Server, tmp_path: Path) -> None:
+    store = BucketArchives(tmp_path, server.bucket("moved"))
+    stored = put(store)
+    (server.folder / "moved").rename(tmp_path / "away")
+    with pytest.raises(RemoteStoreError):
+        stored.read()
+    assert store.find(SHA256) == stored
+
+
+def test_missing_credentials_are_an_outage(
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    put(BucketArchives(tmp_path, url))
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
+    monkeypatch.setenv("AWS_METADATA_ENDPOINT", "http://127.0.0.1:9")
+    [stored] = store = BucketArchives(tmp_path, url)
+    with pytest.raises(RemoteStoreError):
+        stored.read()
+    assert list(store) == [stored]
 
 
 def test_forged_object_is_not_adopted(url: str, tmp_path: Path) -> None:

@@ -21,7 +21,9 @@ def download(url: str, file: Archive) -> bytes:
     return get(f"{url}/files/{file.sha256}/{file.filename}")
 
 
-def test_homes_share_public_archives(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_homes_share_public_archives(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     demo, secret = wheel("demo", "1.0", size=1_500_000), wheel("secret", "1.0")
     mirror, home = tmp_path / "mirror", tmp_path / "home"
     with s3_server(tmp_path / "s3") as server, FixtureIndex() as index, FixtureIndex() as company:
@@ -51,10 +53,12 @@ def test_homes_share_public_archives(tmp_path: Path, monkeypatch: pytest.MonkeyP
         connect(url).delete(f"{demo.sha256}/archive")
         assert "missing: demo" in run(mirror, "mirror", "verify", "--repair", code=1)
         run(mirror, "mirror", "sync")
+
+        # Without the server there are errors, but no reason to discard archives.
+        server.stop()
+        for command in (["fsck"], ["mirror", "verify"]):
+            output = run(mirror, *command, "--repair", "--json", code=1)
+            assert "object-store-unavailable" in output + capsys.readouterr().err
+        assert ask(mirror, "mirror", "status")["stored"] == 1
     for folder in (mirror / "archives", mirror / "blocks", home / "archives"):
         assert sum(path.stat().st_size for path in folder.rglob("*")) < len(demo.content) / 2
-    # The server is gone: that is an error, not a reason to discard archives.
-    run(mirror, "fsck", "--repair", code=1)
-    run(mirror, "mirror", "verify", "--repair", code=1)
-    run(mirror, "mirror", "verify", "--quick")
-    assert ask(mirror, "mirror", "status")["stored"] == 1

@@ -176,6 +176,10 @@ class BucketArchives:
                     raise FileNotFoundError
                 return bytes(response.bytes())
         except FileNotFoundError:
+            # A missing bucket, a proxy or a server for credentials may answer 404, too. Then
+            # listing fails as well.
+            with self._errors(may_be_missing=False):
+                self._bucket.list(sha256).collect()
             self._entry(sha256).unlink(missing_ok=True)
             raise
 
@@ -215,13 +219,13 @@ class BucketArchives:
         return time.monotonic() < self._paused_until
 
     @contextmanager
-    def _errors(self) -> Iterator[None]:
+    def _errors(self, *, may_be_missing: bool = True) -> Iterator[None]:
         """Raise errors of the object store as those of files."""
         try:
             yield
-        except FileNotFoundError:
-            raise FileNotFoundError(errno.ENOENT, f"{self._url}: not found") from None
-        except BaseError as error:
+        except (BaseError, FileNotFoundError) as error:
+            if may_be_missing and isinstance(error, FileNotFoundError):
+                raise FileNotFoundError(errno.ENOENT, f"{self._url}: not found") from None
             self._paused_until = time.monotonic() + PAUSE
             raise RemoteStoreError(errno.EIO, f"{self._url}: {_summary(error)}") from None
 
