@@ -11,8 +11,11 @@ import pytest
 from tests.mirror.fakes import BASE, FakeIndex
 
 from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror.pages.store_page import render_and_store
 from dpip.mirror.published.merged import MergedFiles, MergedPages, PublisherTimeout, SavedListings
 from dpip.simple.client.upstream import Fetched
+from dpip.simple.render import render
+from dpip.simple.routing import DEFAULT_SOURCE
 
 SHARED, CONFLICTING, PUBLISHED, PUBLIC = (f"demo-{number}.tar.gz" for number in range(4))
 
@@ -86,6 +89,18 @@ def test_outage_does_not_bring_a_refused_file_back(both: BothSides) -> None:
     assert (names(during), during.stale) == ({SHARED, PUBLISHED}, True)
     both.upstream.down = False
     assert PUBLIC in names(both.fetch(during))
+
+
+def test_new_head_during_an_outage_deletes_no_file(both: BothSides) -> None:
+    before = both.fetch()
+    asyncio.run(
+        render_and_store(both.catalog, render, "demo", before, source=DEFAULT_SOURCE, now=1)
+    )
+    both.upstream.down = True
+    added = both.index.add("demo", "demo-9.tar.gz", b"new")
+    during = both.fetch(before)
+    assert names(during) == {SHARED, PUBLISHED, added.filename}
+    assert during.left_out.keys() == {CONFLICTING, PUBLIC}
 
 
 def test_silent_publisher_delays_one_request(both: BothSides) -> None:

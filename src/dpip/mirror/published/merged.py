@@ -51,6 +51,8 @@ PAUSE = 60.0
 """Seconds for which nobody waits for a publisher after a timeout."""
 MAX_REMEMBERED = 10_000
 CONFLICT = "hash mismatch: "
+_OUTAGE = "upstream is unavailable"
+"""Without a reason, a file that is left out would count as deleted upstream."""
 _MERGED = '"merged/'
 
 
@@ -61,7 +63,9 @@ def merge(
     files, left_out = {file.filename: file for file in upstream.files}, dict(excluded)
     for ours in listed.files:
         name = ours.filename
-        if name in left_out:
+        if left_out.get(name) == _OUTAGE:
+            del left_out[name]
+        elif name in left_out:
             continue
         theirs = files.setdefault(name, ours)
         if ours.sha256 and theirs.sha256 and ours.sha256 != theirs.sha256:
@@ -184,8 +188,7 @@ class MergedPages:
                 if _upstream_validators(known, listing) is not None:
                     # The stored page has this listing, and is served as in any outage.
                     raise
-                stored = await asyncio.to_thread(self._available, name, listing)
-                fetched = Fetched(stored, Validators(), listing.refused, stale=True)
+                fetched = await asyncio.to_thread(self._available, name, listing)
         return await self._merged(name, listing, fetched)
 
     async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
@@ -244,11 +247,11 @@ class MergedPages:
             await asyncio.to_thread(self._saved.put, name, replace(listing, refused=refused))
         return replace(fetched, project=page, validators=validators, left_out=left_out)
 
-    def _available(self, name: str, listing: IndexListing) -> Project:
+    def _available(self, name: str, listing: IndexListing) -> Fetched:
         """Return upstream's files on the stored page that this node or the publisher has."""
         record, page = self._catalog.page_record(name), stored_project(self._catalog, name)
         if record is None or record.source != DEFAULT_SOURCE or page is None:
-            return Project(name)
+            return Fetched(Project(name), Validators(), listing.refused, stale=True)
         listed = {file.filename for file in listing.page.files}
         stored = self._catalog.stored_keys(file.sha256 for file in page.files if file.sha256)
         files = tuple(
@@ -257,7 +260,10 @@ class MergedPages:
             if (file.filename in listed or file.sha256 in stored)
             and not file.url.startswith(SCHEME)
         )
-        return replace(page, files=files, versions=(), last_serial=record.serial)
+        hidden = {file.filename for file in page.files} - {file.filename for file in files}
+        left_out = dict.fromkeys(hidden, _OUTAGE) | listing.refused
+        page = replace(page, files=files, versions=(), last_serial=record.serial)
+        return Fetched(page, Validators(), left_out, stale=True)
 
 
 def _upstream_validators(
