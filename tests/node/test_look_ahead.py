@@ -5,6 +5,7 @@ import subprocess
 import sys
 import threading
 import time
+import venv
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.request import Request, urlopen
@@ -60,6 +61,12 @@ def test_names_for_another_index_are_not_sent(tmp_path: Path) -> None:
     assert not guessed("install secret", PIP_NO_INDEX="true")
     assert not guessed("install secret", PIP_CONFIG_FILE=str(config))
     assert guessed("install a", PIP_CONFIG_FILE=str(config), PIP_INDEX_URL=OURS)
+
+
+def test_the_packages_of_another_python_count(tmp_path: Path) -> None:
+    venv.create(tmp_path / "venv", symlinks=True)
+    assert guessed(f"--python {tmp_path}/venv/bin/python install pytest")
+    assert not guessed(f"--python {sys.executable} install pytest")
 
 
 def test_pipes_are_left_to_pip(tmp_path: Path) -> None:

@@ -109,6 +109,8 @@ def guess(
     python: Path, words: Sequence[str], environ: Mapping[str, str], indexes: Collection[str]
 ) -> PipGuess | None:
     """Return what pip will do with these arguments; None if it cannot be followed."""
+    if words[0] == "--python" and Path(words[1]).is_file():
+        python, words = Path(words[1]).absolute(), words[2:]
     try:
         name = _PipOptions().parse_intermixed_args(words).command
         sources = [[*_from_files(python, name, environ)], [*_from_variables(environ)]]
