@@ -61,7 +61,9 @@ def test_another_index_than_that_of_the_node_is_not_asked(
         assert other.requests == []
 
 
-@pytest.mark.parametrize("rule", [("route", "set", "acme", "private")])
+@pytest.mark.parametrize(
+    "rule", [("route", "set", "acme", "private"), ("block", "acme", "--why", "malware")]
+)
 def test_a_node_with_rules_is_not_bypassed(
     index: StuckIndex, tmp_path: Path, rule: tuple[str, ...]
 ) -> None:
