@@ -34,6 +34,10 @@ JSON = "application/vnd.pypi.simple.v1+json"
 WHOLE = "6ce6c9038be4a5f730fbfd74ffde2b01991a91fcbc5020d56092505c3a55f4c4"
 PATHS = [
     "/",
+    "/search",
+    "/project/warm/",
+    "/network",
+    "/mirror",
     "/healthz",
     "/readyz",
     "/metrics",

@@ -8,6 +8,7 @@ import pytest
 from tests.contract.make_home import HERE, PRIVATE, RECIPE, WHOLE, fetch
 from tests.faults.disks import in_own_mounts, turn_read_only
 from tests.node.nodes import dpip, node
+from tests.peers import processes
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.mirror.check.backup import restore
@@ -43,6 +44,7 @@ def test_a_read_only_home(request: pytest.FixtureRequest, tmp_path: Path, killed
                 assert dpip("node", "run", "--home", str(home)).returncode == 5
         with node(home, "--index-url", index.url) as running:
             assert fetch(running.url, "new") == NEW.content
+            assert b'"read-only-home"} 1.0' in processes.fetch(f"{running.url}/metrics")
             assert running.stop() == 0
             assert running.process.stderr is not None
             said = running.process.stderr.read()

@@ -81,5 +81,6 @@ def test_every_dependency_is_imported(source: str) -> None:
     wanted = dependencies() if source == "src" else KOINODE["dependencies"]
     declared = {Requirement(text).name for text in wanted}
     declared -= {"httptools"}  # uvicorn parses with it where it is installed
-    declared = {"dns" if name == "dnspython" else name for name in declared}
+    modules = {"dnspython": "dns", "markdown-it-py": "markdown_it"}
+    declared = {modules.get(name, name) for name in declared}
     assert not {name for name in declared if name.replace("-", "_") not in imported}

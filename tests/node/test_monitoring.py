@@ -89,3 +89,16 @@ def test_an_interrupted_response_is_logged(caplog: pytest.LogCaptureFixture) -> 
     assert len(ask(RequestStats(), broken_off)) == 1
     with caplog.at_level(logging.WARNING):
         assert "broke off /simple/demo/" in caplog.records[0].getMessage()
+
+
+def test_every_request_has_its_own_id(caplog: pytest.LogCaptureFixture) -> None:
+    cached = {"type": "http.response.start", "status": 200, "headers": []}
+    caplog.set_level(logging.DEBUG)
+    stats = RequestStats(frozenset({"simple"}))
+    [(_, first)], [(_, second)] = (
+        ask(stats, lambda send: send(cached))[0]["headers"] for _ in "12"
+    )
+    assert first != second
+    assert f"request {second.decode()}" in caplog.text
+    assert stats.responses == {("simple", 200): 2}
+    assert (stats.package_requests, stats.package_failures) == (2, 0)

@@ -13,17 +13,20 @@ from dpip.mirror.files.content_store import rebuild_archive
 from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
 from dpip.mirror.files.files import Files
 from dpip.mirror.files.provenance import ProvenanceStore
+from dpip.mirror.sync.queue import SyncQueue
 from dpip.node import ipfs_content
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.fleet_access import FleetAccess
 from dpip.node.access.owner import OpenPage, Owner, is_owner
 from dpip.node.access.private_packages import PackageAccess
+from dpip.node.access.visitors import identify
 from dpip.node.background.fleet import Fleet
 from dpip.node.extra_indexes import ExtraIndexes
 from dpip.node.guarding import GuardApplication, Guarding, PeerQuestions
 from dpip.node.http.mounts import Dispatcher, LazyApplication
 from dpip.node.index import Index
 from dpip.node.lifecycle import Node
+from dpip.node.monitoring.history import TrafficHistory, sample
 from dpip.node.monitoring.metrics import Metrics, RequestMonitor, RequestStats
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import Readiness, Status
@@ -32,6 +35,7 @@ from dpip.node.network_settings import peer_config
 from dpip.node.package_routes import packages
 from dpip.node.peer_savings import SavedTotals, neighbours
 from dpip.node.stores import open_home, save_index_url
+from dpip.node.web.site import WEB_PATHS, WebSite
 from dpip.peers.access import PeerPrivateNames, PeerPrivatePages, RequestSignatures
 from dpip.peers.downloads.choose_peers import PeerGraph
 from dpip.peers.downloads.peer_blocks import CompressedBlocks
@@ -134,7 +138,6 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     readiness = Readiness(settings, index, supervisor)
     status = Status(
         settings,
-        catalog=stored.catalog,
         savings=totals.savings,
         peers=lambda: peer.known_nodes + len(fleet.urls()),
         upstream=lambda: index.upstream.url,
@@ -144,6 +147,22 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     )
     routing = ipfs_content.routing(
         settings, stored.leaves, access.public_blocks, network.heads.is_followed
+    )
+    web = WebSite(
+        settings,
+        stored,
+        index,
+        readiness,
+        guarding,
+        traffic=traffic,
+        history=TrafficHistory(
+            SyncQueue(stored.catalog), partial(sample, traffic, stats), time.time
+        ),
+        peers=lambda: (
+            fleet.report()
+            | peer_downloads.scores.report(directory.ordered_peers(None), peer.unreachable_urls())
+        ),
+        identify=partial(identify, access, owner),
     )
     mounts: dict[str, Application] = {
         "koi-net": peer,
@@ -172,6 +191,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
             downloader=downloader,
             savings=totals.savings,
             stats=stats,
+            peers=web.peers,
             supervisor=supervisor,
             guarding=guarding,
             readiness=readiness,
@@ -183,7 +203,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
             untrusted_peer=peer.untrusted_peer,
             withheld=guarding.withheld,
         ),
-        "": status.page,
+        **dict.fromkeys(WEB_PATHS, web),
     }
     extra_indexes = ExtraIndexes(settings, index.routes, partial(is_owner, owner))
     mounts |= {"extra": extra_indexes, "upstream": extra_indexes.before(mounts["upstream"])}
@@ -206,6 +226,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         used=used,
         supervisor=supervisor,
         readiness=readiness,
+        web=web,
         kubo=kubo,
     )
 

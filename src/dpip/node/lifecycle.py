@@ -18,6 +18,7 @@ from dpip.node.background.store_maintenance import MAINTENANCE_INTERVAL, StoreMa
 from dpip.node.followed_indexes import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.node.http import server
 from dpip.node.index import PRIVATE_AGE
+from dpip.node.monitoring.history import SAMPLE_INTERVAL
 from dpip.node.monitoring.status import CHECK_INTERVAL
 from dpip.simple.routing import DEFAULT_SOURCE
 
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from dpip.node.monitoring.supervisor import Supervisor
     from dpip.node.peer_savings import SavedTotals
     from dpip.node.stores import Stores
+    from dpip.node.web.site import WebSite
     from dpip.peers.downloads.peer_downloads import PeerDownloader
     from dpip.peers.koi_node import KoiNode
     from dpip.settings import Settings
@@ -76,6 +78,7 @@ class Node:
     """The archives that were served since their use was last written."""
     supervisor: Supervisor
     readiness: Readiness
+    web: WebSite
     kubo: KuboConnection | None = None
     versions: DiskVersions = field(default_factory=DiskVersions)
 
@@ -89,10 +92,11 @@ class Node:
     def start_background(self, url: str, stop: asyncio.Event) -> None:
         """Start all background tasks; `url` is the node's address.
 
-        The HTTPS server ends when `stop` is set.
+        The HTTPS server and the web page's event streams end when `stop` is set.
         """
         start, index, stored = self.supervisor.start, self.index, self.stored
         self.versions.change = stored.catalog.last_change()
+        self.web.stop = stop
         if self.settings.tls_certificate:
             start("HTTPS", lambda: server.serve_tls(self.application, self.settings, stop))
         start("fleet", self.fleet.run)
@@ -111,6 +115,7 @@ class Node:
         )
         start("usage records", self._save_uses, every=SAVE_INTERVAL)
         start("peer statistics", self._save_totals, every=SAVE_INTERVAL)
+        start("traffic history", self.web.history.save, every=SAMPLE_INTERVAL)
         start("IPNS renewal", self._renew_records, every=RENEWAL_INTERVAL)
         start("self-check", self.readiness.log_changes, every=CHECK_INTERVAL)
         if not self.settings.offline:
@@ -128,6 +133,7 @@ class Node:
     async def aclose(self) -> None:
         """Stop all tasks and transfers, then close connections and stores."""
         await self.supervisor.stop()
+        await self.web.aclose()
         await self.index.cancel_requests()
         await self.downloader.close()
         await self.neighbours.aclose()

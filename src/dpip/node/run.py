@@ -33,6 +33,9 @@ def run(settings: Settings) -> int:
     before = os.umask(0o077)
     try:
         with locked_home(settings) as config, logging_to(log_file, settings.log_level):
+            if config.home != settings.home:
+                text = "%s is read-only: the node works on a copy in %s"
+                log.warning(text, settings.home, config.home, extra={"fault": "read-only-home"})
             _run_loop(config)
     finally:
         os.umask(before)

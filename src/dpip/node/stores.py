@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
+DAMAGED = {"fault": "damaged-state"}
 INDEX_URL = "index_url"
 REINDEXED_AT_START = 2**30
 """Maximum size of packs for which a lost index is rebuilt at the start; more takes minutes."""
@@ -84,7 +85,7 @@ def open_home(home: Path, archives: ArchiveStore | None = None) -> Stores:
     contents = Archives(blocks, archives)
     stored = Stores(catalog, private, blocks, contents, ArchiveBlockstore(contents))
     if remade:
-        log.warning("%s could not be read and was rebuilt", home / BLOCKS / INDEX)
+        log.warning("%s could not be read and was rebuilt", home / BLOCKS / INDEX, extra=DAMAGED)
     _restore_catalog(home, stored)
     _restore_private(home, stored, was_empty=was_empty)
     restore_routes(catalog, private)
@@ -96,11 +97,16 @@ def _restore_catalog(home: Path, stored: Stores) -> None:
     """Rebuild the catalog from the archives if it was damaged or is empty."""
     catalog, archives = stored.catalog, stored.contents.files
     if catalog.set_aside is not None:
-        log.warning("%s was damaged; it is now %s", home / "catalog.sqlite3", catalog.set_aside)
+        log.warning(
+            "%s was damaged; it is now %s",
+            home / "catalog.sqlite3",
+            catalog.set_aside,
+            extra=DAMAGED,
+        )
     elif any(totals(catalog).values()) or next(iter(archives), None) is None:
         return
     found = rebuild_catalog(catalog, archives, now=time.time())
-    log.warning("%s lacked %d stored archives", home / "catalog.sqlite3", found)
+    log.warning("%s lacked %d stored archives", home / "catalog.sqlite3", found, extra=DAMAGED)
 
 
 def _restore_private(home: Path, stored: Stores, *, was_empty: bool) -> None:
@@ -125,6 +131,7 @@ def _restore_private(home: Path, stored: Stores, *, was_empty: bool) -> None:
             " with `dpip private token add`",
             home / "private.sqlite3",
             found,
+            extra=DAMAGED,
         )
 
 
@@ -186,7 +193,6 @@ def _fill(home: Path, copy: Path) -> None:
 
     Raises HomeNotWritable and DiskFull.
     """
-    log.warning("%s is read-only: the node works on a copy in %s", home, copy)
     with disk_errors(copy):
         for path in copy.iterdir():
             if path.is_dir():

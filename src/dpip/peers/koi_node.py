@@ -117,6 +117,14 @@ class KoiNode:
             return 0
         return sum(rid != self.node.identity.rid for rid, _ in self.node.graph.profiles())
 
+    def unreachable_urls(self) -> set[str]:
+        """Return the base URLs of the peers to which events cannot be delivered."""
+        if self.node is None:
+            return set()
+        failing = self.node.network.unreachable
+        urls = (one.base_url for rid, one in self.node.graph.profiles() if str(rid) in failing)
+        return {url.removesuffix(PREFIX) for url in urls if url}
+
     def untrusted_peer(self, name: str) -> str | None:
         """Return the peer that has reported a project, if it is not trusted."""
         peer = self._untrusted.get(name)

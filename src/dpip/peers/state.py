@@ -182,7 +182,12 @@ def recover_state(directory: Path) -> None:
     """Rename the database of a node if it is damaged."""
     database = directory / FILE_NAME
     if database.exists() and _is_damaged(database):
-        log.warning("%s is damaged; it is now %s", database, rename_damaged(database))
+        log.warning(
+            "%s is damaged; it is now %s",
+            database,
+            rename_damaged(database),
+            extra={"fault": "damaged-state"},
+        )
 
 
 def recover_guardians(database: PeerDatabase, directory: Path) -> None:
@@ -193,6 +198,7 @@ def recover_guardians(database: PeerDatabase, directory: Path) -> None:
     log.warning(
         "%s was lost or damaged: nodes that were removed may be peers again",
         directory / "ledger.sqlite3",
+        extra={"fault": "damaged-state"},
     )
     try:
         with closing(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True)) as connection:
@@ -216,11 +222,17 @@ def recover_identity(directory: Path, cache: Cache) -> None:
     identity, key = directory / "identity.json", directory / "identity.pem"
     rid = _rid_in(identity)
     if rid is None and identity.exists():
-        log.warning("%s is damaged; it is restored from the key", identity)
+        log.warning(
+            "%s is damaged; it is restored from the key", identity, extra={"fault": "damaged-state"}
+        )
         rename_damaged(identity)
     is_used = key.exists() if rid is None else rid.names_key
     if is_used and _is_lost(key):
-        log.warning("%s is missing or damaged: this node gets a new identity without trust", key)
+        log.warning(
+            "%s is missing or damaged: this node gets a new identity without trust",
+            key,
+            extra={"fault": "damaged-state"},
+        )
         rename_damaged(identity)
         rename_damaged(key)
         if rid is not None:

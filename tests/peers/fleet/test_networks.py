@@ -46,6 +46,7 @@ def test_two_laptops_need_one_setting(lab: Lab) -> None:
         status = dpip("status", DPIP_HOME=str(second.home)).stdout
     assert "100 % from peers or the cache, 1.0 MB saved this month\n" in status
     assert b"dpip_savings_ratio 1.0" in second.get("/metrics")
+    assert b"1 file, 1 MB" in second.get("/network")
     assert first.health()["savings"]["reason"] == "no peer had it"
     first.download([archive])
     assert first.health()["savings"]["percent"] == 50

@@ -197,6 +197,7 @@ class Downloader:
         except DpipError as error:
             # Messages may contain a hash or a time, so equal errors are grouped by slug.
             extra = {"cause": f"fetching {record.filename}: {error.slug}"}
+            extra["fault"] = error.context.get("fault", "")
             log.warning("fetching %s failed: %s", record.filename, error.message, extra=extra)
             download.finish(error)
         except asyncio.CancelledError:
@@ -407,6 +408,7 @@ class Downloader:
                 f"{record.filename}: hash mismatch: expected SHA-256 {record.sha256}, got"
                 f" {sha256}; the file was not stored",
                 retry_after=0,
+                fault="wrong-hash",
             )
         if record.sha256 is None and not await asyncio.to_thread(is_sound, part):
             raise UpstreamInvalid(

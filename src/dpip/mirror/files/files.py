@@ -118,7 +118,13 @@ class Files:
             self._cache_size(found.sha256, found.size)
         elif self._find_stored(key, filename) == found:
             # Not replaced by the right file in the meantime.
-            log.error("%s is damaged: %d bytes, expected %d", filename, found.size, size)
+            log.error(
+                "%s is damaged: %d bytes, expected %d",
+                filename,
+                found.size,
+                size,
+                extra={"fault": "damaged-file"},
+            )
             with contextlib.suppress(OSError):
                 self._archives.delete(found.sha256)
 
@@ -202,7 +208,12 @@ class Files:
         try:
             found = await asyncio.to_thread(self._rebuild_archive, record.sha256)
         except StoreDamaged as error:
-            log.warning("cannot rebuild %s: %s", record.filename, error.message)
+            log.warning(
+                "cannot rebuild %s: %s",
+                record.filename,
+                error.message,
+                extra={"fault": "damaged-file"},
+            )
             return None
         return found if found is not None and found.size == self._size(found) else None
 

@@ -31,6 +31,12 @@ MAX_SIZE = 4 * 2**20
 _decoder = msgspec.json.Decoder(Provenance)
 
 
+def stored_provenance(catalog: Catalog, key: str, filename: str) -> bytes | None:
+    """Return the provenance of a file if the catalog has it."""
+    rows = catalog.read("SELECT body FROM provenance WHERE key=? AND filename=?", key, filename)
+    return zlib.decompress(rows[0][0]) if rows else None
+
+
 class ProvenanceStore:
     """Provenance objects by file, from the catalog or from the URL on the page."""
 
@@ -41,9 +47,7 @@ class ProvenanceStore:
 
     def stored(self, key: str, filename: str) -> bytes | None:
         """Return the stored provenance of a file, or None."""
-        query = "SELECT body FROM provenance WHERE key=? AND filename=?"
-        rows = self._catalog.read(query, key, filename)
-        return zlib.decompress(rows[0][0]) if rows else None
+        return stored_provenance(self._catalog, key, filename)
 
     async def get(self, key: str, filename: str) -> bytes:
         """Return the provenance of a listed file.

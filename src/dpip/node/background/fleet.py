@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from dpip.mirror.protocols import FileFetcher
     from dpip.node.access.fleet_access import FleetAccess
     from dpip.node.http.mounts import Application
-    from dpip.peers.downloads.scores import Savings
+    from dpip.peers.downloads.scores import PeerActivity, Savings
     from dpip.peers.fleet.exchange import FleetExchange
     from dpip.peers.fleet.members import Membership
     from dpip.settings import Settings
@@ -65,6 +65,10 @@ class Fleet:
         """Return a URL for each member that can be used now."""
         members = self._exchange.members.usable() if self._exchange else {}
         return sorted({node_id: url for url, node_id in members.items()}.values())
+
+    def report(self) -> dict[str, PeerActivity]:
+        """Return the activity of the members, including failing ones, by URL."""
+        return self._exchange.members.report() if self._exchange else {}
 
     async def exchange(self) -> FleetExchange | None:
         """Return the exchange once the first peers had time to answer; None without a fleet."""

@@ -7,6 +7,7 @@ import copy
 import logging
 import logging.handlers
 import re
+from collections import Counter
 from typing import TYPE_CHECKING
 
 from dpip.errors import UsageError
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
 
 LOG_NAME = "node.log"
 LEVELS = ("debug", "info", "warning", "error")
+FAULTS = ("damaged-file", "damaged-state", "read-only-home", "wrong-hash")
+"""Values of `fault` in the `extra` of a warning, which `/metrics` counts."""
 _FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 _SIZE = 4 * 2**20
 _KEPT = 3
@@ -73,6 +76,26 @@ class NodeLog(logging.handlers.RotatingFileHandler):
             super().emit(record)
 
 
+class _FaultCounter(logging.Handler):
+    """Counts faults where they are logged, so that lower layers need not know about metrics."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self.counts = Counter(dict.fromkeys(FAULTS, 0))
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if fault := getattr(record, "fault", None):
+            self.counts[fault] += 1
+
+
+_faults = _FaultCounter()
+
+
+def logged_faults() -> dict[str, int]:
+    """Return how often this process has logged each of `FAULTS`."""
+    return dict(_faults.counts)
+
+
 class _Formatter(logging.Formatter):
     """Escapes control characters: messages may contain text from strangers."""
 
@@ -94,10 +117,11 @@ def logging_to(path: Path, level: str) -> Iterator[None]:
         handler.setFormatter(_Formatter(_FORMAT))
     root = logging.getLogger()
     before, level_before = root.handlers[:], root.level
-    root.handlers, raising = [handler], logging.raiseExceptions
+    root.handlers, raising = [handler, _faults], logging.raiseExceptions
     # A full disk must not turn each log line into a traceback on standard error.
     logging.raiseExceptions = False
-    root.setLevel(level.upper())
+    handler.setLevel(level.upper())
+    root.setLevel(min(handler.level, _faults.level))
     try:
         yield
     finally:

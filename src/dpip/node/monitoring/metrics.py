@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import random
 import re
-import secrets
 import shutil
 import time
 from bisect import bisect_left
@@ -18,6 +18,7 @@ from dpip.errors import DpipError
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.files.traffic import SOURCES, MissReason
 from dpip.node.http.mounts import send_text
+from dpip.node.monitoring.logs import logged_faults
 from dpip.node.monitoring.refusals import RecentRequests
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server.asgi import header, send_error
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
     from dpip.node.monitoring.supervisor import Supervisor
-    from dpip.peers.downloads.scores import DownloadTotals, Savings
+    from dpip.peers.downloads.scores import DownloadTotals, PeerActivity, Savings
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Message, Receive, Scope, Send
 
@@ -46,6 +47,7 @@ BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 
 REQUEST_ID = b"x-request-id"
 _SAFE_ID = re.compile(r"[A-Za-z0-9._:-]{1,64}")
 _LONGEST_PATH = 200
+_PACKAGE_ROUTES = frozenset({"simple", "files", "packages", "pypi", "upstream", "extra"})
 
 
 class InternalError(DpipError):
@@ -76,17 +78,28 @@ class RequestStats:
     durations: dict[str, DurationHistogram] = field(default_factory=dict)
     errors: Counter[str] = field(default_factory=Counter)
     """Error responses by the slug of their error."""
+    responses: Counter[tuple[str, int]] = field(default_factory=Counter)
+    """Responses by route and status; 0 if the client left before."""
+    package_requests: int = 0
+    package_failures: int = 0
+    """Errors of the node or upstream. Not every 5xx is one: peers get 504 for "not stored"."""
     recent: RecentRequests = field(default_factory=RecentRequests)
 
-    def count(self, path: str, seconds: float) -> None:
+    def count(self, path: str, status: int, seconds: float, *, failed: bool) -> None:
         """Count one request."""
         route = path[1:].partition("/")[0]
         key = route if route in self.routes else "other"
-        self.durations.setdefault(key, DurationHistogram()).add(seconds)
+        if key not in self.durations:
+            self.durations[key] = DurationHistogram()
+        self.durations[key].add(seconds)
+        self.responses[key, status] += 1
+        if key in _PACKAGE_ROUTES:
+            self.package_requests += 1
+            self.package_failures += failed
 
 
 class RequestMonitor:
-    """Counts the requests to `application` in `stats`, and logs failures.
+    """Gives each request to `application` an ID, counts it in `stats`, and logs failures.
 
     The outermost application of a node. `prepare` is called before each request; it must not raise.
     """
@@ -103,17 +116,21 @@ class RequestMonitor:
         if scope["type"] != "http":
             await self._application(scope, receive, send)
             return
-        began, started = time.perf_counter(), False
+        began, status, name = time.perf_counter(), 0, _request_id(scope)
         refused: DpipError | None = None
+        broke_off = False
 
         async def noting(message: Message) -> None:
-            nonlocal started, refused
+            nonlocal status, refused
             if message["type"] == "http.response.start":
-                started = True
+                status = message["status"]
                 if message["status"] >= 400 and "error" in message:
                     # With 421, another host answers in place of the node.
                     refused = message["error"] if message["status"] != 421 else None
-                    message = self._noted(scope, message)
+                    self._note_error(scope, message, name)
+                # A copy, because applications cache their messages.
+                headers = [*message.get("headers", ()), (REQUEST_ID, name.encode())]
+                message = {**message, "headers": headers}
             await send(message)
 
         self._prepare()
@@ -123,34 +140,47 @@ class RequestMonitor:
             # The client is gone.
             raise
         except Exception as error:  # noqa: BLE001 - the border of every application
-            await self._answer_error(scope, noting, error, started=started)
+            broke_off = bool(status)
+            await self._answer_error(scope, noting, error, name, started=broke_off)
         finally:
-            self._stats.count(scope["path"], time.perf_counter() - began)
+            seconds, path = time.perf_counter() - began, scope["path"]
+            log.debug(
+                "%s %.200s: HTTP %d in %.3f s (request %s)",
+                scope["method"],
+                path,
+                status,
+                seconds,
+                name,
+            )
+            self._stats.count(
+                path, status, seconds, failed=broke_off or (status >= 500 and refused is not None)
+            )
             self._stats.recent.add(scope, began, refused)
 
     async def _answer_error(
-        self, scope: Scope, send: Send, error: Exception, *, started: bool
+        self, scope: Scope, send: Send, error: Exception, name: str, *, started: bool
     ) -> None:
+        path = scope["path"][:_LONGEST_PATH]
         if not isinstance(error, DpipError):
-            log.error("answering %s: %s", scope["path"][:_LONGEST_PATH], error, exc_info=error)
+            cause = f"answering {path}: {error}"
+            log.error("%s (request %s)", cause, name, exc_info=error, extra={"cause": cause})
             error = InternalError("the node failed to answer")
         if not started:
             await send_error(send, error)
             return
         # The server closes the connection, because the response is incomplete.
         self._stats.errors[error.slug] += 1
-        path = scope["path"][:_LONGEST_PATH]
         cause = f"broke off {path}: {error.slug}"
-        log.warning("broke off %s: %s", path, error.message, extra={"cause": cause})
+        log.warning(
+            "broke off %s: %s (request %s)", path, error.message, name, extra={"cause": cause}
+        )
 
-    def _noted(self, scope: Scope, message: Message) -> Message:
-        """Count and log an error response, and add the request ID that is in the log."""
+    def _note_error(self, scope: Scope, message: Message, name: str) -> None:
+        """Count an error response, and log it unless it is the client's fault."""
         error: DpipError = message["error"]
         self._stats.errors[error.slug] += 1
         if message["status"] < 500 and not isinstance(error, UpstreamInvalid | UpstreamUnavailable):
-            return message
-        given = header(scope, REQUEST_ID) or ""
-        name = given if _SAFE_ID.fullmatch(given) else secrets.token_hex(6)
+            return
         request = f"{scope['method']} {scope['path'][:_LONGEST_PATH]}"
         log.warning(
             "%s failed: %s (%s, HTTP %d, request %s)",
@@ -162,7 +192,12 @@ class RequestMonitor:
             # The text of the error may differ each time.
             extra={"cause": f"{request}: {error.slug}"},
         )
-        return {**message, "headers": [*message["headers"], (REQUEST_ID, name.encode())]}
+
+
+def _request_id(scope: Scope) -> str:
+    """Return the ID that a proxy gave the request, or a new one."""
+    given = header(scope, REQUEST_ID)
+    return given if given and _SAFE_ID.fullmatch(given) else random.randbytes(6).hex()
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -175,6 +210,7 @@ class Metrics:
     downloader: Downloader
     savings: Savings
     stats: RequestStats
+    peers: Callable[[], dict[str, PeerActivity]]
     supervisor: Supervisor
     readiness: Readiness
     guarding: Guarding
@@ -182,15 +218,16 @@ class Metrics:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
         del scope, receive
-        body, content_type = await asyncio.to_thread(self._exposition)
+        body, content_type = await asyncio.to_thread(self._exposition, self.peers())
         await send_text(send, 200, body, content_type.encode())
 
-    def _exposition(self) -> tuple[bytes, str]:
+    def _exposition(self, peers: dict[str, PeerActivity]) -> tuple[bytes, str]:
         from prometheus_client import CollectorRegistry, Gauge, ProcessCollector
         from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
         registry, stored = CollectorRegistry(), totals(self.catalog)
         ProcessCollector(registry=registry)
+        disk = shutil.disk_usage(self.settings.home)
         values: dict[str, tuple[str, float]] = {
             "dpip_pages": ("Project pages stored.", stored["pages"]),
             "dpip_archives": ("Archives stored.", stored["archives"]),
@@ -209,8 +246,15 @@ class Metrics:
             ),
             "dpip_disk_free_bytes": (
                 "Free bytes on the disk of the node's home.",
-                shutil.disk_usage(self.settings.home).free,
+                disk.free,
             ),
+            "dpip_disk_size_bytes": ("Size of the disk of the node's home.", disk.total),
+            "dpip_peers": ("Peers that can be asked for files.", len(peers)),
+            "dpip_peers_failing": (
+                "Peers whose last request failed.",
+                sum(bool(peer.problem) for peer in peers.values()),
+            ),
+            "dpip_time_seconds": ("The node's clock, in seconds since 1970.", time.time()),
         }
         if not self.settings.offline:
             values["dpip_upstream_up"] = (
@@ -245,6 +289,33 @@ class Metrics:
         for slug, count in sorted(self.stats.errors.items()):
             errors.add_metric([slug], count)
         yield errors
+        responses = CounterMetricFamily(
+            "dpip_requests", "Requests by route and HTTP status.", labels=["route", "status"]
+        )
+        for (route, status), count in sorted(self.stats.responses.items()):
+            responses.add_metric([route, str(status)], count)
+        yield responses
+        yield CounterMetricFamily(
+            "dpip_package_requests", "Requests for pages and files.", self.stats.package_requests
+        )
+        yield CounterMetricFamily(
+            "dpip_package_failures",
+            "Requests for pages and files that failed because of the node or upstream.",
+            self.stats.package_failures,
+        )
+        faults = CounterMetricFamily(
+            "dpip_faults", "Faults that the node worked around; see its log.", labels=["fault"]
+        )
+        for fault, count in logged_faults().items():
+            faults.add_metric([fault], count)
+        yield faults
+        problems = GaugeMetricFamily(
+            "dpip_problem", "1 if this part of the node is not ready, else 0.", labels=["part"]
+        )
+        parts = {problem.part for problem in self.readiness.problems()}
+        for part in sorted({"background", "disk", "routes", "upstream", *parts}):
+            problems.add_metric([part], part in parts)
+        yield problems
         tasks = GaugeMetricFamily(
             "dpip_background_task_up", "1 if a background task is healthy, else 0.", labels=["task"]
         )

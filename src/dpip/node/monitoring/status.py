@@ -1,10 +1,9 @@
-"""Health and readiness (`/healthz`, `/readyz`), and the web page at `/`."""
+"""Health and readiness (`/healthz`, `/readyz`)."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
-import html
 import logging
 import os
 import shutil
@@ -16,17 +15,13 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import __version__
 from dpip.errors import DpipError
-from dpip.mirror.catalog.totals import totals
-from dpip.node.http.mounts import send_json, send_text
+from dpip.node.http.mounts import send_json
 from dpip.node.monitoring.logs import write_repeats
-from dpip.simple.repository import FileNotFound
-from dpip.simple.server.asgi import send_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from dpip.mirror.catalog.catalog import Catalog
     from dpip.node.index import Index
     from dpip.node.monitoring.supervisor import Supervisor
     from dpip.peers.downloads.scores import Savings
@@ -34,31 +29,13 @@ if TYPE_CHECKING:
     from dpip.simple.server.asgi import Receive, Scope, Send
 
 
-_PAGE = """<!DOCTYPE html>
-<html lang="en"><meta charset="utf-8"><title>{name}</title>
-<style>body{{font:16px/1.5 system-ui;max-width:42rem;margin:3rem auto;padding:0 1rem}}
-td{{padding-right:2rem}}</style>
-<h1>{name}</h1>
-<p>A dpip node, version {version}{offline}.</p>
-<table>
-<tr><td>project pages stored<td>{pages:,}
-<tr><td>archives stored<td>{archives:,}
-<tr><td>size of the archives, in bytes<td>{archive_bytes:,}
-</table>
-<p>Install through it: <code>pip install --index-url {url}/simple/ NAME</code></p>
-<p><a href="simple/">simple/</a> · <a href="readyz">readyz</a> · <a href="metrics">metrics</a>
-</html>
-"""
-
-
 class Status:
-    """The applications for `/healthz`, `/readyz` and `/`."""
+    """The applications for `/healthz` and `/readyz`."""
 
     def __init__(
         self,
         settings: Settings,
         *,
-        catalog: Catalog,
         savings: Savings,
         peers: Callable[[], int],
         upstream: Callable[[], str],
@@ -67,7 +44,6 @@ class Status:
         is_reader: Callable[[Scope], bool],
     ) -> None:
         self._settings = settings
-        self._catalog = catalog
         self._savings = savings
         self._peers = peers
         self._upstream = upstream
@@ -108,27 +84,6 @@ class Status:
         del receive
         found = await self._readiness.describe(detailed=self._is_owner(scope))
         await send_json(send, 200 if found["status"] == "ok" else 503, found)
-
-    async def page(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer with the web page, at `/` only."""
-        del receive
-        if scope["path"] != "/":
-            await send_error(send, FileNotFound("not found"))
-            return
-        counts = await asyncio.to_thread(totals, self._catalog)
-        text = _PAGE.format(
-            name=html.escape(self._settings.name),
-            version=__version__,
-            offline=", offline" if self._settings.offline else "",
-            url=html.escape(_own_url(scope, self._settings.url)),
-            **counts,
-        )
-        await send_text(send, 200, text.encode(), b"text/html; charset=utf-8")
-
-
-def _own_url(scope: Scope, default: str) -> str:
-    server = scope.get("server")
-    return f"http://{server[0]}:{server[1]}" if server and server[1] else default
 
 
 log = logging.getLogger(__name__)

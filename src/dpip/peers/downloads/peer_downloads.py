@@ -74,6 +74,11 @@ class PeerDownloader:
         self._exhaustive = exhaustive
         self._scores = PeerScores()
 
+    @property
+    def scores(self) -> PeerScores:
+        """What each peer has sent, and which ones fail."""
+        return self._scores
+
     async def aclose(self) -> None:
         """Stop new transfers and close all connections."""
         for transfer in self._transfers:
@@ -100,6 +105,7 @@ class PeerDownloader:
                     progress.offered = True
                     method = await self._fetch_from(offer, attempt)
                     if method is not None:
+                        self._scores.note(offer.url, size=path.stat().st_size)
                         return PeerDownload(path.stat().st_size, method)
         except OSError as error:
             # A local disk error: the download from upstream reports it.
@@ -202,10 +208,12 @@ class PeerDownloader:
 
     async def _ask(self, url: str, record: FileRecord) -> Offer | None:
         try:
-            return await self._http.ask(url, record)
+            offer = await self._http.ask(url, record)
         except PeerFailed as error:
             self._penalize(url, UNREACHABLE_PENALTY, error.message)
             return None
+        self._scores.note(url)
+        return offer
 
     async def _fetch_from(self, offer: Offer, attempt: Attempt) -> TransferMethod | None:
         """Download the file from a peer; return the method that succeeded, or None."""
@@ -231,6 +239,7 @@ class PeerDownloader:
 
     def _penalize(self, url: str, seconds: float, reason: str) -> None:
         log.info("%s", reason)
+        self._scores.note(url, problem=reason)
         self._scores.penalize(url, self._clock(), seconds)
 
 

@@ -8,13 +8,13 @@ came from upstream are `wasted`.
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any
 
 from dpip.mirror.files.traffic import Traffic
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Container, Iterable
 
     from dpip.mirror.files.hedging import PeerDownload
 
@@ -92,11 +92,40 @@ FAILURE_PENALTY = 60.0
 MAX_PEERS = 10_000
 
 
+@dataclass(slots=True)
+class PeerActivity:
+    """What a peer has sent since the start. `problem` is why the last request failed, if it did."""
+
+    files: int = 0
+    size: int = 0
+    failures: int = 0
+    problem: str = ""
+
+
 class PeerScores:
     """Peers that are not asked for a while after a failure, by URL. Times are monotonic seconds."""
 
     def __init__(self) -> None:
         self._until: dict[str, float] = {}
+        self._activity: dict[str, PeerActivity] = {}
+
+    def note(self, url: str, *, size: int = 0, problem: str = "") -> None:
+        """Record the result of a request: an answer, a file of `size` bytes, or a problem."""
+        if url not in self._activity and len(self._activity) >= MAX_PEERS:
+            del self._activity[next(iter(self._activity))]
+        activity = self._activity.setdefault(url, PeerActivity())
+        activity.files += bool(size)
+        activity.size += size
+        activity.failures += bool(problem)
+        activity.problem = problem[:300]
+
+    def report(self, urls: Iterable[str], unreachable: Container[str]) -> dict[str, PeerActivity]:
+        """Return the activity of peers. The `unreachable` ones fail even without a download."""
+        found = {url: replace(self._activity.get(url, PeerActivity())) for url in urls}
+        for url, activity in found.items():
+            if url in unreachable and not activity.problem:
+                activity.problem = "events cannot be delivered"
+        return found
 
     def penalize(self, url: str, now: float, seconds: float) -> None:
         """Do not ask a peer for some seconds."""

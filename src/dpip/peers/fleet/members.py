@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.peers.downloads.peer_downloads import PeerFailed
+from dpip.peers.downloads.scores import PeerActivity
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -43,6 +44,9 @@ class FleetMember:
     failures: int = 0
     greeted_at: float = 0.0
     excluded_until: float = 0.0
+    files: int = 0
+    size: int = 0
+    """The files, and their bytes, that this member was the last to send."""
 
     @property
     def pause(self) -> float:
@@ -75,6 +79,28 @@ class Membership:
             for url, one in list(self.known.items())
             if one.id not in {"", self.id} and one.excluded_until <= now
         }
+
+    def report(self) -> dict[str, PeerActivity]:
+        """Return what each other node has sent, and which ones fail, by URL."""
+        nodes: dict[str, tuple[str, PeerActivity]] = {}
+        for url, one in self.known.items():
+            if one.id != self.id and (one.id or one.failures):
+                # A node may have several addresses.
+                _, activity = nodes.setdefault(one.id or url, (url, PeerActivity()))
+                activity.files += one.files
+                activity.size += one.size
+                activity.failures += one.failures
+                if not one.id:
+                    activity.problem = "it does not answer"
+                elif one.excluded_until > time.monotonic():
+                    activity.problem = "it is left out after a slow or failed transfer"
+        return dict(nodes.values())
+
+    def count_file(self, url: str, size: int) -> None:
+        """Count a verified file from a member."""
+        if (member := self.known.get(url)) is not None:
+            member.files += 1
+            member.size += size
 
     @property
     def is_cut_off(self) -> bool:

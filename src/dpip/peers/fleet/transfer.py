@@ -107,6 +107,8 @@ class FleetTransfer:
                 continue
             if self._written and await asyncio.to_thread(self._wanted.is_right, self._content.path):
                 self._content.stage = Stage.COMPLETE
+                if source is not None and self._wanted.upstream is not None:
+                    self._members.count_file(source.url, self.from_peers)
                 return True
             self._reject(source)
         self._discard()

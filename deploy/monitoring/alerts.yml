@@ -1,0 +1,128 @@
+# Alert rules for Prometheus. They expect the scrape job to be named "dpip".
+groups:
+  - name: dpip
+    rules:
+      - alert: DpipDown
+        expr: up{job="dpip"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The node does not answer."
+          description: "Run `dpip status` on its machine. If the node refuses to start, its output names the cause."
+
+      - alert: DpipRestarting
+        expr: changes(process_start_time_seconds{job="dpip"}[30m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "The node keeps restarting."
+          description: "Read node.log, and look in the system's log for a lack of memory."
+
+      - alert: DpipRequestsFailing
+        expr: >
+          sum by (instance) (rate(dpip_package_failures_total[5m]))
+          / sum by (instance) (rate(dpip_package_requests_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "More than 5 % of the requests for packages fail."
+          description: "dpip_errors_total has the kind of error, node.log the project and the request ID."
+
+      - alert: DpipSlowPages
+        expr: histogram_quantile(0.95, rate(dpip_request_duration_seconds_bucket{route="simple"}[5m])) > 2.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Project pages are slow."
+          description: "Check the latency of upstream and of the home's disk."
+
+      - alert: DpipUpstreamDown
+        expr: dpip_upstream_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The upstream index does not answer."
+          description: "Check the network and the setting index_url. Stored packages are served meanwhile."
+
+      - alert: DpipBackgroundTaskFailing
+        expr: dpip_background_task_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A background task keeps failing."
+          description: "`dpip status` says why."
+
+      - alert: DpipRoutesUnreadable
+        expr: dpip_problem{part="routes"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The routing table cannot be read, so no project is served."
+          description: "`dpip status` says why. A restart repairs a damaged catalog."
+
+      - alert: DpipDiskFillingUp
+        expr: dpip_disk_free_bytes / dpip_disk_size_bytes < 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Less than 10 % of the disk is free."
+          description: "Run `dpip gc`, or set store_size."
+
+      - alert: DpipDiskUnusable
+        expr: dpip_problem{part="disk"} == 1 or dpip_faults_total{fault="read-only-home"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The home is full or read-only, so new packages are not kept."
+          description: "Run `dpip gc`, or mount the disk for writing and restart the node."
+
+      - alert: DpipDamagedState
+        expr: dpip_faults_total{fault="damaged-state"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The node replaced a damaged database or key when it started."
+          description: "node.log names the file. Run `dpip fsck`; a restart ends this alert."
+
+      - alert: DpipDamagedFile
+        expr: increase(dpip_faults_total{fault="damaged-file"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A stored package was damaged."
+          description: "node.log names the file. Run `dpip fsck`, and check the disk."
+
+      - alert: DpipWrongHash
+        expr: increase(dpip_faults_total{fault="wrong-hash"}[1h]) > 0 or delta(dpip_peer_refused_files[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A download had a wrong hash and was refused."
+          description: "node.log names the file. Check upstream, proxies and peers."
+
+      - alert: DpipPeersFailing
+        expr: dpip_peers_failing / dpip_peers > 0.5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Most peers fail."
+          description: "Run `dpip open`; the page Network shows which, and why."
+
+      - alert: DpipFewFileDescriptors
+        expr: process_open_fds{job="dpip"} / process_max_fds > 0.8
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The node is running out of file descriptors."
+          description: "Raise its limit (LimitNOFILE in systemd)."
+
+      - alert: DpipClockWrong
+        expr: abs(dpip_time_seconds - timestamp(dpip_time_seconds)) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The node's clock is wrong."
+          description: "Synchronize it. Signed requests and tokens depend on it."
+
+      - alert: DpipPackageAlarm
+        expr: delta(dpip_guard_alarms[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A package looks suspicious."
+          description: "`dpip status` lists the alarms, and `dpip explain` says more about each."

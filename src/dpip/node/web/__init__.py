@@ -1,0 +1,1 @@
+"""The web page of a node. Only `site.py` is imported before the first visit."""

@@ -1,0 +1,50 @@
+"""READMEs as safe HTML.
+
+Anybody can publish a README, and parsers of markup can be made to run for hours. So `markup.py`
+runs as a process of its own with a time limit, which also keeps its libraries out of the node's
+memory. If it fails, the README is shown as plain text.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import html
+import subprocess
+import sys
+from contextlib import suppress
+
+TIMEOUT = 10.0
+MAX_CACHED = 16
+_FORMATS = frozenset({"text/markdown", "text/x-rst"})
+
+
+class ReadmeRenderer:
+    """Renders one README at a time, and remembers the last ones."""
+
+    def __init__(self, timeout: float = TIMEOUT) -> None:
+        self._timeout = timeout
+        self._turn = asyncio.Lock()
+        self._cache: dict[tuple[str, str], str] = {}
+
+    async def render(self, text: str, content_type: str) -> str:
+        """Return HTML that can be put into a page as it is."""
+        key = text, content_type.partition(";")[0].strip().lower()
+        if text.strip() and key not in self._cache:
+            async with self._turn:
+                if key not in self._cache:
+                    self._cache[key] = await asyncio.to_thread(self._convert, *key)
+                if len(self._cache) > MAX_CACHED:
+                    del self._cache[next(iter(self._cache))]
+        return self._cache.get(key, "")
+
+    def _convert(self, text: str, content_type: str) -> str:
+        if content_type in _FORMATS:
+            with suppress(OSError, subprocess.SubprocessError):
+                return subprocess.run(
+                    [sys.executable, "-P", "-m", f"{__package__}.markup", content_type],
+                    input=text.encode(errors="replace"),
+                    capture_output=True,
+                    timeout=self._timeout,
+                    check=True,
+                ).stdout.decode()
+        return f"<pre>{html.escape(text)}</pre>"

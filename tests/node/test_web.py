@@ -1,0 +1,220 @@
+"""What the web page shows, and to which visitors."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import re
+import subprocess
+import sys
+import urllib.request
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from tests.attacks.test_private_bytes import Claim
+from tests.attacks.test_web_pages import ask
+from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.seeded import download, release
+from tests.node.uploading import token, upload
+from tests.peers.processes import until
+from tests.simple.fixture_index import FixtureIndex
+
+from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror.sync.queue import SyncQueue
+from dpip.node.monitoring.history import HOUR, TrafficHistory, TrafficSample
+from dpip.node.web.application import MAX_STREAMS
+from dpip.node.web.display import plot_week
+from dpip.node.web.markup import to_html
+from dpip.node.web.readme import ReadmeRenderer
+
+PUBLIC = release(
+    "pyyaml",
+    "6.0",
+    "Summary: Parser <script>alert(1)</script>\nProject-URL: Home, javascript:alert(1)\n"
+    "Requires-Dist: idna>=3\n\nIt is **fast**.\n",
+)
+PRIVATE = release("acme-tool", "1.0", "Summary: A secret parser\nRequires-Dist: PyYAML\n")
+
+
+@pytest.fixture(scope="module")
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as index:
+        yanked = replace(release("pyyaml", "5.0"), yanked="eats files")
+        index.add("pyyaml", yanked, release("pyyaml", "7.0"), PUBLIC)
+        bundle = {"attestations": [], "publisher": {"kind": "GitHub", "repository": "yaml/py"}}
+        index.provenance[PUBLIC.filename] = json.dumps({"attestation_bundles": [bundle]}).encode()
+        yield index
+
+
+@pytest.fixture(scope="module")
+def running(index: FixtureIndex, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    with node(tmp_path_factory.mktemp("home"), "--index-url", index.url) as running:
+        download(running, index, "pyyaml")
+        assert upload(running, token(running), PRIVATE)[0] == 200
+        until(lambda: found(running, "parser") == ["acme-tool", "pyyaml"])
+        yield running
+
+
+def text(running: NodeProcess, path: str, **headers: str) -> str:
+    return ask(running.url, path, method="GET", body=None, **headers).body.decode()
+
+
+def found(running: NodeProcess, query: str) -> list[str]:
+    page = text(running, f"/search?q={query}")
+    assert "<h1>Packages" in page
+    return re.findall(r'href="/project/([^/]+)/"', page)
+
+
+@pytest.mark.process
+class TestRunningNode:
+    def test_a_project_page(self, running: NodeProcess) -> None:
+        until(lambda: "GitHub yaml/py" in text(running, "/project/PyYAML"))
+        page = text(running, "/project/pyyaml/")
+        for part in ("pyyaml==6.0", "<strong>fast", "From upstream", "idna", "acme-tool", "7.0"):
+            assert part in page
+        assert f'href="/files/{PUBLIC.sha256}/{PUBLIC.filename}"' in page
+        assert "<script>alert" not in page
+        assert "javascript:" not in page
+        assert "Yanked: eats files" in text(running, "/project/pyyaml/5.0/")
+
+    def test_search(self, running: NodeProcess) -> None:
+        assert found(running, "YAM") == ["pyyaml"]
+        assert found(running, "secret+pars") == found(running, "acme_t") == ["acme-tool"]
+        for query in ("%22", "a+OR+NEAR(", "*", "%00%ff", "yaml&page=" + "9" * 30):
+            assert found(running, query) == []
+
+    def test_a_visit_does_not_ask_upstream(self, running: NodeProcess, index: FixtureIndex) -> None:
+        assert ask(running.url, "/project/unseen/").status == 404
+        assert ask(running.url, "/project/pyyaml/7.0/").status == 200
+        assert index.count("/simple/unseen") == index.count("/packages/pyyaml-7") == 0
+
+    @pytest.mark.parametrize("headers", [{"Via": "proxy"}, {"Sec_Fetch_Site": "cross-site"}])
+    def test_strangers_see_only_public_packages(
+        self, running: NodeProcess, headers: dict[str, str]
+    ) -> None:
+        for path in ("/", "/search", "/search?q=parser", "/project/pyyaml/"):
+            assert "acme" in text(running, path)
+            assert "acme" not in text(running, path, **headers)
+        assert "pyyaml" in text(running, "/search", **headers)
+        hidden, unknown = (
+            text(running, f"/project/acme-{end}/", **headers) for end in ("tool", "x")
+        )
+        assert hidden == unknown.replace("acme-x", "acme-tool")
+        for path in ("/network", "/network/0", "/mirror", "/events/network", "/events/mirror"):
+            assert "<h1>Sign in" in text(running, path, **headers)
+
+    def test_a_listed_hash_reveals_no_private_readme(
+        self, running: NodeProcess, index: FixtureIndex
+    ) -> None:
+        index.add("evil", Claim("evil-1.0-py3-none-any.whl", b"", claimed=PRIVATE.sha256))
+        assert ask(running.url, "/simple/evil/").status == 200
+        until(lambda: found(running, "evil"))
+        page = text(running, "/project/evil/", Via="proxy")
+        assert PRIVATE.sha256 in page
+        assert "secret" not in page
+        assert ">stored<" not in page
+
+    def test_a_token_signs_in(self, running: NodeProcess) -> None:
+        assert "Basic" in ask(running.url, "/sign-in", Via="proxy").headers["www-authenticate"]
+        basic = "Basic " + base64.b64encode(f"__token__:{token(running)}".encode()).decode()
+        assert ask(running.url, "/sign-in", Via="proxy", Authorization=basic).status == 303
+        assert "acme-tool" in text(running, "/search", Via="proxy", Authorization=basic)
+
+
+@pytest.mark.process
+def test_blocks_and_alarms_are_shown(tmp_path: Path) -> None:
+    with (
+        FixtureIndex() as index,
+        node(tmp_path, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running,
+    ):
+        index.add("worm", *(release("worm", version) for version in ("1.0", "2.0", "3.0")))
+        download(running, index, "worm")
+        blocked = dpip("block", "worm==2.0", "--why", "steals keys", DPIP_HOME=str(tmp_path))
+        assert blocked.returncode == 0, blocked.stderr
+        until(lambda: "steals keys" in text(running, "/project/worm/2.0/", Via="proxy"))
+        assert "pip install" not in text(running, "/project/worm/2.0/")
+        assert "pip install" in text(running, "/project/worm/1.0/")
+        assert ">blocked<" in text(running, "/project/worm/1.0/")
+        index.projects["worm"].pop()
+        until(lambda: text(running, "/simple/worm/") and "vanished" in text(running, "/"))
+        assert "vanished" in text(running, "/project/worm/")
+        assert "vanished" not in text(running, "/", Via="proxy")
+
+
+@pytest.mark.process
+def test_savings_and_plots_count_downloads(tmp_path: Path) -> None:
+    with FixtureIndex() as index:
+        index.add("demo", release("demo", "1.0", size=10**6))
+        with node(tmp_path, "--index-url", index.url) as running:
+            download(running, index, "demo")
+            download(running, index, "demo")
+            until(lambda: ">50 %<" in text(running, "/"))
+    with node(tmp_path, "--offline") as running:
+        for part in ("1 MB saved this month", "no peer had it", "Upstream sent 1 MB of 2 MB"):
+            assert part in text(running, "/")
+
+
+@pytest.mark.process
+def test_event_streams_are_limited_and_end_with_the_node(tmp_path: Path) -> None:
+    with node(tmp_path, "--offline") as running, ExitStack() as stack:
+        for path in ("/", "/search", "/network", "/mirror"):
+            assert ask(running.url, path).status == 200
+        streams = [
+            stack.enter_context(urllib.request.urlopen(f"{running.url}/events/", timeout=60))
+            for _ in range(MAX_STREAMS + 1)
+        ]
+        assert streams.pop().read().startswith(b"retry:")
+        assert running.stop() == 0
+        # A stream that the server had to cut off would raise IncompleteRead.
+        assert all(stream.read().startswith(b"data:") for stream in streams)
+
+
+@pytest.mark.process
+def test_a_node_starts_without_the_libraries_of_the_page() -> None:
+    code = "import sys, dpip.node.compose; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    assert "dpip.node.web.site" in loaded
+    assert not {"jinja2", "nh3", "docutils", "markdown_it"}.intersection(loaded)
+
+
+@pytest.mark.parametrize(
+    ("kind", "attack"),
+    [
+        ("markdown", "<script>evil()</script><style>evil{}</style>"),
+        ("markdown", '<p onclick="evil()" id="evil" class="evil" style="evil" data-evil>x</p>'),
+        ("markdown", '<a href="javascript:evil()">x</a> [x](/evil) [x](//evil.example)'),
+        ("markdown", '![](https://evil.example) <form action="evil"><iframe src="evil">'),
+        ("x-rst", f".. include:: {__file__}\n   :literal:"),
+        ("x-rst", f".. csv-table::\n   :file: {__file__}"),
+        ("x-rst", ".. raw:: html\n\n   <b>evil</b>"),
+        ("x-rst", ".. image:: https://evil.example/badge.svg"),
+    ],
+    ids=range(8),
+)
+def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
+    html = to_html(f"**good**\n\n{attack}\n", f"text/{kind}")
+    assert "<strong>good</strong>" in html
+    assert "evil" not in html
+
+
+@pytest.mark.process
+def test_a_readme_that_takes_too_long_is_plain_text() -> None:
+    html = asyncio.run(ReadmeRenderer(timeout=0).render("<b>", "text/markdown"))
+    assert html == "<pre>&lt;b&gt;</pre>"
+
+
+def test_the_history_books_growth_by_hour_and_survives_a_restart(tmp_path: Path) -> None:
+    counters, now = TrafficSample(cache=1000), 100 * 24 * HOUR
+    for grown in (TrafficSample(1005, 2, 1), TrafficSample(1015, 2, 4)):
+        now += 24 * HOUR
+        with closing(Catalog(tmp_path / "catalog")) as catalog:
+            history = TrafficHistory(SyncQueue(catalog), lambda: counters, lambda: now)  # noqa: B023
+            counters = grown
+            asyncio.run(history.save())
+    week = plot_week(history.hours(), now)
+    assert [day.size for _, day in week.days] == [0, 0, 0, 0, 0, 8, 13]
+    assert week.saved[-1] == week.total.saved == 17
