@@ -26,6 +26,7 @@ from tests.node.nodes import NodeProcess, dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.ipfs.cid import CID
+from dpip.ipfs.errors import NotFound
 from dpip.ipfs.kubo.rpc import Kubo
 
 pytestmark = pytest.mark.slow
@@ -41,6 +42,13 @@ def until(happened: Callable[[], bool], seconds: float = 60) -> None:
     while not happened():
         assert time.monotonic() < deadline
         time.sleep(0.2)
+
+
+def mounted(rpc: Kubo, name: str) -> CID | None:
+    try:
+        return rpc.files_stat(f"/dpip/{name}").cid
+    except NotFound:
+        return None
 
 
 def install(index_url: str, into: Path) -> None:
@@ -166,7 +174,7 @@ def test_the_engine_hands_over_what_comes_in_also_after_an_outage(tmp_path: Path
             daemon.start()
             with Kubo(daemon.api) as rpc:
                 until(lambda: rpc.is_pinned(CID.parse(root)))
-                assert rpc.files_stat(f"/dpip/{name}").cid == CID.parse(root)
+                until(lambda: mounted(rpc, name) == CID.parse(root))
                 path = f"{daemon.gateway}/ipfs/{root}/demo/index.html"
                 with urllib.request.urlopen(path, timeout=10) as response:
                     assert b"demo-1.0-py3-none-any.whl" in response.read()
