@@ -207,9 +207,9 @@ def compare(
                     budget = _budget(tool.name, mode, rtt, ranges=ranges)
                     times.append(Row(what, ours.seconds, peer.seconds, "s", tool.name, budget))
                     if rtt == args.rtts.split(",")[0]:
-                        told = f"{case}, {how}, {mode}"
+                        label = f"{case}, {how}, {mode}"
                         others.append(
-                            Row(told, ours.processor, peer.processor, "s processor", tool.name)
+                            Row(label, ours.processor, peer.processor, "s processor", tool.name)
                         )
                 ours, peer = found["dpip", "cold"], found[tool.name, "cold"]
                 if rtt == args.rtts.split(",")[0]:
@@ -248,8 +248,8 @@ def through_node(args: argparse.Namespace, index: Index, room: Path) -> tuple[li
                 found = median(runs)
                 rows.append(Row(what, found.seconds, bound, "s", name, "≤ 1.0"))
                 if rtt == args.rtts.split(",")[0]:
-                    told = f"{case}, through a node, cold"
-                    others.append(Row(told, found.processor, 0.3, "s processor", "0.3 s"))
+                    label = f"{case}, through a node, cold"
+                    others.append(Row(label, found.processor, 0.3, "s processor", "0.3 s"))
     return rows, others
 
 

@@ -158,7 +158,7 @@ def test_a_guess_of_what_a_private_file_holds_is_not_confirmed(tmp_path: Path) -
             assert upload(found, token(found), secret)[0] == 200
             assert ask(found, "/simple/demo/")[0] == 200
             assert ask(found, f"/files/{public.sha256}/{public.filename}")[0] == 200
-        tend = [
+        maintain = [
             sys.executable,
             "-m",
             "dpip.node.background.maintain_store",
@@ -166,7 +166,7 @@ def test_a_guess_of_what_a_private_file_holds_is_not_confirmed(tmp_path: Path) -
             str(2**30),
             "0",
         ]
-        subprocess.run(tend, check=True, timeout=60)
+        subprocess.run(maintain, check=True, timeout=60)
         with opened(tmp_path) as archives:
             assert archives.store.has(guess)
             archive = archives.find(public.sha256)

@@ -13,7 +13,7 @@ from tests.simple.fixture_index import Archive, wheel
 from dpip.cli import main
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
-from dpip.mirror.files.content_store import opened, tend
+from dpip.mirror.files.content_store import maintain, opened
 from dpip.mirror.pages.private import PrivatePackages
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
@@ -53,7 +53,7 @@ def test_gc_keeps_private_packages(
             private.add_file(Upload(made, tmp_path, size, UPLOADED.sha256, "me"), NOW)
     if taken_in:
         with opened(tmp_path) as archives:
-            assert tend(archives, 10**9).taken == 2
+            assert maintain(archives, 10**9).taken == 2
     for flags, removed in ((["--dry-run"], 1), ([], 1), ([], 0)):
         assert main.main(["gc", "--cache", "--grace", "0", "--json", *flags]) == 0
         assert json.loads(capsys.readouterr().out)["archives"] == removed

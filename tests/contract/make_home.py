@@ -64,7 +64,7 @@ def fetch(url: str, name: str) -> bytes:
 
 def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
     """Use a home: a recipe, a whole file, an upload, routes, a published index, an identity."""
-    from dpip.mirror.files.content_store import opened, tend
+    from dpip.mirror.files.content_store import maintain, opened
     from dpip.peers.state import PeerDatabase
 
     known = {"DPIP_HOME": str(home)}
@@ -72,9 +72,11 @@ def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
         fetch(running.url, "cold")
         running.stop()
     with opened(home) as archives:
-        assert tend(archives, hot_size=0).taken == 1
+        assert maintain(archives, hot_size=0).taken == 1
         archives.store.clock = lambda: time.time() + 3600
-        assert tend(archives, hot_size=0).dropped == 1, "the first archive stays as a recipe alone"
+        assert maintain(archives, hot_size=0).dropped == 1, (
+            "the first archive stays as a recipe alone"
+        )
     token = dpip("private", "token", "add", "ci", **known).stdout.strip()
     assert dpip("route", "set", "secret-*", "private", **known).returncode == 0
     assert dpip("config", "set", "page_max_age", "600", **known).returncode == 0

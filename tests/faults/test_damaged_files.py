@@ -12,7 +12,7 @@ import pytest
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.mirror.files.content_store import opened, tend
+from dpip.mirror.files.content_store import maintain, opened
 
 pytestmark = pytest.mark.process
 
@@ -105,7 +105,7 @@ def test_a_package_is_made_again_from_its_blocks(
     with node(home, "--offline") as running:
         upload(running, DEMO)
     with opened(home) as archives:
-        assert tend(archives, hot_size=2**30).taken == 1
+        assert maintain(archives, hot_size=2**30).taken == 1
     damage(stored(home, DEMO))
     with node(home, "--offline") as running:
         assert answer(running, DEMO) == (200, DEMO.content)

@@ -34,7 +34,7 @@ def has_status(one: NodeProcess, status: int, archive: Archive = BAD) -> bool:
 def block_paths(home: Path, archive: Archive) -> list[str]:
     """Return the paths of an archive's root, its leaves, its recipe and all its chunks."""
     with content_store.opened(home) as archives:
-        content_store.tend(archives, 2**30)
+        content_store.maintain(archives, 2**30)
         found = archives.find(archive.sha256)
         assert found is not None
         assert found.recipe is not None

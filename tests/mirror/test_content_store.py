@@ -17,9 +17,9 @@ from dpip.mirror.files.content_store import (
     NotInStore,
     StoreBusy,
     StoreDamaged,
+    maintain,
     mapped,
     opened,
-    tend,
 )
 from dpip.node.background.store_maintenance import arguments
 from dpip.settings import Settings
@@ -37,8 +37,8 @@ def test_what_the_node_fetched_is_taken_apart_where_it_lies(tmp_path: Path) -> N
     sha256 = hashlib.sha256(made.wheel()).hexdigest()
     kept = whole.put(part, sha256, NAME)
     with opened(tmp_path) as archives:
-        assert tend(archives, hot_size=0).taken == 1
-        assert tend(archives, hot_size=0).taken == 0
+        assert maintain(archives, hot_size=0).taken == 1
+        assert maintain(archives, hot_size=0).taken == 0
         found = archives.find(sha256)
         assert found is not None
         assert archives.whole(found) == kept
@@ -54,10 +54,10 @@ def test_a_cold_archive_is_dropped_and_made_again_where_the_node_looks(
     sha256 = hashlib.sha256(made.wheel()).hexdigest()
     whole.put(part, sha256, NAME)
     with opened(tmp_path) as archives:
-        tend(archives, hot_size=0)
+        maintain(archives, hot_size=0)
         now = archives.store.clock() + 1000
         monkeypatch.setattr(archives.store, "clock", lambda: now)
-        assert tend(archives, hot_size=0).dropped == 1
+        assert maintain(archives, hot_size=0).dropped == 1
         assert whole.find(sha256, NAME) is None
         archives.open(sha256)
     again = whole.find(sha256, NAME)
@@ -68,11 +68,11 @@ def test_a_cold_archive_is_dropped_and_made_again_where_the_node_looks(
 def test_an_archive_can_stay_whole(tmp_path: Path) -> None:
     [(sha256, data)] = several(tmp_path, 1).items()
     with opened(tmp_path) as archives:
-        assert tend(archives, hot_size=0, apart=False).taken == 1
+        assert maintain(archives, hot_size=0, split=False).taken == 1
         found = archives.find(sha256)
         assert found is not None
         assert found.recipe is None
-        assert tend(archives, hot_size=0).dropped == 0, "it is the only copy"
+        assert maintain(archives, hot_size=0).dropped == 0, "it is the only copy"
         assert archives.open(sha256).read() == data
 
 
@@ -106,7 +106,10 @@ def several(home: Path, count: int) -> dict[str, bytes]:
 def test_several_archives_are_taken_apart_at_once_and_told_of_in_order(tmp_path: Path) -> None:
     kept, told = several(tmp_path, 9), []
     with opened(tmp_path) as archives:
-        assert tend(archives, hot_size=10**9, took=lambda one: told.append(one.sha256)).taken == 9
+        assert (
+            maintain(archives, hot_size=10**9, on_added=lambda one: told.append(one.sha256)).taken
+            == 9
+        )
         assert told == sorted(kept)
         assert all(archive.recipe for archive in archives.listing())
         assert list(check(archives)) == []
@@ -130,9 +133,9 @@ def test_an_archive_that_cannot_be_read_keeps_no_other_from_being_taken_in(
         with monkeypatch.context() as patched:
             patched.setattr(archives, "add", failing)
             with pytest.raises(DiskFull):
-                tend(archives, hot_size=10**9)
+                maintain(archives, hot_size=10**9)
         assert {one.sha256 for one in archives.listing()} >= set(kept[:2])
-        assert tend(archives, hot_size=10**9).taken >= 1
+        assert maintain(archives, hot_size=10**9).taken >= 1
         assert sorted(one.sha256 for one in archives.listing()) == kept
 
 
@@ -142,7 +145,7 @@ def test_stops_when_told(tmp_path: Path) -> None:
     part.write_bytes(made.wheel())
     whole.put(part, hashlib.sha256(made.wheel()).hexdigest(), NAME)
     with opened(tmp_path) as archives:
-        assert tend(archives, hot_size=0, stop=lambda: True).taken == 0
+        assert maintain(archives, hot_size=0, stop=lambda: True).taken == 0
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from tests.ipfs.conformance.archive_store import put
 from tests.mirror.conftest import Mirror
 
 from dpip.ipfs.disk import size_limit
-from dpip.mirror.files.content_store import limit_of, opened, rebuild_archive, tend
+from dpip.mirror.files.content_store import limit_of, maintain, opened, rebuild_archive
 from dpip.mirror.files.files import Files
 from dpip.mirror.pages.private import PrivatePackages
 from dpip.simple.archive_metadata import Distribution
@@ -56,7 +56,7 @@ async def remove_and_fetch_again(mirror: Mirror, monkeypatch: pytest.MonkeyPatch
         )  # fmt: skip
         for n, key in enumerate(keys):
             assert await fetch(files, key, name(n)) == data[n]
-        await asyncio.to_thread(tend, store, 10**9)
+        await asyncio.to_thread(maintain, store, 10**9)
         later = store.store.clock() + 86400
         monkeypatch.setattr(store.store, "clock", lambda: later)
         assert files.whole(keys[0], name(0)) is not None
@@ -66,7 +66,7 @@ async def remove_and_fetch_again(mirror: Mirror, monkeypatch: pytest.MonkeyPatch
         with limit_of(mirror.home, 1) as room:
             room_for_one = size_limit.store_size(store) // 2
             done = await asyncio.to_thread(
-                tend, store, 10**9, limit=type(room)(room_for_one, room.private, room.forget)
+                maintain, store, 10**9, limit=type(room)(room_for_one, room.private, room.forget)
             )
         assert (done.removed, done.size) == (2, size_limit.store_size(store))
         assert done.size <= room_for_one
@@ -95,7 +95,7 @@ def test_private_packages_are_never_deleted(
         later = store.store.clock() + 86400
         monkeypatch.setattr(store.store, "clock", lambda: later)
         with limit_of(tmp_path, 1) as room:
-            assert tend(store, 10**9, limit=room).removed == 1
+            assert maintain(store, 10**9, limit=room).removed == 1
         assert [one.filename for one in store.listing()] == [name(0)]
 
 

@@ -8,7 +8,7 @@ import pytest
 from dpip.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.monitoring.refusals import (
-    MOST_REQUESTS,
+    MAX_REQUESTS,
     RecentRequests,
     Refusals,
     refused,
@@ -48,13 +48,13 @@ def test_a_project_without_a_suitable_version_is_one_of_which_no_file_was_reques
 
 
 def test_few_requests_are_remembered_and_none_of_web_pages() -> None:
-    recent = requests(*[(f"/simple/p{number}/", None) for number in range(MOST_REQUESTS + 5)])
+    recent = requests(*[(f"/simple/p{number}/", None) for number in range(MAX_REQUESTS + 5)])
     recent.add({"path": "/simple/evil/", CROSS_SITE: True}, 1e9, None)
     recent.add({"path": "/simple/" + 600 * "a" + "/"}, 1e9, None)
     recent.add({"path": "/metrics"}, 1e9, None)
     found = recent.since(0, "127.0.0.1")
-    assert len(found) == MOST_REQUESTS
-    assert found[0].page_of == f"p{MOST_REQUESTS + 4}"
+    assert len(found) == MAX_REQUESTS
+    assert found[0].page_of == f"p{MAX_REQUESTS + 4}"
 
 
 @pytest.mark.parametrize(("is_owner", "status"), [(True, 200), (False, 404)])

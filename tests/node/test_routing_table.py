@@ -17,7 +17,7 @@ from dpip.simple.routing import Routes
 @pytest.fixture(autouse=True)
 def _always(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(routes, "LOOK_INTERVAL", 0.0)
-    monkeypatch.setattr(routes, "MOST_TIME", float("inf"))
+    monkeypatch.setattr(routes, "MAX_TIME_SHARE", float("inf"))
 
 
 def route_elsewhere(path: Path, name: str) -> None:

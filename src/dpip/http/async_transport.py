@@ -24,7 +24,7 @@ from dpip.http.connection_settings import ConnectionSettings, from_environment
 from dpip.http.credentials import Credentials
 from dpip.http.errors import BadAnswer, PrivateAddress, Unreachable
 from dpip.http.host_lookup import HostLookup
-from dpip.http.urls import MOST_REDIRECTS, REDIRECTS, redirected, without_credentials
+from dpip.http.urls import MAX_REDIRECTS, REDIRECTS, redirected, without_credentials
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -73,7 +73,7 @@ class AsyncTransport:
         invalid redirect, Unreachable for invalid settings, and the errors of aiohttp.
         """
         is_secure = url.startswith("https:")
-        for _ in range(MOST_REDIRECTS + 1):
+        for _ in range(MAX_REDIRECTS + 1):
             response = await self._send_authorized(url, headers, data, raw=raw, head=head)
             target = response.headers.get("Location")
             if data is not None or response.status not in REDIRECTS or not target:
@@ -82,7 +82,7 @@ class AsyncTransport:
             url = redirected(url, target)
             if is_secure and not url.startswith("https:"):
                 raise BadAnswer(f"{without_credentials(url)} is plain http, after a redirect")
-        raise BadAnswer(f"{without_credentials(url)}: more than {MOST_REDIRECTS} redirects")
+        raise BadAnswer(f"{without_credentials(url)}: more than {MAX_REDIRECTS} redirects")
 
     async def prepare(self) -> None:
         """Load aiohttp and the certificates in a thread, to speed up the first request."""

@@ -23,7 +23,7 @@ from dpip.http.credentials import Credentials
 from dpip.http.errors import BadAnswer, HttpFailure, Unreachable
 from dpip.http.host_lookup import HostLookup
 from dpip.http.urls import (
-    MOST_REDIRECTS,
+    MAX_REDIRECTS,
     REDIRECTS,
     origin,
     redirected,
@@ -87,7 +87,7 @@ class Transport:
 
         Raises Unreachable if there is no response (connection refused, timeout, TLS error).
         """
-        for _ in range(MOST_REDIRECTS):
+        for _ in range(MAX_REDIRECTS):
             try:
                 response = self._send_authorized(request)
             except ValueError:
@@ -102,7 +102,7 @@ class Transport:
             if response.status in {301, 302, 303} and request.method == "POST":
                 request = Request(url, request.headers)
             request = replace(request, url=url)
-        raise BadAnswer(f"{without_credentials(request.url)}: more than {MOST_REDIRECTS} redirects")
+        raise BadAnswer(f"{without_credentials(request.url)}: more than {MAX_REDIRECTS} redirects")
 
     def close(self) -> None:
         """Close all idle connections, and those in use when their answer is read."""

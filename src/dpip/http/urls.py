@@ -7,7 +7,7 @@ from urllib.parse import unquote, urljoin, urlsplit
 from dpip.http.errors import BadAnswer
 
 REDIRECTS = frozenset({301, 302, 303, 307, 308})
-MOST_REDIRECTS = 10
+MAX_REDIRECTS = 10
 
 
 def origin(url: str) -> tuple[str, str, int]:

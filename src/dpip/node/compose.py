@@ -33,7 +33,7 @@ from dpip.node.monitoring.status import Readiness, Status
 from dpip.node.monitoring.supervisor import Supervisor
 from dpip.node.network_settings import peer_config
 from dpip.node.package_routes import packages
-from dpip.node.peer_savings import SavedTotals, neighbours
+from dpip.node.peer_savings import SavedTotals, build_peer_downloader
 from dpip.node.stores import open_home, save_index_url
 from dpip.node.web.site import WEB_PATHS, WebSite
 from dpip.peers.access import PeerPrivateNames, PeerPrivatePages, RequestSignatures
@@ -63,27 +63,27 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     stored = open_home(settings.home, archives)
     save_index_url(settings, stored.catalog)
     kubo = _kubo(settings, stored.leaves)
-    directory = PeerGraph(
-        lambda: peer.node,
+    graph = PeerGraph(
+        lambda: koi_node.node,
         settings.peer_networks,
         allowed_keys=lambda name: access.allowed_nodes(name),  # noqa: PLW0108 - defined below
     )
     database = PeerDatabase(settings.home / "koi" / "ledger.sqlite3", repair=True)
     recover_guardians(database, settings.home / "koi")
     private_names = PeerPrivateNames(database)
-    peer_pages = PeerPrivatePages(lambda: peer.cache, private_names)
+    peer_pages = PeerPrivatePages(lambda: koi_node.cache, private_names)
     remote_blocks = kubo.remote_blocks if kubo else None
     index = Index(
         settings,
         stored,
-        directory.peers_for_heads,
+        graph.peers_for_heads,
         peer_pages,
         remote_blocks,
         peer_files=lambda record: peer_downloads.stored_files(record),  # noqa: PLW0108 - see above
-        dial=directory.dial,
+        dial=graph.dial,
     )
     network = peer_config(settings, index, database, private_names)
-    passes = RequestSignatures(lambda: peer.node, time.time)
+    signatures = RequestSignatures(lambda: koi_node.node, time.time)
     owner = Owner(settings.home)
     access = PackageAccess(
         settings,
@@ -91,13 +91,13 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         index,
         owner=owner,
         trust=network.trust,
-        guarded=private_names,
-        passes=passes,
+        private_names=private_names,
+        signatures=signatures,
     )
     guarding = Guarding(
-        settings, stored, index, PeerQuestions(directory, passes), lambda: peer.node
+        settings, stored, index, PeerQuestions(graph, signatures), lambda: koi_node.node
     )
-    peer = KoiNode(
+    koi_node = KoiNode(
         network,
         database,
         catalog=stored.catalog,
@@ -105,8 +105,8 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         verdicts=guarding.news.handler,
     )
     totals = SavedTotals(stored.catalog)
-    peer_downloads = neighbours(
-        directory, stored.leaves, totals.savings, access.sign, offline=settings.offline
+    peer_downloads = build_peer_downloader(
+        graph, stored.leaves, totals.savings, access.sign, offline=settings.offline
     )
     provenances = ProvenanceStore(stored.catalog, index.files, offline=settings.offline)
 
@@ -139,7 +139,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     status = Status(
         settings,
         savings=totals.savings,
-        peers=lambda: peer.known_nodes + len(fleet.urls()),
+        peers=lambda: koi_node.known_nodes + len(fleet.urls()),
         upstream=lambda: index.upstream.url,
         readiness=readiness,
         is_owner=lambda scope: is_owner(owner, scope),
@@ -160,12 +160,12 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         ),
         peers=lambda: (
             fleet.report()
-            | peer_downloads.scores.report(directory.ordered_peers(None), peer.unreachable_urls())
+            | peer_downloads.scores.report(graph.ordered_peers(None), koi_node.unreachable_urls())
         ),
         identify=partial(identify, access, owner),
     )
     mounts: dict[str, Application] = {
-        "koi-net": peer,
+        "koi-net": koi_node,
         "fleet": fleet,
         **packages(
             settings,
@@ -200,7 +200,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
             stats.recent,
             index,
             is_owner=lambda scope: is_owner(owner, scope),
-            untrusted_peer=peer.untrusted_peer,
+            untrusted_peer=koi_node.untrusted_peer,
             withheld=guarding.withheld,
         ),
         **dict.fromkeys(WEB_PATHS, web),
@@ -217,9 +217,9 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         index=index,
         extra_indexes=extra_indexes,
         downloader=downloader,
-        peer=peer,
+        koi_node=koi_node,
         guarding=guarding,
-        neighbours=peer_downloads,
+        peer_downloads=peer_downloads,
         fleet=fleet,
         totals=totals,
         routing=routing,

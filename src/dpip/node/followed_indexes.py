@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from dpip.peers.downloads.peer_blocks import PeerBlockstore
     from dpip.settings import Settings
 
-    Doubt = Callable[[str], None]
+    Expire = Callable[[str], None]
     Urls = Callable[[Sequence[str]], Sequence[str]]
 
 log = logging.getLogger(__name__)
@@ -85,17 +85,17 @@ class FollowedIndexes:
             index.first_search = index.first_search or search
         await search
 
-    async def compare(self, doubt: Doubt) -> None:
-        """Call `doubt` with each project that a new head has changed since the last call."""
+    async def compare(self, expire: Expire) -> None:
+        """Call `expire` with each project that a new head has changed since the last call."""
         for index in self.indexes:
             new = await asyncio.to_thread(_root, index)
             old = self.roots.get(index.label)
             if old is not None and new is not None and old != new:
-                await self._doubt(old, new, doubt)
+                await self._expire_changed(old, new, expire)
             if new is not None:
                 self.roots[index.label] = new
 
-    async def _doubt(self, old: CID, new: CID, doubt: Doubt) -> None:
+    async def _expire_changed(self, old: CID, new: CID, expire: Expire) -> None:
         from dpip.ipfs.traverse import changed_entries
 
         def changed() -> set[str]:
@@ -108,7 +108,7 @@ class FollowedIndexes:
             log.warning("comparing heads: %s", error)
             return
         for name in names:
-            doubt(name)
+            expire(name)
 
     async def aclose(self) -> None:
         """Cancel open requests and close connections."""

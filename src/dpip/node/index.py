@@ -61,7 +61,7 @@ class Index:
         self,
         settings: Settings,
         stored: Stores,
-        neighbours: Urls,
+        peer_urls: Urls,
         peer_pages: PeerPrivatePages,
         remote_blocks: Blockstore | None = None,
         *,
@@ -70,7 +70,7 @@ class Index:
     ) -> None:
         """Raises UsageError for an invalid followed index.
 
-        Blocks of followed indexes may also come from peers, whose URLs `neighbours` returns and
+        Blocks of followed indexes may also come from peers, whose URLs `peer_urls` returns and
         which `dial` connects to, and from `remote_blocks`. `peer_pages` are the pages of private
         packages of peers. `peer_files` returns which files peers have.
         """
@@ -82,7 +82,7 @@ class Index:
             settings, is_private=self.is_private, recovered=self._recovered
         )
         self.following = open_followed_indexes(
-            settings, stored.leaves, neighbours, remote_blocks, dial=dial
+            settings, stored.leaves, peer_urls, remote_blocks, dial=dial
         )
         self.filtered = FilteredUpstream(self.upstream, settings.home, stored.catalog)
         self.private_files = PrivateFiles(stored.catalog, stored.contents, self.is_private)

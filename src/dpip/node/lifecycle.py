@@ -68,9 +68,9 @@ class Node:
     index: Index
     extra_indexes: ExtraIndexes
     downloader: Downloader
-    peer: KoiNode
+    koi_node: KoiNode
     guarding: Guarding
-    neighbours: PeerDownloader
+    peer_downloads: PeerDownloader
     fleet: Fleet
     totals: SavedTotals
     routing: ContentRouting
@@ -101,7 +101,7 @@ class Node:
             start("HTTPS", lambda: server.serve_tls(self.application, self.settings, stop))
         start("fleet", self.fleet.run)
         start("peers", lambda: self._join_network(url))
-        self.supervisor.include(lambda: self.peer.problems)
+        self.supervisor.include(lambda: self.koi_node.problems)
         self.guarding.start(self.supervisor)
         start("catalog repair", lambda: compute_missing_cids(stored.catalog, stored.contents.files))
         start("changes of other processes", self._reload_changes, every=RELOAD_INTERVAL)
@@ -121,8 +121,10 @@ class Node:
         if not self.settings.offline:
             start("upstream", index.upstream.watch)
         if index.following.indexes:
-            doubt = index.sources.pages[DEFAULT_SOURCE].expire
-            start("changes of indexes", lambda: index.following.compare(doubt), every=HEAD_INTERVAL)
+            expire = index.sources.pages[DEFAULT_SOURCE].expire
+            start(
+                "changes of indexes", lambda: index.following.compare(expire), every=HEAD_INTERVAL
+            )
             if not self.settings.offline:
                 start("index heads", index.following.refresh, every=REFRESH_INTERVAL)
         if self.kubo is not None:
@@ -136,18 +138,18 @@ class Node:
         await self.web.aclose()
         await self.index.cancel_requests()
         await self.downloader.close()
-        await self.neighbours.aclose()
+        await self.peer_downloads.aclose()
         self.totals.save()
         await self.index.aclose()
         await self.extra_indexes.aclose()
         if self.kubo is not None:
             await asyncio.to_thread(self.kubo.close)
-        await asyncio.to_thread(self.peer.close)
+        await asyncio.to_thread(self.koi_node.close)
         await asyncio.to_thread(self.guarding.close)
         await asyncio.to_thread(self.stored.close)
 
     async def _join_network(self, url: str) -> None:
-        async with self.peer.join(url) as work:
+        async with self.koi_node.join(url) as work:
             await self.supervisor.together(work)
 
     async def _renew_records(self) -> None:

@@ -31,7 +31,7 @@ MARK = "savings"
 TRAFFIC_MARK = "traffic"
 
 
-def neighbours(
+def build_peer_downloader(
     directory: PeerGraph | KnownPeers,
     blocks: Blockstore,
     savings: Savings,

@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 
 LOOK_INTERVAL = 0.02
 """Minimum seconds between checks of the table."""
-MOST_TIME = 0.05
+MAX_TIME_SHARE = 0.05
 """Maximum share of time for reading a table that changes constantly."""
-MOST_AGE = 2.0
+MAX_AGE = 2.0
 """Seconds for which the old table is used if the database cannot be read."""
 
 
@@ -98,13 +98,13 @@ class RoutingTable:
             self._follow(unconditionally=wanted != self._read)
         except Exception as error:  # noqa: BLE001 - no error may expose private names
             # The old table may be used for a moment, unless a name is known to be missing from it.
-            if wanted != self._read or began - self._read_at > MOST_AGE:
+            if wanted != self._read or began - self._read_at > MAX_AGE:
                 self._error = str(error) or type(error).__name__
         else:
             self._read, self._read_at, self._error = wanted, began, ""
         now = time.monotonic()
         if wanted == self._wanted:
-            self._next_look = now + max(LOOK_INTERVAL, (time.thread_time() - used) / MOST_TIME)
+            self._next_look = now + max(LOOK_INTERVAL, (time.thread_time() - used) / MAX_TIME_SHARE)
 
     def _follow(self, *, unconditionally: bool) -> None:
         file = _inode(self._catalog.path)
@@ -162,10 +162,12 @@ def routes_of(home: Path, catalog: Catalog) -> Routes:
     """Return all routes: configured ones, uploaded packages, and private packages of peers."""
     with closing(PrivatePackages(home / "private.sqlite3")) as private:
         table = add_private_routes(catalog.routes(), private.projects())
-    return Routes.from_patterns(add_peer_routes(table, _guarded(home / "koi" / "ledger.sqlite3")))
+    return Routes.from_patterns(
+        add_peer_routes(table, _private_names_of_peers(home / "koi" / "ledger.sqlite3"))
+    )
 
 
-def _guarded(path: Path) -> frozenset[str]:
+def _private_names_of_peers(path: Path) -> frozenset[str]:
     if not path.is_file():
         return frozenset()
     with closing(PeerDatabase(path)) as ledger:

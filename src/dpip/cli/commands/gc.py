@@ -65,22 +65,22 @@ def _collect(args: argparse.Namespace) -> int:
 
     config = settings.load()
     grace = GRACE if args.grace is None else args.grace
-    with opened(config.home) as archives, limit_of(config.home, config.store_size) as room:
-        released = _released(config.home, archives, room, deleted=args.deleted, grace=grace)
+    with opened(config.home) as archives, limit_of(config.home, config.store_size) as limit:
+        released = _released(config.home, archives, limit, deleted=args.deleted, grace=grace)
         if args.cache:
-            released |= _fetched(archives, room)
+            released |= _fetched(archives, limit)
         done = collect(
             archives,
             grace=grace,
             dry_run=args.dry_run,
             released=released,
-            forget=room.forget,
+            forget=limit.forget,
         )
-        for file in _new(archives, room, grace) if args.cache else ():
+        for file in _new(archives, limit, grace) if args.cache else ():
             done.archives += 1
             done.size += file.size
             if not args.dry_run:
-                room.forget(file.sha256)
+                limit.forget(file.sha256)
                 archives.files.delete(file.sha256)
         if args.cache:
             before = archives.store.clock() - grace
@@ -91,10 +91,10 @@ def _collect(args: argparse.Namespace) -> int:
         if not args.dry_run:
             answer["freed"] = size_limit.trim(archives, config.hot_size).freed
         keep = min(grace, size_limit.KEEP)
-        over = size_limit.plan(archives, room.size, spared=room.private, keep=keep).archives
+        over = size_limit.plan(archives, limit.size, spared=limit.private, keep=keep).archives
         answer["over_limit"] = [archive.filename for archive in over]
         if not args.dry_run:
-            answer["freed"] += _enforce(archives, room, grace) + compact(archives.store).freed
+            answer["freed"] += _enforce(archives, limit, grace) + compact(archives.store).freed
         answer["size"] = size_limit.store_size(archives)
     would = "would remove" if args.dry_run else "removed"
     print_result(
@@ -107,23 +107,23 @@ def _collect(args: argparse.Namespace) -> int:
     return 0
 
 
-def _fetched(archives: Archives, room: Limit) -> set[tuple[CID, str]]:
+def _fetched(archives: Archives, limit: Limit) -> set[tuple[CID, str]]:
     """Return the automatic pins of all archives except private ones, which have no other source."""
     from dpip.ipfs.disk.archives import PIN
 
-    return {(one.root, PIN) for one in archives.listing() if one.sha256 not in room.private}
+    return {(one.root, PIN) for one in archives.listing() if one.sha256 not in limit.private}
 
 
-def _new(archives: Archives, room: Limit, grace: float) -> Iterator[StoredArchive]:
+def _new(archives: Archives, limit: Limit, grace: float) -> Iterator[StoredArchive]:
     """Yield downloads that are not in the store yet, except private and recent ones."""
     before = archives.store.clock() - grace
     for file in archives.new():
-        if file.sha256 not in room.private and file.modified <= before:
+        if file.sha256 not in limit.private and file.modified <= before:
             yield file
 
 
 def _released(
-    home: Path, archives: Archives, room: Limit, *, deleted: bool, grace: float
+    home: Path, archives: Archives, limit: Limit, *, deleted: bool, grace: float
 ) -> set[tuple[CID, str]]:
     """Return the automatic pins of archives that a mirror filters out or upstream deleted."""
     import time
@@ -137,20 +137,20 @@ def _released(
         return set()
     reasons = {Reason.FILTERED, *([Reason.DELETED, Reason.REPLACED] if deleted else [])}
     with closing(Catalog(home / "catalog.sqlite3")) as catalog:
-        hashes = removed_hashes(catalog, reasons, time.time() - grace) - room.private
+        hashes = removed_hashes(catalog, reasons, time.time() - grace) - limit.private
     found = filter(None, map(archives.find, hashes))
     return {(archive.root, PIN) for archive in found}
 
 
-def _enforce(archives: Archives, room: Limit, grace: float) -> int:
+def _enforce(archives: Archives, limit: Limit, grace: float) -> int:
     """Delete what exceeds the size limit, except files newer than `grace`; return bytes freed."""
     from dpip.ipfs.disk import size_limit
 
     return size_limit.enforce(
         archives,
-        room.size,
-        spared=room.private,
-        forget=room.forget,
+        limit.size,
+        spared=limit.private,
+        forget=limit.forget,
         keep=min(grace, size_limit.KEEP),
         settled=min(grace, size_limit.SETTLED),
         grace=grace,

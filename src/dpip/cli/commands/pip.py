@@ -86,7 +86,7 @@ def run_through_node(command: Sequence[str], otherwise: str) -> int:
     """
     from dpip.node.tools.environment import run
 
-    # pipenv asks through pip, but writes a lock file: `node/as_upstream.py` looks for this.
+    # pipenv asks through pip, but writes a lock file: the node looks for this mark.
     more = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if Path(command[0]).stem == "pipenv" else {}
     with environment_through_node(command, otherwise) as environ:
         began = time.monotonic()

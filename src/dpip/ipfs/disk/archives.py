@@ -106,7 +106,7 @@ class Archives:
         """Return the whole file of an archive if it is here."""
         return self.files.find(archive.sha256, archive.filename)
 
-    def add(self, sha256: str, *, search: Search | None = None, apart: bool = True) -> Archive:
+    def add(self, sha256: str, *, search: Search | None = None, split: bool = True) -> Archive:
         """Add a complete file from `files` to the block store, and pin it. Raises NotFound.
 
         `search` remembers compressor settings from one archive to the next. With `split=False` the
@@ -118,8 +118,8 @@ class Archives:
             if file is None:
                 raise NotFound(f"no archive {sha256}")
             # Chunks would bring the content of a remote store back to the local disk.
-            apart = apart and not isinstance(self.files, SharedArchiveStore)
-            archive = self._import(file, search, apart=apart)
+            split = split and not isinstance(self.files, SharedArchiveStore)
+            archive = self._import(file, search, split=split)
         Pins(self.store).add(archive.root, PIN)
         return archive
 
@@ -205,7 +205,7 @@ class Archives:
         return (file for file in self.files if self.find(file.sha256) is None)
 
     def _import(
-        self, whole: StoredArchive, search: Search | None, *, apart: bool = True
+        self, whole: StoredArchive, search: Search | None, *, split: bool = True
     ) -> Archive:
         from ..archive import recipe as published
         from ..archive.importer import take_apart
@@ -217,7 +217,7 @@ class Archives:
             data = view(path)
             publishing = threads().submit(published.publish, data)
             try:
-                if apart:
+                if split:
                     recipe = take_apart(data, batch.add, search=search, proved=proved).cid
             except InvalidArchive:
                 pass
@@ -254,14 +254,14 @@ class Archives:
 
 def _archive(row: tuple[int, bytes, str, int, bytes, bytes, bytes | None, int]) -> Archive:
     number, sha256, filename, size, root, profile, recipe, used = row
-    apart = None if recipe is None else CID(recipe)
-    return Archive(number, sha256.hex(), filename, size, CID(root), CID(profile), apart, used)
+    recipe_cid = None if recipe is None else CID(recipe)
+    return Archive(number, sha256.hex(), filename, size, CID(root), CID(profile), recipe_cid, used)
 
 
 def _line(whole: StoredArchive, file: Published, recipe: CID | None) -> Added:
-    apart = None if recipe is None else str(recipe)
+    recipe_cid = None if recipe is None else str(recipe)
     root, profile = str(file.file.cid), str(file.profile.cid)
-    return Added(whole.sha256, whole.filename, file.file.size, root, profile, apart)
+    return Added(whole.sha256, whole.filename, file.file.size, root, profile, recipe_cid)
 
 
 def record(db: sqlite3.Connection, line: Added, now: int) -> int:

@@ -125,8 +125,8 @@ def plan(
         marks.keep(archive.root)
     fresh = sum(file.size for file in archives.new())
     whole = sum(_whole_size(archives, archive) for archive in kept)
-    room = limit * FILL - fresh - whole - _stored(archives.store, marks.seen)
-    made.archives = _archives_to_remove(archives, marks, rest, room, limit)
+    space = limit * FILL - fresh - whole - _stored(archives.store, marks.seen)
+    made.archives = _archives_to_remove(archives, marks, rest, space, limit)
     reached = ReachableBlocks(archives.store)
     reached.seen = set(marks.seen)
     for archive in made.archives:
@@ -168,7 +168,7 @@ def enforce(
 
 
 def _archives_to_remove(
-    archives: Archives, marks: ReachableBlocks, rest: list[Archive], room: float, limit: int
+    archives: Archives, marks: ReachableBlocks, rest: list[Archive], space: float, limit: int
 ) -> list[Archive]:
     """Mark the most recently used archives that fit; return the others, oldest first."""
     gone: list[Archive] = []
@@ -179,8 +179,8 @@ def _archives_to_remove(
             continue
         new = marks.keep(archive.root)
         cost = _whole_size(archives, archive) + _stored(archives.store, new)
-        if cost <= room:
-            room -= cost
+        if cost <= space:
+            space -= cost
             continue
         marks.seen.difference_update(new)
         gone.append(archive)

@@ -120,7 +120,7 @@ def mapped() -> Iterator[None]:
 
 
 @contextmanager
-def told() -> Iterator[None]:
+def with_file_errors() -> Iterator[None]:
     """Convert errors of `dpip.ipfs` and of the user's files to `DpipError`."""
     try:
         with mapped():
@@ -234,7 +234,7 @@ def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Tended:
+class MaintenanceResult:
     """The result of one round: archives added, complete files deleted, bytes freed.
 
     `removed` counts archives deleted because of the size limit; `size` is the store's new size.
@@ -293,8 +293,8 @@ def _uploads(catalog: Catalog | None) -> set[str]:
     return set() if catalog is None else {sha256 for (sha256,) in catalog.read(query)}
 
 
-def _taken_in(
-    archives: Archives, search: Search, stop: Callable[[], bool], *, apart: bool
+def _add_new(
+    archives: Archives, search: Search, stop: Callable[[], bool], *, split: bool
 ) -> Iterator[Archive]:
     """Add new archives in order, two at a time, and yield them.
 
@@ -306,22 +306,22 @@ def _taken_in(
         for file in archives.new():
             if stop():
                 break
-            waiting.append(threads.submit(archives.add, file.sha256, search=search, apart=apart))
+            waiting.append(threads.submit(archives.add, file.sha256, search=search, split=split))
             if len(waiting) == at_once:
                 yield waiting.popleft().result()
         while waiting:
             yield waiting.popleft().result()
 
 
-def tend(
+def maintain(
     archives: Archives,
     hot_size: int,
     *,
     limit: Limit | None = None,
-    apart: bool = True,
+    split: bool = True,
     stop: Callable[[], bool] = lambda: False,
-    took: Callable[[Archive], None] = lambda _: None,
-) -> Tended:
+    on_added: Callable[[Archive], None] = lambda _: None,
+) -> MaintenanceResult:
     """Add new archives, keep at most `hot_size` bytes of complete files, and compact the packs.
 
     If the store exceeds `limit`, the least recently used archives are deleted. With `split=False`,
@@ -337,8 +337,8 @@ def tend(
 
     taken, removed = 0, 0
     with mapped():
-        for archive in _taken_in(archives, Search(), stop, apart=apart):
-            took(archive)
+        for archive in _add_new(archives, Search(), stop, split=split):
+            on_added(archive)
             taken += 1
         if isinstance(archives.files, SharedArchiveStore):
             archives.files.upload_local(stop)
@@ -355,4 +355,6 @@ def tend(
             )
             removed, freed = limited.removed, freed + limited.freed
         freed += 0 if stop() else compact(archives.store, pause=PAUSE).freed
-        return Tended(taken, trimmed.dropped, freed, removed, limits.store_size(archives))
+        return MaintenanceResult(
+            taken, trimmed.dropped, freed, removed, limits.store_size(archives)
+        )

@@ -57,15 +57,17 @@ class PackageAccess:
         *,
         owner: Owner,
         trust: Trust,
-        guarded: PeerPrivateNames,
-        passes: RequestSignatures,
+        private_names: PeerPrivateNames,
+        signatures: RequestSignatures,
     ) -> None:
         """Raises UsageError for an invalid network in `private_readers`."""
         self.index = index
         self.readers = Readers(
             settings.private_readers,
             lambda secret: owner.is_token(secret) or stored.private.grant(secret) is not None,
-            lambda scope: has_session(owner, scope) or trust.may_read_private(passes.signer(scope)),
+            lambda scope: (
+                has_session(owner, scope) or trust.may_read_private(signatures.signer(scope))
+            ),
         )
         private_files = index.private_files
         self.copies = PublicCopies(
@@ -79,8 +81,8 @@ class PackageAccess:
         )
         """The public blocks."""
         self._trust = trust
-        self._guarded = guarded
-        self._passes = passes
+        self._private_names = private_names
+        self._signatures = signatures
 
     @property
     def private_nodes(self) -> frozenset[str]:
@@ -89,25 +91,25 @@ class PackageAccess:
 
     def is_peer(self, scope: Scope) -> bool:
         """Return whether a request is signed by a known node that is not blocked."""
-        signer = self._passes.signer(scope)
+        signer = self._signatures.signer(scope)
         return signer is not None and signer not in self._trust.blocked
 
     def is_trusted_peer(self, scope: Scope) -> bool:
         """Return whether a request is signed by a trusted node that is not blocked."""
-        signer = self._passes.signer(scope)
+        signer = self._signatures.signer(scope)
         return self._trust.trusts(signer) and signer not in self._trust.blocked
 
     def allowed_nodes(self, project: str) -> frozenset[str] | None:
         """Return the key hashes of the peers that may see a project; None if it is public."""
         if not self.index.is_private(project):
             return None
-        return self._guarded.owners(project) | self._trust.allowed
+        return self._private_names.owners(project) | self._trust.allowed
 
     def sign(self, url: str, record: FileRecord) -> Sign:
         """Return a function that signs requests to a peer for a file, if it is private."""
         if not self.index.is_private(record.project):
             return unsigned
-        return lambda path: self._passes.headers(url, path)
+        return lambda path: self._signatures.headers(url, path)
 
     def files(self, serve: Application) -> Application:
         """Return `serve`, an application for `/files/<key>/<filename>`, with access control."""

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 
-def main(home: Path, hot_size: int, store_size: int, *, apart: bool = True) -> int:
+def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> int:
     """Maintain the store of a home, and print the result as JSON; returns the exit code."""
     import json
     from dataclasses import asdict
@@ -37,7 +37,7 @@ def main(home: Path, hot_size: int, store_size: int, *, apart: bool = True) -> i
     from dpip import settings
     from dpip.ipfs.disk.size_limit import KEEP
     from dpip.mirror.files import disk_reserve
-    from dpip.mirror.files.content_store import limit_of, opened, tend, trim_extra_indexes
+    from dpip.mirror.files.content_store import limit_of, maintain, opened, trim_extra_indexes
 
     with contextlib.suppress(OSError, AttributeError):
         os.nice(19)
@@ -47,16 +47,16 @@ def main(home: Path, hot_size: int, store_size: int, *, apart: bool = True) -> i
         config = settings.load({"home": home})
         with (
             opened(home) as archives,
-            _archive_callback(config, archives) as took,
+            _archive_callback(config, archives) as on_added,
             limit_of(home, store_size) as limit,
         ):
-            done = tend(
+            done = maintain(
                 archives,
                 hot_size,
                 limit=limit,
-                apart=apart,
+                split=split,
                 stop=lambda: bool(stopping),
-                took=took,
+                on_added=on_added,
             )
         if store_size:
             trim_extra_indexes(home, store_size - done.size, time.time() - KEEP)
@@ -104,4 +104,4 @@ def _private_files(home: Path, archives: Archives) -> Iterator[PrivateFiles]:
 
 if __name__ == "__main__":
     _, folder, *sizes = sys.argv[:4]
-    sys.exit(main(Path(folder), *map(int, sizes), apart="whole" not in sys.argv[4:]))
+    sys.exit(main(Path(folder), *map(int, sizes), split="whole" not in sys.argv[4:]))

@@ -48,7 +48,7 @@ class StoreMaintenance:
         self._done, self._done_at = -1, 0.0
 
     async def run_if_due(self) -> None:
-        """Run a round if one is due; cancelling this ends the round. Raises TendingFailed."""
+        """Run a round if one is due; cancelling this ends the round. Raises DpipError."""
         now, kept = time.monotonic(), self._kept()
         if kept != self._seen:
             self._seen, self._seen_at = kept, now
@@ -84,8 +84,8 @@ class StoreMaintenance:
 def arguments(settings: Settings) -> list[str]:
     """Return the arguments of `maintain_store`: only mirrors split archives by default."""
     sizes = [str(settings.hot_size), str(settings.store_size)]
-    apart = settings.deduplicate or (settings.home / MIRROR_NAME).is_file()
-    return [str(settings.home), *sizes, *([] if apart else ["whole"])]
+    split = settings.deduplicate or (settings.home / MIRROR_NAME).is_file()
+    return [str(settings.home), *sizes, *([] if split else ["whole"])]
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:

@@ -94,14 +94,14 @@ class ClientConnections:
     def add(self, connection: Connection, now: float) -> bool:
         """Add a connection. Returns False if the pool is full and nothing can be evicted."""
         address = connection.address
-        room = True
+        is_admitted = True
         if self._each[address] >= self._most_each:
-            room = self.evict(now, address)
+            is_admitted = self.evict(now, address)
         elif len(self._all) >= self._most:
-            room = self.evict(now)
+            is_admitted = self.evict(now)
         self._all.add(connection)
         self._each[address] += 1
-        return room
+        return is_admitted
 
     def remove(self, connection: Connection) -> None:
         """Remove a connection that is closed."""

@@ -212,7 +212,7 @@ async def opened(
         catalog = until_done.enter_context(contextlib.closing(Catalog(settings.home / CATALOG)))
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
-        peers = await until_done.enter_async_context(_nearby(settings, savings or Savings()))
+        peers = await until_done.enter_async_context(_open_peers(settings, savings or Savings()))
         is_own = _own_names(settings.home, catalog)
         downloader = Downloader(
             upstream=upstream,
@@ -254,19 +254,19 @@ async def opened(
 
 
 @contextlib.asynccontextmanager
-async def _nearby(settings: Settings, savings: Savings) -> AsyncIterator[PeerDownloader | None]:
+async def _open_peers(settings: Settings, savings: Savings) -> AsyncIterator[PeerDownloader | None]:
     """Yield downloads from the peers that the node of the home knew last, if there are any."""
     directory = settings.home / "koi"
     if not (directory / "koi.sqlite3").is_file():
         yield None
         return
     from dpip.ipfs.disk.leaves import ArchiveBlockstore
-    from dpip.node.peer_savings import neighbours
+    from dpip.node.peer_savings import build_peer_downloader
     from dpip.peers.known_peers import KnownPeers
 
-    around = KnownPeers(directory, settings.peer_networks, settings.first_contact)
+    known = KnownPeers(directory, settings.peer_networks, settings.first_contact)
     with content_store.opened(settings.home) as contents:
-        found = neighbours(around, ArchiveBlockstore(contents), savings, offline=False)
+        found = build_peer_downloader(known, ArchiveBlockstore(contents), savings, offline=False)
         try:
             yield found
         finally:

@@ -333,14 +333,14 @@ class _Work:
             if file.sha256 is None:
                 continue
             whole = self._contents.files.find(file.sha256, file.filename)
-            apart = None if whole is not None else self._contents.find(file.sha256)
+            archive = None if whole is not None else self._contents.find(file.sha256)
             if whole is not None:
                 found[file.filename] = whole.hash()
                 done.size += whole.size
-            elif apart is not None and apart.recipe is not None:
+            elif archive is not None and archive.recipe is not None:
                 try:
-                    found[file.filename] = hash_rebuilt(self._contents, apart.recipe)
-                    done.size += apart.size
+                    found[file.filename] = hash_rebuilt(self._contents, archive.recipe)
+                    done.size += archive.size
                 except IpfsError as error:
                     done.problems.append(f"{file.filename}: cannot be made again: {error}")
         return found

@@ -35,9 +35,9 @@ if TYPE_CHECKING:
 
 PATHS = ("/simple/", "/files/", "/upstream/", "/packages/", "/pypi/")
 """Beginnings of the paths of pages and files."""
-MOST_REQUESTS = 2000
+MAX_REQUESTS = 2000
 LONGEST_TEXT = 500
-MOST_LOOKUPS = 3
+MAX_LOOKUPS = 3
 """Projects for which the rules of a mirror are applied again, to find a reason."""
 TIMEOUT = 5.0
 _PAGE = re.compile(r"/(?:simple|pypi)/([^/]+)/")
@@ -80,7 +80,7 @@ class RecentRequests:
     """The last requests for packages, by all clients."""
 
     def __init__(self) -> None:
-        self._requests: deque[PackageRequest] = deque(maxlen=MOST_REQUESTS)
+        self._requests: deque[PackageRequest] = deque(maxlen=MAX_REQUESTS)
 
     def add(self, scope: Scope, began: float, error: DpipError | None) -> None:
         """Remember a request, unless it is for something else or from another web site."""
@@ -166,7 +166,7 @@ class Refusals:
             return Refusal(notice.project, notice.kind, notice.message, notice.hint)
         for refusal in refusals:
             return await self._explain(refusal)
-        for name in unsuitable(requests)[:MOST_LOOKUPS]:
+        for name in unsuitable(requests)[:MAX_LOOKUPS]:
             if (rule := await self._rule(name)) is not None:
                 return rule
         return None

@@ -272,8 +272,8 @@ def _add_project(folder: Path, target: Target, needs: Needs) -> None:
     _add_build(folder, target, needs)
     everything = tuple(each for part in parts.values() for each in part)
     if everything:
-        apart = [(*parts[""], *part) for name, part in parts.items() if name]
-        requests = (ResolveRequest(each, target) for each in (everything, *apart))
+        separate = [(*parts[""], *part) for name, part in parts.items() if name]
+        requests = (ResolveRequest(each, target) for each in (everything, *separate))
         needs.requests.append(tuple(requests))
 
 

@@ -22,7 +22,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises DpipError."""
-    from dpip.mirror.files.content_store import told
+    from dpip.mirror.files.content_store import with_file_errors
 
-    with told():
+    with with_file_errors():
         return int(args.act(args))
