@@ -82,6 +82,7 @@ def test_feeds_are_followed_and_block_malware_only(running: NodeProcess, tmp_pat
     assert filenames(running.url, "demo") == [each.filename for each in WHEELS[:2]]
     status, body = ask(running.url + path_of(WHEELS[2]))
     assert (status, b"MAL-2026-1" in body) == (403, True)
+    until(lambda: ask(f"{running.url}/ipfs/f01551220{WHEELS[2].sha256}")[0] == 410)
     assert "advisory PYSEC-2026-2" in command(running.home, "explain", "demo==1.0")
     queries = [{"package": {"purl": f"pkg:pypi/demo@{version}"}} for version in ("2.0", "3.0")]
     _, body = ask(f"{running.url}/osv/v1/querybatch", {"queries": queries})

@@ -102,6 +102,20 @@ def test_a_lock_through_the_proxy_and_a_packed_application(home: Path) -> None:
     assert (done.returncode, b"steals tokens" in done.stderr) == (1, True)
 
 
+@pytest.mark.parametrize("tool", ["poetry", "pdm"])
+def test_tools_that_look_up_locked_files_on_the_page(
+    home: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch, tool: str
+) -> None:
+    folder = Path("project").absolute()
+    assert NEW.sha256 in installers.lock(tool, index.url, folder, "demo")
+    shutil.rmtree(folder / "cache")
+    command(home, "config", "set", "cooldown", "7 days")
+    monkeypatch.chdir(folder)
+    done = dpip("run", str(require(tool)), "install", **installers.environment(folder, index.url))
+    assert "a locked file was served" in done.stderr, done.stdout + done.stderr
+    assert installers.imported(folder, "demo") == "2.0"
+
+
 def test_a_home_with_a_block_never_works_without_its_node(home: Path, index: FixtureIndex) -> None:
     assert "demo==2.0" in dpip("resolve", "demo").stdout
     command(home, "block", "demo==2.0", "--why", "steals tokens")

@@ -310,7 +310,7 @@ class BlockedContent:
         if state == self._state:
             return False
         files = [(sha256, sha256, "") for sha256 in guard.policy.by_hash]
-        files += [row for name in self._suspects() for row in guard.known_files(name)]
+        files += self._suspects()
         blocked = {}
         for key, sha256, filename in files:
             notice = guard.about_file(key, filename)
@@ -325,8 +325,8 @@ class BlockedContent:
         self._state, self._blocked = state, blocked
         return is_changed
 
-    def _suspects(self) -> set[str]:
-        """Return the projects that may have blocked files."""
+    def _suspects(self) -> Iterator[tuple[str, str, str]]:
+        """Yield the files that may be blocked by name, as `Guard.known_files` does."""
         catalog, policy = self._guard.catalog, self._guard.policy
         if self._feeds != policy.advisories.version:
             self._feeds, self._change, self._malicious = policy.advisories.version, 0, set()
@@ -334,7 +334,12 @@ class BlockedContent:
             self._malicious |= policy.advisories.malicious_among([name for _, name in changed])
             self._change = changed[-1][0]
         rows = catalog.read("SELECT DISTINCT project FROM tombstones WHERE reason='quarantined'")
-        return {*policy.by_name, *self._malicious, *(name for (name,) in rows)}
+        quarantined = {name for (name,) in rows}
+        for name in {*policy.by_name, *self._malicious, *quarantined}:
+            rules = self._guard.rules(name)
+            for row in self._guard.known_files(name):
+                if name in quarantined or rules.block(version_of(name, row[2])):
+                    yield row
 
     def _roots_of(self, sha256: str) -> list[CID]:
         # A small file is a single raw block.

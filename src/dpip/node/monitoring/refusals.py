@@ -159,7 +159,8 @@ class Refusals:
     async def _reason(self, requests: list[PackageRequest]) -> Refusal | None:
         refusals = refused(requests)
         # pip also looks for a new version of itself.
-        names = sorted(unsuitable(requests), key=lambda name: name == "pip")
+        only_pip = all(request.page_of == "pip" for request in requests)
+        names = [name for name in unsuitable(requests) if name != "pip" or only_pip]
         if all(refusal.project == "pip" for refusal in refusals) and (
             notice := await asyncio.to_thread(self._withheld, names)
         ):
