@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from tests import programs
 
 from dpip.node import service
 
@@ -43,12 +44,15 @@ def test_a_service_is_installed_and_removed(manager: Path, tmp_path: Path) -> No
 
 
 @pytest.mark.process
-def test_systemd_reads_the_file(tmp_path: Path) -> None:
-    if shutil.which("systemd-analyze") is None:
-        pytest.skip("peer missing: systemd-analyze")
+@pytest.mark.parametrize(("root", "exposure"), [(True, 35), (False, 65)])
+def test_systemd_reads_the_file_and_rates_its_sandbox(
+    root: bool, exposure: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    programs.require("systemd-analyze")
+    monkeypatch.setattr(service, "_is_root", lambda: root)
     unit = tmp_path / "dpip-test.service"
     command = [shutil.which("true") or "/bin/true", *COMMAND[1:]]
-    unit.write_text(service.describe(unit, command, {"A": 'b "c" \\ %d'}))
+    unit.write_text(service.describe(unit, command, {"A": 'b "c" \\ %d'}, tmp_path))
     done = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", str(unit)],
         capture_output=True,
@@ -56,15 +60,20 @@ def test_systemd_reads_the_file(tmp_path: Path) -> None:
         check=False,
     )
     assert "dpip-test" not in done.stderr
+    assert done.returncode == 0
+    assert f'ReadWritePaths="{tmp_path}"' in unit.read_text()
+    # Of 100; a service without a sandbox has 96. A user's is rated as if root ran it.
+    rate = ["systemd-analyze", "security", "--offline=yes", f"--threshold={exposure}", str(unit)]
+    subprocess.run(rate, check=True)
 
 
 def test_words_are_quoted_for_systemd() -> None:
-    text = service.describe(Path("dpip.service"), COMMAND, {})
+    text = service.describe(Path("dpip.service"), COMMAND, {}, Path.cwd())
     assert 'ExecStart="/opt/my python/bin/python" "-m" "dpip" "--home" "/data/a/100%%/$$x"' in text
 
 
 def test_the_file_for_launchd() -> None:
-    text = service.describe(Path("dpip.plist"), COMMAND, {"A": "b"})
+    text = service.describe(Path("dpip.plist"), COMMAND, {"A": "b"}, Path.cwd())
     found = plistlib.loads(text.encode())
     assert found["ProgramArguments"] == COMMAND
     assert found["EnvironmentVariables"] == {"A": "b"}

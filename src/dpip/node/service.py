@@ -1,6 +1,7 @@
 """The node as a service of the user, started at login: systemd on Linux, launchd on macOS.
 
-For root, it is a service of the system, started with the machine.
+For root, it is a service of the system, started with the machine. It runs as the owner of the
+home. Under systemd the node is sandboxed: it writes to its home only, and gains no privileges.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from dpip import output
 from dpip.errors import DpipError, NotRunning
+from dpip.home import prepare
 from dpip.node.control import stop
 from dpip.node.process import read_record
 from dpip.settings import default_home
@@ -29,14 +31,44 @@ _KEPT = re.compile(r"(?i).*_proxy|SSL_CERT_(FILE|DIR)|REQUESTS_CA_BUNDLE|PIP_(\w
 _UNIT = """\
 [Unit]
 Description=dpip node, a Python package index
+After=network.target
 
 [Service]
 ExecStart={command}
 {environment}Restart=on-failure
 RestartSec=30
-
+{sandbox}
 [Install]
 WantedBy={target}
+"""
+_SANDBOX = """\
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=read-only
+LockPersonality=yes
+RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
+RestrictNamespaces=yes
+RestrictRealtime=yes
+RestrictSUIDSGID=yes
+SystemCallArchitectures=native
+SystemCallFilter=@system-service
+SystemCallErrorNumber=EPERM
+UMask=0077
+"""
+_SYSTEM_SANDBOX = """\
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE CAP_DAC_READ_SEARCH
+PrivateDevices=yes
+ProtectClock=yes
+ProtectControlGroups=yes
+ProtectHostname=yes
+ProtectKernelLogs=yes
+ProtectKernelModules=yes
+ProtectKernelTunables=yes
+ProtectProc=invisible
+"""
+"""A user's service manager may not drop capabilities, and would fail to start the node with these.
+
+Root keeps the right to read, because dpip may be installed in a user's private directory.
 """
 
 
@@ -58,7 +90,10 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     path = _file(home)
     command = [sys.executable, "-m", "dpip", "node", "run", "--home", str(home.absolute())]
     kept = {name: value for name, value in sorted(environ.items()) if _KEPT.fullmatch(name)}
-    text = describe(path, command, kept)
+    # The sandbox would not let the node create it.
+    if not home.is_dir():
+        prepare(home)
+    text = describe(path, command, kept, home.resolve())
     if path.is_file() and path.read_text("utf-8") == text and read_record(home):
         return path
     with contextlib.suppress(NotRunning):
@@ -87,7 +122,7 @@ def uninstall(home: Path) -> Path | None:
     return path
 
 
-def describe(path: Path, command: list[str], environ: Mapping[str, str]) -> str:
+def describe(path: Path, command: list[str], environ: Mapping[str, str], home: Path) -> str:
     """Return the text of a service's file."""
     if path.suffix == ".plist":
         return plistlib.dumps(
@@ -103,8 +138,19 @@ def describe(path: Path, command: list[str], environ: Mapping[str, str]) -> str:
     return _UNIT.format(
         command=" ".join(_quoted(word).replace("$", "$$") for word in command),
         environment="".join(lines),
+        sandbox=_sandbox(home, Path(command[0])),
         target="multi-user.target" if _is_root() else "default.target",
     )
+
+
+def _sandbox(home: Path, python: Path) -> str:
+    lines = f"{_SANDBOX}ReadWritePaths={_quoted(str(home))}\n"
+    # A private /tmp would hide what is in the real one.
+    in_tmp = any(
+        path.is_relative_to(tmp) for path in (home, python) for tmp in ("/tmp", "/var/tmp")
+    )
+    lines += "ReadWritePaths=/tmp\n" if in_tmp else "PrivateTmp=yes\n"
+    return f"{lines}{_SYSTEM_SANDBOX}User={home.stat().st_uid}\n" if _is_root() else lines
 
 
 def _quoted(word: str) -> str:
