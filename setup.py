@@ -1,9 +1,10 @@
 """The parts of the build that depend on where it runs: an optional C extension, a dependency.
 
 Without a compiler the package installs all the same and runs the Python twin,
-`dpip/ipfs/rolling.py`.
+`dpip/ipfs/rolling.py`. DPIP_PURE_PYTHON=1 leaves the extension out: a wheel for any platform.
 """
 
+import os
 from pathlib import Path
 
 from setuptools import Extension, setup
@@ -20,6 +21,7 @@ DEPENDENCIES = [
     "msgspec>=0.20",
     "nh3>=0.3",
     "packaging>=26.3",
+    "pip>=22.3",  # run with --python for environments that have no pip
     "platformdirs>=4.3",
     "prometheus-client>=0.22",
     "pyfastcdc>=0.3.1",
@@ -43,15 +45,12 @@ def koinode() -> str:
     return f"koinode @ {folder.as_uri()}" if folder.is_dir() else "koinode==0.2.0"
 
 
+ROLLING = Extension(
+    "dpip.ipfs._rolling", ["src/dpip/ipfs/_rolling.c"], optional=True, py_limited_api=True
+)
+
 setup(
     install_requires=[*DEPENDENCIES, koinode()],
-    ext_modules=[
-        Extension(
-            "dpip.ipfs._rolling",
-            ["src/dpip/ipfs/_rolling.c"],
-            optional=True,
-            py_limited_api=True,
-        )
-    ],
+    ext_modules=[] if os.environ.get("DPIP_PURE_PYTHON") else [ROLLING],
     options={"bdist_wheel": {"py_limited_api": "cp311"}},
 )

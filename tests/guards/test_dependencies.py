@@ -80,6 +80,7 @@ def test_every_dependency_is_imported(source: str) -> None:
                 imported.add(node.module.partition(".")[0])
     wanted = dependencies() if source == "src" else KOINODE["dependencies"]
     declared = {Requirement(text).name for text in wanted}
+    declared -= {"pip"}  # run as a program
     declared -= {"httptools"}  # uvicorn parses with it where it is installed
     modules = {"dnspython": "dns", "markdown-it-py": "markdown_it"}
     declared = {modules.get(name, name) for name in declared}

@@ -53,6 +53,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "gc": ("dpip.cli.commands.gc", "Delete unpinned files to free disk space"),
     "fsck": ("dpip.cli.commands.fsck", "Check and repair the content store"),
     "ipfs": ("dpip.cli.commands.ipfs", "Add, read and publish IPFS content"),
+    "completion": ("dpip.cli.commands.completion", "Print a script for shell completion"),
     "koi": ("dpip.cli.commands.peers", "Alias of `dpip peers`"),
 }
 """Command name to (module, summary)."""
@@ -68,7 +69,7 @@ _HELP: dict[str, tuple[str, ...]] = {
     "Security": ("block", "unblock", "allow", "rules", "who-has", "explain", "osv"),
     "Mirrors": ("mirror", "verify"),
     "Private packages": ("private", "route"),
-    "Advanced": ("index", "pin", "gc", "fsck", "ipfs"),
+    "Advanced": ("index", "pin", "gc", "fsck", "ipfs", "completion"),
 }
 """The sections of `dpip --help`."""
 
@@ -218,6 +219,7 @@ def _run(name: str, argv: list[str]) -> int:
     parse = parser.parse_args if subcommands(parser) else parser.parse_intermixed_args
     args = parse(argv)
     args.words = argv
+    args.commands = COMMANDS
     before = os.environ.get("DPIP_HOME")
     if home := getattr(args, "home", None):
         # For all that reads settings, also in child processes.
@@ -250,9 +252,9 @@ def usage() -> str:
     for section, names in _HELP.items():
         lines += ["", f"{section}:"]
         for name in names:
-            lines.append(f"  {name:<9} {summaries[name]}")
+            lines.append(f"  {name:<10} {summaries[name]}")
             if name in _EXAMPLES:
-                lines.append(f"  {'':<9}   $ {_EXAMPLES[name]}")
+                lines.append(f"  {'':<10}   $ {_EXAMPLES[name]}")
     lines += [
         "",
         "All commands of pip work too: download, list, freeze, uninstall, …",

@@ -41,13 +41,13 @@ NO_NODE = "--no-node"
 
 
 def run_raw(argv: Sequence[str]) -> int:
-    """Run pip with these arguments; returns its exit code. Raises PipMissing."""
+    """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
     from dpip.node.tools.environment import run
-    from dpip.node.tools.pip_config import environment_python
+    from dpip.node.tools.target_environment import pip_command
 
     words = [word for word in argv if word != NO_NODE]
-    command = [str(environment_python()), "-m", "pip", *words]
     name = _command_name(argv)
+    command = pip_command(name, words, os.environ)
     asks_help = argv[-1] in {"-h", "--help"} and not any(w.startswith("-") for w in argv[:-1])
     if len(words) < len(argv) or not name or name in LOCAL or asks_help:
         return run(command, os.environ)

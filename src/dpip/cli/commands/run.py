@@ -32,6 +32,7 @@ def run_raw(argv: Sequence[str]) -> int:
     """Run a command; returns its exit code. Raises CommandNotFound."""
     from dpip.cli.commands.pip import NO_NODE, run_through_node
     from dpip.node.tools.environment import run
+    from dpip.node.tools.target_environment import users_path
 
     if argv[:1] in (["-h"], ["--help"]):
         sys.stdout.write(HELP)
@@ -41,6 +42,7 @@ def run_raw(argv: Sequence[str]) -> int:
     words = words[1:] if words[:1] == ["--"] else words
     if not words or words[0].startswith("-"):
         raise UsageError("no command given", hint="use it as in `dpip run -- uv sync`")
+    os.environ["PATH"] = users_path(os.environ.get("PATH", os.defpath))
     if without_node:
         return run(words, os.environ)
     return run_through_node(words, f"{words[0]} runs with its own settings")

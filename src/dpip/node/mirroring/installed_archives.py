@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import hashlib
 import json
+import os
 import time
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -30,6 +31,7 @@ from dpip.mirror.pages.pages import Pages
 from dpip.node.mirroring.filtered_upstream import FilteredUpstream
 from dpip.node.routes import routes_of
 from dpip.node.tools.pip_config import PipMissing, environment_python, run_pip
+from dpip.node.tools.target_environment import pip_command
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.simple.filenames import release_of
 from dpip.simple.render import render
@@ -69,7 +71,8 @@ def installed() -> dict[Release, str | None]:
 
     Raises PipMissing, also for pip before 22.2.
     """
-    report = json.loads(run_pip(environment_python(), "inspect"))
+    python, _, _, *words = pip_command("inspect", ["inspect"], os.environ)
+    report = json.loads(run_pip(Path(python), *words))
     found: dict[Release, str | None] = {}
     for row in report["installed"]:
         about = row["metadata"]

@@ -64,7 +64,7 @@ class PipSettings:
 
 
 def environment_python(environ: Mapping[str, str] | None = None) -> Path:
-    """Return the Python whose pip is used.
+    """Return the Python whose pip is asked for its configuration.
 
     The first of these that has pip: the active virtual environment, the conda environment, the
     environment of dpip, Python on PATH.
@@ -206,6 +206,9 @@ def _pip(python: Path, *words: str, environ: Mapping[str, str] | None = None) ->
     """Return the output of a pip command, from the cache if possible."""
     variables = {**(os.environ if environ is None else environ), "COLUMNS": "400"}
     command = [python, "-m", "pip", "--disable-pip-version-check", *words]
+    if "inspect" in words:
+        # It changes with each install.
+        return _run(command, variables)
     return cached_output(python, words, variables, lambda: _run(command, variables))
 
 

@@ -18,6 +18,7 @@ from dpip.errors import DpipError, UsageError
 from dpip.http.urls import without_credentials
 from dpip.node.tools.pip_config import environment_python
 from dpip.node.tools.project_indexes import MAX_INDEXES, index_root, project_indexes
+from dpip.node.tools.target_environment import target_python
 from dpip.resolve.fetch.find_links import local_path
 from dpip.resolve.formats import pyproject, read_locks, requirements_txt
 from dpip.resolve.formats.pyproject import PROJECT_FILE
@@ -150,7 +151,9 @@ def _is_covered(project: LocalProject, covered: Set[Path]) -> bool:
 def _active() -> LocalProject:
     """Return the environment that `dpip install` installs into."""
     named = os.environ.get("VIRTUAL_ENV")
-    folder = Path(named) if named else environment_python().parent.parent
+    folder = (
+        Path(named) if named else (target_python(os.environ) or environment_python()).parents[1]
+    )
     return LocalProject(folder, (folder / ENVIRONMENT,))
 
 

@@ -1,0 +1,144 @@
+"""`dpip completion`: complete dpip's and pip's commands and options in a shell.
+
+The scripts contain no lists of words. They call `dpip completion --line` at each Tab, so they stay
+right when dpip or pip is upgraded. If that prints nothing, the shell completes file names.
+"""
+
+from __future__ import annotations
+
+import argparse
+import importlib
+import os
+import subprocess
+import sys
+
+from dpip import settings
+from dpip.cli.arguments import Parser
+from dpip.cli.commands import pip
+from dpip.errors import UsageError
+
+Commands = dict[str, tuple[str, str]]
+"""The table of `cli/main.py`: command name to (module, summary)."""
+
+SCRIPTS = {
+    "bash": """\
+_dpip() {
+    local IFS=$' \\n'
+    COMPREPLY=($(dpip completion --line="${COMP_WORDS[*]:0:COMP_CWORD+1}" 2>/dev/null))
+}
+complete -o default -F _dpip dpip
+""",
+    "zsh": """\
+#compdef dpip
+_dpip() {
+    local -a found
+    found=(${(f)"$(dpip completion --line="${words[1,CURRENT-1]} $PREFIX" 2>/dev/null)"})
+    if (( $#found )); then compadd -a found; else _files; fi
+}
+if [[ $funcstack[1] == _dpip ]]; then _dpip "$@"; else compdef _dpip dpip; fi
+""",
+    "fish": """\
+function __dpip_complete
+    set -l line (commandline --current-process --cut-at-cursor)
+    dpip completion --line="$line" 2>/dev/null | string match '*'
+    or __fish_complete_path (commandline --current-token)
+end
+complete --command dpip --no-files --arguments '(__dpip_complete)'
+""",
+}
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options."""
+    parser.add_argument("shell", nargs="?", choices=SCRIPTS, help="Shell to print the script for")
+    for shell in SCRIPTS:
+        # As `pip completion` spells it.
+        parser.add_argument(
+            f"--{shell}", dest="flag", action="store_const", const=shell, help=argparse.SUPPRESS
+        )
+    parser.add_argument("--line", help=argparse.SUPPRESS)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Print a script, or the completions of a line. Raises UsageError."""
+    if args.line is not None:
+        sys.stdout.writelines(f"{word}\n" for word in complete(args.line, args.commands))
+    elif shell := args.shell or args.flag:
+        sys.stdout.write(SCRIPTS[shell])
+    else:
+        raise UsageError("no shell given", hint="use `dpip completion bash`, `zsh` or `fish`")
+    return 0
+
+
+def complete(line: str, commands: Commands) -> list[str]:
+    """Return the completions of the last word of a command line."""
+    words = line.split()[1:]
+    current = words.pop() if words and not line.endswith(" ") else ""
+    return sorted(
+        {word for word in _candidates(words, current, commands) if word.startswith(current)}
+    )
+
+
+def _candidates(words: list[str], current: str, commands: Commands) -> list[str]:
+    is_option = current.startswith("-")
+    if words in ([], ["help"]):
+        return ["--help", "--version"] if is_option else [*commands, *pip.LOCAL, *pip.REMOTE]
+    if words[0] == "run":
+        return ["--help", pip.NO_NODE] if is_option and len(words) == 1 else []
+    if words[0] not in commands or words[:2] == ["index", "versions"]:
+        if words[0] in {"show", "uninstall"} and not is_option and words[-1] != "-r":
+            return _installed()
+        if is_option:
+            return [*_from_pip(words, current), pip.NO_NODE]
+        return _from_pip(words, current) if words == ["cache"] else []
+    if words[0] == "config" and words[-1] in {"get", "set", "unset"} and not is_option:
+        return list(settings.field_types())
+    parser = Parser()
+    importlib.import_module(commands[words[0]][0]).add_arguments(parser)
+    shared = {"config": ["debug", "edit"], "index": ["versions"]}.get(" ".join(words), [])
+    return [*_from_parser(parser, words[1:], is_option=is_option), *shared]
+
+
+def _from_parser(
+    parser: argparse.ArgumentParser, words: list[str], *, is_option: bool
+) -> list[str]:
+    actions = [each for each in parser._actions if each.help != argparse.SUPPRESS]  # noqa: SLF001
+    for action in actions:
+        for position, word in enumerate(words):
+            child = action.choices.get(word) if isinstance(action.choices, dict) else None
+            if isinstance(child, argparse.ArgumentParser):
+                return _from_parser(child, words[position + 1 :], is_option=is_option)
+    if is_option:
+        return [option for action in actions for option in action.option_strings]
+    waiting = [
+        each for each in actions if each.nargs != 0 and {*words[-1:]} & {*each.option_strings}
+    ]
+    positional = [each for each in actions if not each.option_strings]
+    return [str(choice) for action in waiting or positional for choice in action.choices or ()]
+
+
+def _from_pip(words: list[str], current: str) -> list[str]:
+    """Ask dpip's own pip, with -P: pressing Tab must not run code of the current folder."""
+    question = {
+        "PIP_AUTO_COMPLETE": "1",
+        "COMP_WORDS": " ".join(["pip", *words, current]),
+        "COMP_CWORD": str(len(words) + 1),
+    }
+    done = subprocess.run(
+        [sys.executable, "-P", "-m", "pip"],
+        env=os.environ | question,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    return [word.rstrip("=") for word in done.stdout.split()]
+
+
+def _installed() -> list[str]:
+    from dpip.node.tools.target_environment import target_python
+
+    python = target_python(os.environ)
+    found = python.parents[1].glob("lib/python*/site-packages/*.dist-info") if python else ()
+    names = (path.name.partition("-")[0].lower().replace("_", "-") for path in found)
+    # bash inserts a completion without quoting it.
+    return [name for name in names if name.replace("-", "").replace(".", "").isalnum()]

@@ -1,0 +1,94 @@
+"""The environment that pip's commands work on.
+
+pip works on the environment in which it is installed. That is wrong for dpip when pipx or uv has
+installed it as a tool: nobody wants packages there. And the user's environment may have no pip, as
+after `uv venv`; dpip's own pip then works on it, with `--python`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.errors import DpipError
+from dpip.node.tools.pip_config import PYTHON, environment_python, has_pip
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+_NEED_ENVIRONMENT = frozenset(
+    {"check", "freeze", "inspect", "install", "list", "show", "uninstall"}
+)
+_NEED_NONE = frozenset({"-h", "--help", "-t", "--target", "--path"})
+"""Options with which these commands leave the environment alone."""
+
+
+class NoEnvironment(DpipError):
+    """No environment is active, and the current folder has no usable .venv."""
+
+    slug = "no-environment"
+    exit_code = 7
+    default_hint = (
+        "create one with `python3 -m venv .venv`, activate one, "
+        "or name one: `dpip --python PATH install …`"
+    )
+
+
+def pip_command(name: str, words: Sequence[str], environ: Mapping[str, str]) -> list[str]:
+    """Return the command line for pip's command `name`; `words` are all of pip's arguments.
+
+    Raises NoEnvironment and PipMissing.
+    """
+    options = {word.partition("=")[0] for word in words}
+    if "--python" in options or environ.get("PIP_PYTHON"):
+        return [str(environment_python(environ)), "-m", "pip", *words]
+    python = target_python(environ)
+    if python is None:
+        if name in _NEED_ENVIRONMENT and options.isdisjoint(_NEED_NONE):
+            raise NoEnvironment("no virtual environment found")
+        python = Path(sys.executable)
+    if has_pip(python):
+        return [str(python), "-m", "pip", *words]
+    return [str(environment_python({})), "-m", "pip", "--python", str(python), *words]
+
+
+def target_python(environ: Mapping[str, str]) -> Path | None:
+    """Return the Python of the active environment, else of `./.venv`, else dpip's own.
+
+    Returns None instead of that of a tool environment. Raises NoEnvironment for a broken one.
+    """
+    folders = [environ.get("CONDA_PREFIX"), ".venv" if _is_ours(Path(".venv")) else None]
+    if environ.get("CONDA_DEFAULT_ENV") == "base":
+        # conda activates it in every shell, so the user has not chosen it.
+        folders.reverse()
+    for folder in filter(None, (environ.get("VIRTUAL_ENV"), *folders)):
+        python = Path(folder, *PYTHON).absolute()
+        if python.is_file():
+            return python
+        if python.is_symlink():
+            raise NoEnvironment(f"the Python of the environment {folder} no longer exists")
+    return None if is_tool_environment(Path(sys.prefix)) else Path(sys.executable)
+
+
+def is_tool_environment(prefix: Path) -> bool:
+    """Return whether pipx, `uv tool` or uvx has made this environment."""
+    receipts = (prefix / "pipx_metadata.json", prefix / "uv-receipt.toml")
+    in_uv_cache = prefix.resolve().parent.name.startswith(("archive-v", "builds-v"))
+    return in_uv_cache or any(path.exists() for path in receipts)
+
+
+def users_path(path: str) -> str:
+    """Return PATH without dpip's tool environment: uvx puts its `python` and `pip` first."""
+    if not is_tool_environment(Path(sys.prefix)):
+        return path
+    own = Path(sys.executable).parent.resolve()
+    return os.pathsep.join(each for each in path.split(os.pathsep) if Path(each).resolve() != own)
+
+
+def _is_ours(folder: Path) -> bool:
+    """Return whether a folder exists, and no other user can have planted it, as in /tmp."""
+    if not folder.is_dir():
+        return False
+    return os.name == "nt" or folder.lstat().st_uid in {os.geteuid(), folder.parent.stat().st_uid}

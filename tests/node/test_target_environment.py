@@ -1,0 +1,64 @@
+"""Where `dpip install` installs. `make release` checks it with the real pipx and uv."""
+
+from __future__ import annotations
+
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+from tests.node.nodes import dpip
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.node.tools.target_environment import NoEnvironment, pip_command, target_python
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("VIRTUAL_ENV", raising=False)
+    monkeypatch.delenv("CONDA_PREFIX", raising=False)
+
+
+@pytest.mark.parametrize(
+    ("environ", "chosen"),
+    [
+        ({}, ".venv"),
+        ({"VIRTUAL_ENV": "active"}, "active"),
+        ({"CONDA_PREFIX": "active", "CONDA_DEFAULT_ENV": "science"}, "active"),
+        ({"CONDA_PREFIX": "active", "CONDA_DEFAULT_ENV": "base"}, ".venv"),
+    ],
+)
+def test_the_order(environ: dict[str, str], chosen: str) -> None:
+    for name in (".venv", "active"):
+        venv.create(name, symlinks=True)
+    assert target_python(environ) == Path.cwd() / chosen / "bin" / "python"
+
+
+def test_an_environment_without_pip() -> None:
+    venv.create(".venv", symlinks=True)
+    with FixtureIndex() as index:
+        index.add("demo", wheel("demo", "1.0"))
+        done = dpip("install", "--no-node", "demo", PIP_INDEX_URL=index.url)
+    assert done.returncode == 0, done.stderr
+    assert list(Path(".venv").rglob("demo-1.0.dist-info"))
+
+
+def test_a_broken_environment_is_not_skipped() -> None:
+    Path(".venv/bin").mkdir(parents=True)
+    Path(".venv/bin/python").symlink_to("gone")
+    with pytest.raises(NoEnvironment, match="no longer exists"):
+        target_python({})
+
+
+@pytest.mark.parametrize("file", ["a/pipx_metadata.json", "a/uv-receipt.toml", "archive-v0/a/b"])
+def test_never_a_tool_environment(file: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    Path(file).parent.mkdir(parents=True)
+    Path(file).touch()
+    monkeypatch.setattr(sys, "prefix", str(Path(file).parent))
+    with pytest.raises(NoEnvironment):
+        pip_command("install", ["install", "demo"], {})
+    for words in (["download", "demo"], ["install", "--target=here", "demo"]):
+        assert pip_command(words[0], words, {}) == [sys.executable, "-m", "pip", *words]
