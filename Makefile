@@ -40,6 +40,28 @@ docs: $(STAMP)
 	$(BIN)/python docs/generate.py
 	$(BIN)/python koinode/docs/generate.py
 
+# Tools with environments of their own. Once one is installed, it needs no network.
+TOOLS := $(or $(DPIP_PEERS),.peers)
+.PHONY: docs-site dist release test-image
+
+docs-site:
+	.ci/environment $(TOOLS)/sphinx peers/sphinx $(PYTHON)
+	rm -rf build/site build/doctrees
+	$(TOOLS)/sphinx/bin/sphinx-build --quiet --fail-on-warning -c docs -d build/doctrees . build/site
+	@echo "wrote build/site/index.html"
+
+# `dist` builds a release, `release` also checks it: see docs/development/releasing.md.
+dist: $(STAMP)
+	.ci/environment $(TOOLS)/release peers/release $(PYTHON)
+	$(BIN)/python scripts/release.py --tools $(TOOLS)/release/bin --index "$$INDEX"
+
+release: dist
+	$(BIN)/python -m pytest -n auto -q -m outside tests/release/test_wheels.py
+
+# Needs root, and Debian's buildah and mmdebstrap.
+test-image: $(STAMP)
+	DPIP_REQUIRE_PEERS=1 $(BIN)/python -m pytest -q -m outside tests/release/test_image.py
+
 types: $(STAMP)
 	$(BIN)/mypy
 	cd koinode && ../$(BIN)/mypy

@@ -19,6 +19,7 @@ import dpip
 from dpip import settings
 from dpip.cli.main import COMMANDS
 from dpip.errors import DpipError
+from dpip.resolve.formats.lockfile import JSON_FIELDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -57,7 +58,13 @@ def commands() -> list[str]:
     return [_row(f"`dpip {name}`", summary) for name, (_, summary) in sorted(COMMANDS.items())]
 
 
+def json_fields() -> list[str]:
+    """Return a row for each field of `dpip resolve --format json`."""
+    return [_row(f"`{name}`", *about) for name, about in JSON_FIELDS.items()]
+
+
 TABLES = {
+    "resolve-json": (json_fields, ("field", "type", "meaning")),
     "errors": (errors, ("slug", "exit code", "what happened", "what to do")),
     "settings": (setting_rows, ("setting", "variable", "default", "meaning")),
     "commands": (commands, ("command", "does")),

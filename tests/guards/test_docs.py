@@ -22,7 +22,7 @@ def generator() -> Any:
     return module
 
 
-@pytest.mark.parametrize("page", ["errors", "settings", "commands"])
+@pytest.mark.parametrize("page", ["errors", "settings", "commands", "resolve-json"])
 def test_no_row_is_missing(page: str) -> None:
     rows, _ = generator().TABLES[page]
     text = (REFERENCE / f"{page}.md").read_text("utf-8")

@@ -1,0 +1,38 @@
+# A dpip node: docker build --file Containerfile --tag localhost/dpip .
+# BASE is any image with Python 3.11 or later and its venv module.
+ARG BASE=python:3.13-slim
+
+FROM ${BASE} AS build
+# For the C extension, which only makes dpip faster.
+RUN command -v cc \
+    || (apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev) \
+    || echo "no compiler: building without the C extension"
+ARG PIP_INDEX_URL
+ARG EXTRAS=h2
+COPY . /source
+# Dependencies get the versions that dpip is tested with.
+RUN sed -n 's/^\([a-z0-9].*\) \\$/\1/p' /source/locks/dev.txt > /tmp/versions.txt \
+    && python3 -m venv /opt/dpip \
+    && /opt/dpip/bin/python -m pip install --no-cache-dir --constraint /tmp/versions.txt "/source[${EXTRAS}]"
+
+FROM ${BASE}
+COPY --from=build /opt/dpip /opt/dpip
+RUN echo 'dpip:x:10001:10001::/var/lib/dpip:/bin/sh' >> /etc/passwd \
+    && echo 'dpip:x:10001:' >> /etc/group \
+    && install -d -o 10001 -g 10001 /var/lib/dpip
+# The home is a folder in the volume, so that the node owns it, whoever owns the volume.
+ENV PATH=/opt/dpip/bin:/usr/local/bin:/usr/bin:/bin \
+    DPIP_HOME=/var/lib/dpip/node \
+    DPIP_HOST=0.0.0.0 \
+    DPIP_PORT=4747
+USER 10001:10001
+WORKDIR /var/lib/dpip
+VOLUME /var/lib/dpip
+EXPOSE 4747
+HEALTHCHECK --interval=30s --timeout=10s --start-period=20s CMD ["python", "-Ic", "\
+import http.client, os; \
+node = http.client.HTTPConnection('127.0.0.1', int(os.environ['DPIP_PORT'])); \
+node.request('GET', '/healthz'); \
+raise SystemExit(node.getresponse().status != 200)"]
+ENTRYPOINT ["dpip"]
+CMD ["node", "run"]

@@ -1,0 +1,23 @@
+# A node for a team: docker compose up --detach
+# Checked against the Compose schema; untried with a Docker engine. See docs/how-to/deploy.md.
+services:
+  dpip:
+    build:
+      context: .
+      dockerfile: Containerfile
+    ports:
+      - "4747:4747" # for this machine only: "127.0.0.1:4747:4747"
+    environment: # without a value: taken from your shell, or from .env
+      DPIP_ALLOWED_HOSTS:
+      DPIP_INDEX_URL:
+      DPIP_STORE_SIZE:
+    volumes:
+      - data:/var/lib/dpip
+    restart: unless-stopped
+    read_only: true
+    tmpfs: [/tmp]
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+
+volumes:
+  data:

@@ -1,0 +1,52 @@
+"""The site builds without a network, and its tutorials work."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from tests.docs.tutorial import TUTORIALS, follow
+from tests.programs import ROOT, require
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
+
+DPIP = Path(sys.executable).with_name("dpip")
+# Installing needs the real index: see tests/release/test_wheels.py.
+PAGES = sorted(page for page in TUTORIALS.glob("*.md") if page.stem != "install")
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda path: path.stem)
+def test_a_tutorial_word_by_word(page: Path, tmp_path: Path) -> None:
+    done = follow(page, tmp_path, DPIP, require("uv"))
+    assert done.returncode == 0, done.stdout
+    assert "Successfully installed" in done.stdout
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("```sh\nfalse\ntrue\n```", "this step failed"),
+        ("```sh\necho one\n```\n\n```text\ntwo\n```", "another output"),
+    ],
+)
+def test_a_wrong_tutorial_fails(text: str, message: str, tmp_path: Path) -> None:
+    (tmp_path / "page.md").write_text(text)
+    done = follow(tmp_path / "page.md", tmp_path, DPIP, require("uv"))
+    assert done.returncode == 1
+    assert message in done.stdout
+
+
+def test_the_site_has_every_page_and_no_broken_link(tmp_path: Path) -> None:
+    sphinx = require("sphinx", "sphinx/bin/sphinx-build")
+    subprocess.run([sphinx, "-qW", "-c", ROOT / "docs", ROOT, tmp_path], check=True)
+    search = (tmp_path / "searchindex.js").read_text("utf-8")
+    menu = (tmp_path / "search.html").read_text("utf-8")
+    for page in (ROOT / "docs").rglob("*.md"):
+        name = page.relative_to(ROOT).with_suffix("").as_posix()
+        assert f'"{name}"' in search
+        assert f'href="{name}.html"' in menu
+        html = (tmp_path / f"{name}.html").read_text("utf-8")
+        assert not re.findall(r'<(?:script|link|img)[^>]+="(?:https?:)?//', html), name

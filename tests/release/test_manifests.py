@@ -1,0 +1,80 @@
+"""Files for systems that tests cannot run: they match their schemas, and they match dpip."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import urllib.request
+from pathlib import Path
+
+import pytest
+from ruamel.yaml import YAML
+from tests.contract.interface import OPENER
+from tests.docs.tutorial import TUTORIALS
+from tests.node.nodes import node
+from tests.programs import ROOT, require
+
+from dpip import settings
+
+KUBERNETES = ROOT / "deploy" / "kubernetes.yaml"
+SCHEMAS = {
+    "compose.yaml": "compose-spec",
+    "deploy/ci/github.yml": "github-workflows",
+    "deploy/ci/gitlab.yml": "gitlab-ci",
+    ".github/workflows/release.yml": "github-workflows",
+}
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("name", SCHEMAS)
+def test_schema(name: str) -> None:
+    check = require("schemas", "schemas/bin/check-jsonschema")
+    subprocess.run([check, f"--builtin-schema=vendor.{SCHEMAS[name]}", ROOT / name], check=True)
+
+
+@pytest.mark.process
+def test_kubernetes_schemas(tmp_path: Path) -> None:
+    check = require("schemas", "schemas/bin/kubernetes-validate")
+    subprocess.run([check, "--strict", KUBERNETES], check=True)
+    misspelt = tmp_path / "misspelt.yaml"
+    misspelt.write_text(KUBERNETES.read_text().replace("livenessProbe", "lifenessProbe"))
+    assert subprocess.run([check, "--strict", misspelt], check=False).returncode != 0
+
+
+@pytest.mark.process
+def test_a_node_answers_with_the_settings_for_kubernetes(tmp_path: Path) -> None:
+    *_, daemons = YAML(typ="safe").load_all(KUBERNETES.read_text())
+    (container,) = daemons["spec"]["template"]["spec"]["containers"]
+    environ = {each["name"]: each["value"] for each in container["env"]}
+    # Tests look up no other name.
+    environ |= {"DPIP_CLUSTER": "localhost:9", "DPIP_HOST": "127.0.0.1"}
+    with node(tmp_path / "home", "--offline", **environ) as running:
+        for probe in ("livenessProbe", "readinessProbe"):
+            url = running.url + container[probe]["httpGet"]["path"]
+            request = urllib.request.Request(url, headers={"Host": "packages.dpip:4747"})
+            with OPENER.open(request, timeout=60) as response:
+                assert response.status == 200
+
+
+@pytest.mark.parametrize("name", ["Containerfile", "compose.yaml", "deploy/kubernetes.yaml"])
+def test_variables_are_settings(name: str) -> None:
+    named = {word.lower() for word in re.findall(r"DPIP_(\w+)", (ROOT / name).read_text())}
+    assert named
+    assert named <= settings.field_types().keys()
+
+
+def test_jobs_install_as_the_tested_tutorial_does() -> None:
+    github, gitlab = (
+        YAML(typ="safe").load(ROOT / "deploy" / "ci" / name)
+        for name in ("github.yml", "gitlab.yml")
+    )
+    commands = "".join(f"{line}\n" for line in gitlab["test"]["before_script"])
+    assert commands in [step.get("run") for step in github["jobs"]["test"]["steps"]]
+    assert f"```sh\n{commands}```" in (TUTORIALS / "ci.md").read_text("utf-8")
+
+
+def test_publishing_needs_no_stored_secret() -> None:
+    text = (ROOT / ".github" / "workflows" / "release.yml").read_text()
+    jobs = YAML(typ="safe").load(text)["jobs"]
+    assert "secrets." not in text
+    assert [name for name, job in jobs.items() if "id-token" in job["permissions"]] == ["publish"]
