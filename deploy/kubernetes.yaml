@@ -28,10 +28,11 @@ metadata:
   namespace: dpip
 spec:
   clusterIP: None
+  publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: dpip
   ports:
-    - { name: http, port: 4747, targetPort: http }
+    - { name: peers, port: 4749, targetPort: peers }
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -60,14 +61,13 @@ spec:
         - name: dpip
           image: registry.example/dpip # replace it with the image that you have built
           env:
-            - name: DPIP_CLUSTER
-              value: peers.dpip.svc.cluster.local
             - name: DPIP_ALLOWED_HOSTS
               value: packages.dpip,packages.dpip.svc,packages.dpip.svc.cluster.local
             - name: DPIP_STORE_SIZE
               value: 20GB
           ports:
             - { name: http, containerPort: 4747 }
+            - { name: peers, containerPort: 4749 }
           # Not /readyz: while upstream is down, a node still serves what it has.
           readinessProbe:
             httpGet: { path: /healthz, port: http }

@@ -286,7 +286,7 @@ def test_without_the_extra_the_error_names_it(tmp_path: Path) -> None:
     assert subprocess.run([*words, "--offline"], check=False).returncode == 0
     done = subprocess.run([*words, "--provenance"], capture_output=True, text=True, check=False)
     assert done.returncode == 2
-    assert "hint: pip install 'dpip[provenance]'" in done.stderr
+    assert "hint: install dpip from its clone with the extra: '.[provenance]'" in done.stderr
 
 
 def test_attestations_are_kept_for_when_upstream_is_away(tmp_path: Path) -> None:

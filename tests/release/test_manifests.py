@@ -47,7 +47,7 @@ def test_a_node_answers_with_the_settings_for_kubernetes(tmp_path: Path) -> None
     (container,) = daemons["spec"]["template"]["spec"]["containers"]
     environ = {each["name"]: each["value"] for each in container["env"]}
     # Tests look up no other name.
-    environ |= {"DPIP_CLUSTER": "localhost:9", "DPIP_HOST": "127.0.0.1"}
+    environ |= {"DPIP_CLUSTER": "http://127.0.0.1:9", "DPIP_PEER_PORT": "0"}
     with node(tmp_path / "home", "--offline", **environ) as running:
         for probe in ("livenessProbe", "readinessProbe"):
             url = running.url + container[probe]["httpGet"]["path"]

@@ -208,7 +208,8 @@ def configure(settings: Settings) -> Any:
         from hypercorn.config import Config
     except ImportError:
         raise UsageError(
-            "HTTPS needs the hypercorn package", hint="install dpip with its extra: dpip[h2]"
+            "HTTPS needs the hypercorn package",
+            hint="install dpip from its clone with the extra: '.[h2]'",
         ) from None
     for name in ("tls_certificate", "tls_key"):
         path = getattr(settings, name)

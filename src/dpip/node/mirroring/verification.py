@@ -215,7 +215,7 @@ def attestation_verifier(trusted_root: str) -> Verifier:
     except ImportError as error:
         raise UsageError(
             f"verifying attestations needs packages that are not installed: {error}",
-            hint="pip install 'dpip[provenance]'",
+            hint="install dpip from its clone with the extra: '.[provenance]'",
         ) from None
     # It would warn on every run that it works offline.
     logging.getLogger("sigstore").setLevel(logging.ERROR)
