@@ -61,6 +61,8 @@ spec:
         - name: dpip
           image: registry.example/dpip # replace it with the image that you have built
           env:
+            - name: DPIP_CLUSTER
+              value: peers.dpip.svc.cluster.local
             - name: DPIP_ALLOWED_HOSTS
               value: packages.dpip,packages.dpip.svc,packages.dpip.svc.cluster.local
             - name: DPIP_STORE_SIZE

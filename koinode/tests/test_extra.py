@@ -22,7 +22,7 @@ def test_who_needs_it_is_told_how_to_get_it() -> None:
     found = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=False
     )
-    assert "pip install 'koinode[config]'" in found.stderr
+    assert "pip install './koinode[config]'" in found.stderr
 
 
 def test_packages_for_koi_net_run_unchanged() -> None:

@@ -3,7 +3,7 @@
 A component is a class or any other callable. It is called once, and each parameter receives the
 component of that name: `config`, `cache`, `kobj_queue`, `effector` and so on (see `BaseNode`), or
 another attribute of the class. Components with `start` and `stop` are started and stopped with
-the node. Needs the extra: `pip install 'koinode[config]'`.
+the node. Needs the extra: `pip install './koinode[config]'`.
 """
 
 from __future__ import annotations

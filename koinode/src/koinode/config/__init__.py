@@ -2,7 +2,7 @@
 
 Subclass `FullNodeConfig` or `PartialNodeConfig`, give `koi_net` a default, and add sections as
 needed. Files written by koi-net are read unchanged, and unknown settings in them are kept. Needs
-the extra: `pip install 'koinode[config]'`.
+the extra: `pip install './koinode[config]'`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ try:
     from ruamel.yaml import YAML
     from ruamel.yaml.error import YAMLError
 except ImportError as error:  # pragma: no cover (only without the extra)
-    raise ImportError(f"{error}; run: pip install 'koinode[config]'") from error
+    raise ImportError(f"{error}; run: pip install './koinode[config]'") from error
 
 from ..errors import InvalidConfig
 from ..files import write_atomically
