@@ -9,12 +9,11 @@ import subprocess
 import sys
 import tempfile
 import time
-import venv
 from pathlib import Path
 
 import pytest
 from tests import programs
-from tests.node.nodes import dpip
+from tests.node.test_clients import Place, place  # noqa: F401 - a fixture
 from tests.programs import ROOT
 from tests.simple.fixture_index import FixtureIndex, wheel
 
@@ -28,31 +27,29 @@ def shown(word: str) -> list[str]:
     return [line for line in lines if line.split()[:1] == [word]]
 
 
-def test_commands_of_dpip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    venv.create(tmp_path / "venv", with_pip=True, symlinks=os.name != "nt")
-    commands = [command.split()[1:] for command in shown("dpip")]
-    assert len(commands) >= 5
-    with FixtureIndex() as index:
-        index.add("flask", wheel("flask", "3.0"))
-        index.add("rich", wheel("rich", "14.0"))
-        environ = {
-            "VIRTUAL_ENV": str(tmp_path / "venv"),
-            "PIP_INDEX_URL": index.url,
-            "PIP_NO_CACHE_DIR": "1",
-            "DPIP_PORT": "0",
-        }
-        try:
-            for words in commands:
-                if "uv" in words:
-                    uv = programs.directory() / "uv" / "bin" / "uv"
-                    words = [str(uv) if word == "uv" else word for word in words]  # noqa: PLW2901
-                    if not uv.exists():
-                        continue
-                done = dpip(*words, **environ)
-                assert done.returncode == 0, (words, done.stdout, done.stderr)
-        finally:
-            dpip("node", "stop")
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    ("heading", "expected"),
+    [("Lock files", "demo==1.1"), ("Install on a train", "demo==1.1"), ("One download", "savings")],
+)
+def test_the_examples(heading: str, expected: str, request: pytest.FixtureRequest) -> None:
+    project: Place = request.getfixturevalue("place")
+    project.index.add("flask", wheel("flask", "3.0"))
+    folders = (programs.require("uv").parent, Path(sys.executable).parent, os.environ["PATH"])
+    # The variable overrides the setting: multicast is tested in network namespaces.
+    environ = {"PATH": os.pathsep.join(map(str, folders)), "DPIP_LAN": "off"}
+    project.run("sh", "-c", "uv lock && uv venv", cache="direct", **environ)
+    project.changes()
+    section = (ROOT / "README.md").read_text("utf-8").partition(f"**{heading}")[2]
+    lines = section.split("```")[1].splitlines()[1:]
+    assert len(lines) == 3
+    output = ""
+    for line in lines:
+        if "without a network" in line:
+            project.index.stop()
+        output += project.run("sh", "-c", line, **environ)
+    assert expected in output
+    assert not project.changes()
 
 
 def test_targets_of_make_exist() -> None:
