@@ -247,7 +247,7 @@ def test_a_cached_result_needs_few_imports(index: FixtureIndex, tmp_path: Path) 
         "typing",
         "re",
         "collections",
-        "dpip.cli.commands.resolve",
+        "dpip.cli.commands.packages.resolve",
     }
     loaded = set(done.stdout.split())
     assert "dpip.cli.command_cache" in loaded

@@ -10,7 +10,7 @@ from tests.node.nodes import dpip
 
 from dpip import __version__
 from dpip.cli import main
-from dpip.cli.commands import pip
+from dpip.cli.commands.packages import pip
 
 pytestmark = pytest.mark.process
 

@@ -12,7 +12,7 @@ import pytest
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 
 from dpip.cli import arguments, main
-from dpip.cli.commands import resolve
+from dpip.cli.commands.packages import resolve
 
 pytestmark = pytest.mark.process
 

@@ -11,7 +11,7 @@ import pytest
 from tests.programs import ROOT
 
 from dpip import settings
-from dpip.cli.commands.pip import REMOTE
+from dpip.cli.commands.packages.pip import REMOTE
 from dpip.cli.main import COMMANDS
 from dpip.mirror.rules.config import KINDS
 from dpip.mirror.rules.metadata_rules import FIELDS

@@ -70,3 +70,8 @@ def test_a_class_name_means_one_thing() -> None:
             if isinstance(node, ast.ClassDef) and not node.name.startswith("_"):
                 places.setdefault(node.name, []).append(str(path.relative_to(ROOT)))
     assert not {name: found for name, found in places.items() if len(found) > 1}
+
+
+def test_no_folder_has_more_than_16_modules() -> None:
+    folders = [path.parent for path in (ROOT / "src").rglob("*.py") if path.stem != "__init__"]
+    assert not {folder for folder in folders if folders.count(folder) > 16}

@@ -17,7 +17,7 @@ from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.transport import Request, Transport
-from dpip.node.extra_indexes import ExtraIndex
+from dpip.node.endpoints.extra_indexes import ExtraIndex
 from dpip.node.tools.project_indexes import NamedIndex, extra_indexes, index_root
 from dpip.settings import Settings
 from dpip.simple.repository import AccessDenied, ProjectNotFound
@@ -132,7 +132,7 @@ def test_a_403_means_not_found_only_on_indexes_known_for_it(
     extra.switches.status = 403
     with pytest.raises(AccessDenied):
         asyncio.run(fetch())
-    monkeypatch.setattr("dpip.node.extra_indexes.DENIES_UNKNOWN_NAMES", (extra.url,))
+    monkeypatch.setattr("dpip.node.endpoints.extra_indexes.DENIES_UNKNOWN_NAMES", (extra.url,))
     with pytest.raises(ProjectNotFound):
         asyncio.run(fetch())
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests import programs
 
-from dpip.node import service
+from dpip.node.tools import service
 
 COMMAND = ["/opt/my python/bin/python", "-m", "dpip", "--home", "/data/a/100%/$x"]
 

@@ -25,13 +25,16 @@ if TYPE_CHECKING:
     from dpip.errors import DpipError
 
 COMMANDS: dict[str, tuple[str, str]] = {
-    "run": ("dpip.cli.commands.run", "Run uv, pdm or another tool through the node"),
-    "resolve": ("dpip.cli.commands.resolve", "Resolve requirements and write a lock file"),
-    "pack": ("dpip.cli.commands.pack", "Create an executable file from an application"),
-    "prefetch": ("dpip.cli.commands.prefetch", "Fetch what projects need to be installed offline"),
-    "setup": ("dpip.cli.commands.setup", "Make plain pip and uv use the node from now on"),
+    "run": ("dpip.cli.commands.packages.run", "Run uv, pdm or another tool through the node"),
+    "resolve": ("dpip.cli.commands.packages.resolve", "Resolve requirements and write a lock file"),
+    "pack": ("dpip.cli.commands.packages.pack", "Create an executable file from an application"),
+    "prefetch": (
+        "dpip.cli.commands.packages.prefetch",
+        "Fetch what projects need to be installed offline",
+    ),
+    "setup": ("dpip.cli.commands.packages.setup", "Make plain pip and uv use the node from now on"),
     "service": ("dpip.cli.commands.service", "Start the node at login"),
-    "doctor": ("dpip.cli.commands.doctor", "Check whether installs go through the node"),
+    "doctor": ("dpip.cli.commands.packages.doctor", "Check whether installs go through the node"),
     "node": ("dpip.cli.commands.node", "Start, stop, back up or restore the node"),
     "status": ("dpip.cli.commands.status", "Show the status of the node"),
     "open": ("dpip.cli.commands.open", "Open the node's web page in a browser"),
@@ -147,7 +150,7 @@ def _dispatch(argv: list[str]) -> int:
         if command_cache.print_cached(argv[1:]):
             return 0
     if argv[0] not in COMMANDS or _is_for_pip(argv):
-        from dpip.cli.commands import pip
+        from dpip.cli.commands.packages import pip
 
         if pip.is_command(argv):
             return pip.run_raw(argv)

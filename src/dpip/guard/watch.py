@@ -184,7 +184,7 @@ class Watch:
         return name, [row for row in files if subject.covers(version_of(name, row[2]))]
 
     def _rank(self) -> None:
-        from dpip.resolve.search.popular_names import PROJECTS
+        from dpip.resolve.popular_names import PROJECTS
 
         counts = Counter(self.most_requested()) + Counter(self.at_peers)
         counts.update(dict.fromkeys(PROJECTS, HEAD_START))

@@ -21,7 +21,8 @@ from dpip.node.access.owner import OpenPage, Owner, is_owner
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.visitors import identify
 from dpip.node.background.fleet import Fleet
-from dpip.node.extra_indexes import ExtraIndexes
+from dpip.node.endpoints.extra_indexes import ExtraIndexes
+from dpip.node.endpoints.package_routes import packages
 from dpip.node.guarding import GuardApplication, Guarding, PeerQuestions
 from dpip.node.http.mounts import Dispatcher, LazyApplication
 from dpip.node.index import Index
@@ -32,7 +33,6 @@ from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import Readiness, Status
 from dpip.node.monitoring.supervisor import Supervisor
 from dpip.node.network_settings import peer_config
-from dpip.node.package_routes import packages
 from dpip.node.peer_savings import SavedTotals, build_peer_downloader
 from dpip.node.stores import open_home, save_index_url
 from dpip.node.web.site import WEB_PATHS, WebSite

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from dpip.mirror.files.downloads import Downloader
     from dpip.node.background.fleet import Fleet
     from dpip.node.background.kubo import KuboConnection
-    from dpip.node.extra_indexes import ExtraIndexes
+    from dpip.node.endpoints.extra_indexes import ExtraIndexes
     from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index

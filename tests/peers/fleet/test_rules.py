@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.cli.commands.pip import mention_lan
+from dpip.cli.commands.packages.pip import mention_lan
 from dpip.errors import UsageError
 from dpip.mirror.files.traffic import MissReason, Traffic
 from dpip.node.access.fleet_access import FleetAddresses

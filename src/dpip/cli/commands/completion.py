@@ -14,7 +14,7 @@ import sys
 
 from dpip import settings
 from dpip.cli.arguments import Parser
-from dpip.cli.commands import pip
+from dpip.cli.commands.packages import pip
 from dpip.errors import UsageError
 
 Commands = dict[str, tuple[str, str]]

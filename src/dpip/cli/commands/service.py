@@ -24,7 +24,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises NoServiceManager."""
-    from dpip.node import service
+    from dpip.node.tools import service
 
     home = settings.load().home
     if args.action == "install":

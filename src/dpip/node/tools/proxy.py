@@ -4,7 +4,7 @@ A tool keeps its own index, so its lock file names that index and not a node. On
 to the hosts of the index end here:
 
     CONNECT to such a host     TLS ends here, and each request goes to the node, which answers as
-                               that host would (`node/as_upstream.py`)
+                               that host would (`node/endpoints/as_upstream.py`)
     CONNECT to another host    the bytes are copied; TLS stays between the tool and the host
     http://… as the target     the same two ways, without TLS
 
@@ -46,7 +46,7 @@ Origin = tuple[str, str, int]
 AS_UPSTREAM = "dpip-as-upstream"
 """Header with which the node gives links of upstream instead of its own."""
 EXTRA_INDEXES = "dpip-extra-indexes"
-"""Header with `ProxiedIndexes` as JSON; see `node/extra_indexes.py`."""
+"""Header with `ProxiedIndexes` as JSON; see `node/endpoints/extra_indexes.py`."""
 INDEX_AUTHORIZATION = "dpip-index-authorization"
 """Header with the credentials that a tool has sent to the host of an extra index."""
 STARTED = "dpip-started"

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from dpip.resolve.markers import environment
+from dpip.resolve.popular_names import similar
 from dpip.resolve.search.facts import ProjectPage, Requirement
-from dpip.resolve.search.popular_names import similar
 from dpip.resolve.search.request import FormatControl, ReleaseControl, UserRequirement
 from dpip.resolve.solver.version_set import Universe
 

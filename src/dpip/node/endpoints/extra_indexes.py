@@ -31,7 +31,7 @@ from dpip.mirror.files.files import Files
 from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
-from dpip.node.as_upstream import PREFIX, NotForPackages
+from dpip.node.endpoints.as_upstream import PREFIX, NotForPackages
 from dpip.node.tools.pip_config import connection_settings
 from dpip.node.tools.project_indexes import index_root, location_of
 from dpip.node.tools.proxy import EXTRA_INDEXES, INDEX_AUTHORIZATION, ProxiedIndexes

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip import output
-from dpip.cli.commands import resolve
+from dpip.cli.commands.packages import resolve
 from dpip.errors import UsageError
 
 if TYPE_CHECKING:

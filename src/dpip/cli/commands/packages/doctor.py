@@ -33,7 +33,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Print the findings; returns 1 if something bypasses the node."""
-    from dpip.cli.commands.setup import SetupRecord
+    from dpip.cli.commands.packages.setup import SetupRecord
     from dpip.node.prefetch import count_missing
     from dpip.node.tools.doctor import find_bypasses, names_index
     from dpip.node.tools.pip_config import ask_pip, environment_python

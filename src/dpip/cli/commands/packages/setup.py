@@ -190,7 +190,8 @@ def _has_port(config: Settings) -> bool:
 
 def _start(config: Settings, *, as_service: bool) -> str | None:
     """Run the node on its port, if possible at each login; returns the file of the service."""
-    from dpip.node import control, service
+    from dpip.node import control
+    from dpip.node.tools import service
 
     if as_service:
         with contextlib.suppress(service.NoServiceManager):
@@ -273,7 +274,7 @@ def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
 
 def _undo(home: Path, record: SetupRecord, names: list[str]) -> None:
     """Restore files, and in the end the settings of the home."""
-    from dpip.node import service
+    from dpip.node.tools import service
     from dpip.node.tools.config_lines import restore
     from dpip.node.tools.setup import read, write
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from dpip.guard.serving import GuardedFiles
 from dpip.mirror.pages.sources import PRIVATE
 from dpip.node.access.private_packages import ProjectAccessControl, PublicPages
-from dpip.node.as_upstream import AsUpstream, UpstreamHosts
+from dpip.node.endpoints.as_upstream import AsUpstream, UpstreamHosts
 from dpip.node.http.mounts import LazyApplication
 from dpip.node.peer_savings import counting_hits
 from dpip.peers.downloads.serve_stored import StoredFiles

@@ -1,0 +1,1 @@
+"""The URLs that package tools request from a node."""
