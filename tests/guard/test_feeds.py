@@ -47,7 +47,7 @@ def test_a_broken_feed_lifts_no_block(tmp_path: Path, form: str) -> None:
     (tmp_path / "feed").write_bytes(FORMS[form])
     assert feeds.update(tmp_path, "feed", Transport()).records == 3
     bomb = zip_bytes({"a.json": bytes(feeds.MAX_RECORD + 1)})
-    for broken in (FORMS[form][:-30], b"", b"<html>Log in</html>", b'{"error": 1}', bomb):
+    for broken in (FORMS[form][:-30], b"", b"[]", b"<html>Log in</html>", b'{"error": 1}', bomb):
         (tmp_path / "feed").write_bytes(broken)
         with pytest.raises(NoOsvData):
             feeds.update(tmp_path, "feed", Transport())
@@ -65,6 +65,16 @@ def test_a_folder_with_zip64_and_an_invalid_file(
     (folder / "one.json").write_text(json.dumps(record("MAL-2026-4", "demo", "4"), indent=2))
     assert feeds.update(tmp_path, "feed", Transport()).invalid == 1
     assert loaded(tmp_path) == ["MAL-2026-1", "MAL-2026-4", "PYSEC-2026-2"]
+    (folder / "one.json").write_text('{"id": "MAL-20')
+    for force in (False, True):
+        assert feeds.update(tmp_path, "feed", Transport(), force=force).invalid == 2
+        assert ("MAL-2026-4" in loaded(tmp_path)) != force
+
+
+def test_one_record_cannot_fill_the_disk(tmp_path: Path) -> None:
+    affected = [{"package": {"ecosystem": "PyPI", "name": f"a{n}"}} for n in range(2500)]
+    (tmp_path / "feed").write_text(json.dumps([*RECORDS, {"id": "X-1", "affected": affected}]))
+    assert feeds.update(tmp_path, "feed", Transport()).invalid == 1
 
 
 @pytest.fixture

@@ -15,8 +15,11 @@ from tests.node.nodes import dpip, node
 from tests.node.test_clients import PYPROJECT, TOOLS, Place, place  # noqa: F401 - a fixture
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
+from dpip.guard.catalogs import Guards
+from dpip.guard.policy import Guard, GuardPolicy
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.transport import Request, Transport
+from dpip.mirror.catalog.catalog import Catalog
 from dpip.node.endpoints.extra_indexes import ExtraIndex
 from dpip.node.tools.project_indexes import NamedIndex, extra_indexes, index_root
 from dpip.settings import Settings
@@ -123,11 +126,14 @@ def test_a_403_means_not_found_only_on_indexes_known_for_it(
     extra: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fetch() -> None:
-        index = ExtraIndex(extra.url, Settings(home=tmp_path), ConnectionSettings())
+        settings, catalog = Settings(home=tmp_path), Catalog(tmp_path / "catalog.sqlite3")
+        guards = Guards(tmp_path, Guard(GuardPolicy(settings), catalog, str))
+        index = ExtraIndex(extra.url, settings, ConnectionSettings(), guards)
         try:
             await index.fetch("demo")
         finally:
             await index.aclose()
+            catalog.close()
 
     extra.switches.status = 403
     with pytest.raises(AccessDenied):

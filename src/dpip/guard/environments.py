@@ -12,7 +12,7 @@ import time
 from hashlib import blake2b
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import IO, TYPE_CHECKING
 
 from dpip.settings import GUARD_NAME
 from dpip.simple.names import normalize
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 LOCK_AGE = 3600.0
-"""Seconds after which the hashes of a command that was killed no longer count."""
+"""Seconds after which the hashes of a command no longer count, and their file is deleted."""
 MAX_LOCK = 16 * 2**20
 MAX_LOCKS = 64
 _SITES = (
@@ -80,6 +80,16 @@ def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:
         yield normalize(project), version, info
 
 
+def installed_since(folder: Path, since: float) -> set[str]:
+    """Return the projects that were installed from an index after a time."""
+    found = set()
+    for project, _, info in installed(folder):
+        with contextlib.suppress(OSError):
+            if info.stat().st_ctime >= since and not (info / "direct_url.json").exists():
+                found.add(project)
+    return found
+
+
 def hashes_in_locks(command: Sequence[str]) -> set[str]:
     """Return the SHA-256 hashes in the lock files and requirements files of a command."""
     words = [re.sub(r"^(--[a-z]+=|-[rc])", "", word) for word in command]
@@ -101,14 +111,18 @@ def hashes_in_locks(command: Sequence[str]) -> set[str]:
 def announce_hashes(home: Path, hashes: Iterable[str]) -> Iterator[None]:
     """Make hashes part of `locked_hashes` while the context is open."""
     path = home / GUARD_NAME / f"locked-{os.getpid()}"
-    with contextlib.suppress(OSError):
-        path.parent.mkdir(exist_ok=True)
-        path.write_text("\n".join(hashes), "ascii")
-    try:
-        yield
-    finally:
+    with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):
-            path.unlink()
+            path.parent.mkdir(exist_ok=True)
+            file = stack.enter_context(path.open("wb", buffering=0))
+            # The lock also ends if this process is killed.
+            _lock(file)
+            file.write("\n".join(hashes).encode())
+        try:
+            yield
+        finally:
+            with contextlib.suppress(OSError):
+                path.unlink()
 
 
 def locked_hashes(home: Path) -> frozenset[str]:
@@ -118,6 +132,25 @@ def locked_hashes(home: Path) -> frozenset[str]:
         with contextlib.suppress(OSError):
             if path.stat().st_mtime < time.time() - LOCK_AGE:
                 path.unlink()
-            else:
+            elif _is_held(path):
                 found.update(path.read_text("ascii", "replace").split())
     return frozenset(found)
+
+
+def _lock(file: IO[bytes]) -> None:
+    with contextlib.suppress(ImportError, OSError):
+        import fcntl
+
+        fcntl.flock(file, fcntl.LOCK_EX)
+
+
+def _is_held(path: Path) -> bool:
+    """Return whether a file is locked; True if the system does not support locks."""
+    with path.open("rb") as file:
+        try:
+            import fcntl
+
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except (ImportError, OSError):
+            return True
+    return False

@@ -1,7 +1,7 @@
 """Loads OSV feeds: a ZIP file as OSV exports it, JSON, JSON Lines, or a folder of such files.
 
 Records are streamed into a new database, which replaces the old copy when it is complete. So a feed
-that is broken, truncated or unreachable never lifts a block.
+that is broken, empty, truncated or unreachable never lifts a block.
 """
 
 from __future__ import annotations
@@ -36,6 +36,8 @@ if TYPE_CHECKING:
     from dpip.http.transport import Transport
 
 MAX_RECORD = 8 * 2**20
+MAX_STORED = 256 * 2**20
+"""Maximum size of a record in the copy, which has it once for each of its projects."""
 MAX_DOCUMENT = 512 * 2**20
 """Maximum size of a JSON array, which is read whole."""
 MAX_FEED = 8 * 2**30
@@ -46,6 +48,10 @@ PRAGMA page_size=16384; PRAGMA max_page_count={MAX_FEED // 16384};
 PRAGMA journal_mode=OFF; PRAGMA cache_size=-32000;
 CREATE TABLE records (name TEXT, id TEXT, malicious INTEGER, body BLOB);
 CREATE TABLE feed (validator TEXT, records INTEGER, invalid INTEGER);
+"""
+_KEEP_BLOCKS = """
+INSERT INTO main.records
+SELECT * FROM old.records WHERE malicious AND id NOT IN (SELECT id FROM main.records)
 """
 _BATCH = 16
 _INVALID = (ValueError, msgspec.DecodeError, RecursionError)
@@ -87,7 +93,9 @@ def update(home: Path, feed: str, transport: Transport, *, force: bool = False) 
                 validator, bodies = _fingerprint(place), _read_place(place)
             else:
                 validator, bodies = _download(transport, feed, known.validator, spool), _read(spool)
-            return known if validator == known.validator else _load(bodies, target, validator)
+            if validator == known.validator:
+                return known
+            return _load(bodies, target, validator, has_copy=bool(known.records))
     except (OSError, sqlite3.Error, struct.error, zlib.error, DpipError, *_INVALID) as error:
         raise NoOsvData(f"cannot load {without_credentials(feed)}: {error}") from None
 
@@ -241,7 +249,7 @@ def _members(file: IO[bytes], size: int) -> Iterator[tuple[int, int, int, int]]:
         yield from batch
 
 
-def _load(bodies: Iterable[bytes], target: Path, validator: str) -> FeedState:
+def _load(bodies: Iterable[bytes], target: Path, validator: str, *, has_copy: bool) -> FeedState:
     loaded, scratch = FeedState(validator), target.with_suffix(".new")
     scratch.unlink(missing_ok=True)
     try:
@@ -254,11 +262,18 @@ def _load(bodies: Iterable[bytes], target: Path, validator: str) -> FeedState:
                 database.execute(f"INSERT INTO records VALUES (?,?,?,?){more}", batch)
             if loaded.invalid and not loaded.records:
                 raise ValueError("it has no valid OSV record")
+            if has_copy and not loaded.records:
+                raise ValueError("it has become empty; to accept that: `dpip osv update --force`")
             row = (validator, loaded.records, loaded.invalid)
             database.execute("INSERT INTO feed VALUES (?,?,?)", row)
             database.execute("CREATE INDEX by_name ON records (name, malicious)")
             database.execute("CREATE INDEX by_id ON records (id)")
             database.commit()
+            if has_copy and loaded.invalid:
+                # A missing record may be one of those that cannot be read.
+                database.execute("ATTACH ? AS old", (str(target),))
+                database.execute(_KEEP_BLOCKS)
+                database.commit()
         scratch.replace(target)
     finally:
         scratch.unlink(missing_ok=True)
@@ -277,6 +292,9 @@ def _rows(bodies: Iterable[bytes], loaded: FeedState) -> Iterator[tuple[str, str
             loaded.invalid += 1
             continue
         names = advisory.projects
+        if len(names) * len(body) > MAX_STORED:
+            loaded.invalid += 1
+            continue
         loaded.records += bool(names)
         for name in names:
             # For bool and bytes, sqlite3 would search for an adapter each time.

@@ -10,7 +10,7 @@ import time
 import zlib
 from collections import Counter, deque
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -183,17 +183,19 @@ class Guard:
         """Return whether a project comes from upstream."""
         return self.source_of(name) == DEFAULT_SOURCE
 
+    def applies(self, ruling: Ruling, *, is_public: bool) -> bool:
+        """Return whether a ruling about a name is meant for the project that has it here."""
+        # Attackers upload private names to the public index. What is said about those uploads
+        # must not block the private packages.
+        return not ruling.issuer or ruling.private != is_public
+
     def rules(self, name: str) -> ProjectRules:
         """Return the rules of the policy for a project."""
         policy, source = self.policy, self.source_of(name)
         is_public, cooldown = source == DEFAULT_SOURCE, 0.0
         if policy.cooldown.seconds and source not in {PRIVATE, NETWORK}:
             cooldown = policy.cooldown.of(name, self._upstream() if is_public else source)
-        # Attackers upload private names to the public index. What is said about those uploads
-        # must not block the private packages.
-        rulings = [
-            r for r in policy.by_name.get(name, ()) if not r.issuer or r.private != is_public
-        ]
+        rulings = [r for r in policy.by_name.get(name, ()) if self.applies(r, is_public=is_public)]
         records = policy.advisories.about(name, malicious=True) if is_public else ()
         return ProjectRules(name, rulings, policy.by_hash, [r for r, _ in records], None, cooldown)
 
@@ -248,19 +250,24 @@ class Guard:
         moment_ = (self.policy.version, time.monotonic() // CHECK_AGE)
         if moment_ != self._checked_at:
             self._checked, self._checked_at = {}, moment_
-        if (key, filename) not in self._checked:
+        if (key, filename) not in self._checked or self.depends_on_download(key):
             self._checked[key, filename] = self.about_file(key, filename)
         notice = self._checked[key, filename]
         if notice is not None and notice.kind is NoticeKind.BLOCKED:
             raise PackageBlocked(notice.message, hint=notice.hint)
         return notice
 
+    def depends_on_download(self, key: str) -> bool:
+        """Return whether a file may turn out to be blocked, because its index gives no SHA-256."""
+        return bool(self.policy.by_hash) and key.startswith("url-")
+
     def about_file(self, key: str, filename: str) -> Notice | None:
         """Return why a file is blocked, or that it has vanished; under all names that it has."""
         names: dict[tuple[str, str], tuple[str | None, str]] = {}
         sha256 = key
         with contextlib.suppress(DpipError):
-            for project, listed, known, reason, detail in self.catalog.read(_LISTINGS, key):
+            rows = self.catalog.read(_LISTINGS, key) or self._unhashed_listings(key)
+            for project, listed, known, reason, detail in rows:
                 names[project, listed], sha256 = (reason, detail), known or sha256
         if not names:
             record = None
@@ -302,6 +309,18 @@ class Guard:
         query = "SELECT key, ifnull(sha256, key), filename FROM files WHERE project=?"
         listed = [(f.key, f.sha256 or f.key, f.filename) for f in self.catalog.files(name)]
         return sorted({*listed, *self.catalog.read(query, name)}, key=lambda row: row[2])
+
+    def listings(self, sha256: str) -> list[tuple[str, str]]:
+        """Return (project, file name) wherever a page lists or listed the file with a hash."""
+        return self.catalog.listings(sha256) or [row[:2] for row in self._unhashed_listings(sha256)]
+
+    def _unhashed_listings(self, sha256: str) -> list[tuple[Any, ...]]:
+        """Return `_LISTINGS` of a stored file that has another key, as its page gave no hash."""
+        if (archive := self.catalog.archive(sha256)) is None:
+            return []
+        query = "SELECT key FROM files WHERE project=? AND sha256=?"
+        keys = self.catalog.read(query, project_from_filename(archive.filename), sha256)
+        return [row for (key,) in keys for row in self.catalog.read(_LISTINGS, key)]
 
     def _publishers(self, name: str) -> dict[str, str]:
         query = (

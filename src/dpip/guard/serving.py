@@ -12,6 +12,7 @@ import contextlib
 import logging
 import time
 from dataclasses import dataclass, replace
+from functools import partial
 from hashlib import blake2b
 from math import inf
 from typing import TYPE_CHECKING, Any
@@ -231,7 +232,33 @@ class GuardedFiles:
                     message = {**message, "headers": [*message["headers"], (b"warning", text)]}
             await send(message)
 
-        await self._serve(scope, receive, sending)
+        if guard.depends_on_download(key):
+            await self._serve_unhashed(scope, receive, sending, partial(guard.check, key, filename))
+        else:
+            await self._serve(scope, receive, sending)
+
+    async def _serve_unhashed(
+        self, scope: Scope, receive: Receive, send: Send, check: Callable[[], Awaitable[object]]
+    ) -> None:
+        """Serve a file, but `check` it before its last bytes, when its hash is known."""
+        start: list[Message] = []
+
+        async def sending(message: Message) -> None:
+            if "status" in message:
+                start.append(message)
+                return
+            if not message.get("more_body"):
+                await check()
+            if start:
+                await send(start.pop())
+            await send(message)
+
+        try:
+            await self._serve(scope, receive, sending)
+        except PackageBlocked as error:
+            if not start:
+                raise
+            await send_error(send, error, status=403)
 
     def _record(self, client: str, key: str, warning: Notice | None) -> None:
         guard = self._guard

@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import socket
 from collections import Counter
+from itertools import product
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from pathlib import Path
 
+    from dpip.guard.catalogs import Guards
     from dpip.guard.policy import ClientActivity, Guard
     from dpip.guard.rules import Notice
     from dpip.settings import Settings
@@ -51,8 +53,9 @@ class Holding(msgspec.Struct, frozen=True):
 class Watch:
     """Observes the projects that the clients of a node use."""
 
-    def __init__(self, guard: Guard, settings: Settings) -> None:
-        self._guard = guard
+    def __init__(self, guards: Guards, settings: Settings) -> None:
+        self._guards = guards
+        self._guard = guard = guards.main
         self._settings = settings
         self._change = guard.catalog.last_change()
         self._reviewed: set[str] = set()
@@ -98,12 +101,17 @@ class Watch:
 
     def who_has(self, subject: Subject) -> list[Holding]:
         """Return the copies in this home, in its environments, and at its clients."""
-        name, files = self._files(subject)
+        with self._guards.all() as guards:
+            found = [copy for guard in guards for copy in self._copies(guard, subject)]
+        return list(dict.fromkeys(found))
+
+    def _copies(self, guard: Guard, subject: Subject) -> list[Holding]:
+        name, files = _files(guard, subject)
         versions = {key: version_of(name, filename) for key, _, filename in files}
         found = [
             (versions[key], "stored", filename, archive.stored_at)
             for key, sha256, filename in files
-            if (archive := self._guard.catalog.archive(sha256))
+            if (archive := guard.catalog.archive(sha256))
         ]
         # Installed packages do not record the hash of their archive.
         wanted = (
@@ -119,30 +127,36 @@ class Watch:
         here = (self._settings.name, socket.gethostname())
         return [
             Holding(*here, str(Subject(name, version)), kind, where, since)
-            for version, kind, where, since in dict.fromkeys(found)
+            for version, kind, where, since in found
         ]
 
     def blocked_in(self, environment: Path) -> list[Notice]:
-        """Return the blocked releases in an environment. A blocked file counts for its release."""
+        """Return the blocked releases in an environment.
+
+        A notice with a file name is about that file only, which may not be the installed one.
+        """
         guard, hashes = self._guard, {}
-        for sha256 in guard.policy.by_hash:
-            for name, filename in guard.catalog.listings(sha256):
-                hashes[name, version_of(name, filename)] = sha256
-        return [
-            notice
-            for name, version, _ in installed(environment)
-            if (
-                notice := guard.block_rules(name).block(
-                    version, "", hashes.get((name, version), "")
-                )
-            )
-        ]
+        for sha256, each in product(guard.policy.by_hash, self._guards.in_use()):
+            for name, filename in each.listings(sha256):
+                hashes[name, version_of(name, filename)] = filename, sha256
+        found = []
+        for name, version, _ in installed(environment):
+            rules, file = guard.block_rules(name), hashes.get((name, version), ("", ""))
+            if notice := rules.block(version) or rules.block(version, *file):
+                found.append(notice)
+        return found
 
     def explain(self, subject: Subject) -> dict[str, Any]:
         """Return what decides about each file of a subject, with alarms and vulnerabilities."""
-        guard = self._guard
         self._rank()
-        name, known = self._files(subject)
+        with self._guards.all() as guards:
+            report, *others = (self._explain(guard, subject) for guard in guards)
+        for other, part in product(others, ("files", "alarms")):
+            report[part] += [row for row in other[part] if row not in report[part]]
+        return report
+
+    def _explain(self, guard: Guard, subject: Subject) -> dict[str, Any]:
+        name, known = _files(guard, subject)
         rules, listed = guard.block_rules(name), listed_files(guard.catalog.page(name))
         decided = {notice.filename: notice for notice in guard.decide(rules, listed)}
         on_page = {file.key for file in listed}
@@ -174,15 +188,6 @@ class Watch:
             ],
         }
 
-    def _files(self, subject: Subject) -> tuple[str, list[tuple[str, str, str]]]:
-        """Return the project of a subject, and its files as `Guard.known_files` does."""
-        if sha256 := subject.sha256:
-            for name, filename in self._guard.catalog.listings(sha256):
-                return name, [(sha256, sha256, filename)]
-            return "", []
-        name, files = subject.name, self._guard.known_files(subject.name)
-        return name, [row for row in files if subject.covers(version_of(name, row[2]))]
-
     def _rank(self) -> None:
         from dpip.resolve.popular_names import PROJECTS
 
@@ -205,3 +210,14 @@ class Watch:
         return [
             each for each in found if each.filename in names or each.kind is NoticeKind.VANISHED
         ]
+
+
+def _files(guard: Guard, subject: Subject) -> tuple[str, list[tuple[str, str, str]]]:
+    """Return the project of a subject, and its files as `Guard.known_files` does."""
+    if sha256 := subject.sha256:
+        for name, filename in guard.listings(sha256):
+            known = [row for row in guard.known_files(name) if row[1] == sha256]
+            return name, known or [(sha256, sha256, filename)]
+        return "", []
+    name, files = subject.name, guard.known_files(subject.name)
+    return name, [row for row in files if subject.covers(version_of(name, row[2]))]

@@ -205,7 +205,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         ),
         **dict.fromkeys(WEB_PATHS, web),
     }
-    extra_indexes = ExtraIndexes(settings, index.routes, partial(is_owner, owner))
+    extra_indexes = ExtraIndexes(settings, index.routes, partial(is_owner, owner), guarding.guards)
     mounts |= {"extra": extra_indexes, "upstream": extra_indexes.before(mounts["upstream"])}
     stats.routes = frozenset(mounts)
     return Node(

@@ -10,7 +10,7 @@ import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
@@ -20,6 +20,7 @@ import msgspec
 from dpip.errors import DpipError, UsageError
 from dpip.guard.advisories import NoOsvData
 from dpip.guard.alarms import ALARMS, POPULAR, by_age
+from dpip.guard.catalogs import Guards
 from dpip.guard.news import VerdictNews
 from dpip.guard.policy import ClientActivity, Guard, GuardPolicy, listed_files
 from dpip.guard.rules import NoticeKind, Subject, version_of
@@ -134,16 +135,18 @@ class Guarding:
             lambda name: index.routes().source_of(name),
             lambda: index.upstream.url,
         )
+        self.guards = Guards(settings.home, self.guard)
         self.pages = GuardedPages(index.pages, self.guard)
         self.content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
         self.news = VerdictNews(self.policy, self.is_private)
-        self.watch = Watch(self.guard, settings)
+        self.watch = Watch(self.guards, settings)
 
     def is_private(self, subject: Subject) -> bool:
-        """Return whether a subject is a private project or file."""
+        """Return whether a subject is a private project or file. Blocks."""
         if subject.sha256:
             return self._index.private_files.is_private(subject.sha256)
-        return self._index.is_private(subject.name)
+        name = subject.name
+        return self._index.is_private(name) or self.guards.is_only_on_extra_index(name)
 
     def start(self, supervisor: Supervisor) -> None:
         """Start the background tasks."""
@@ -210,8 +213,8 @@ class Guarding:
 
     def withheld(self, names: Iterable[str]) -> Notice | None:
         """Return why releases of the first of these projects that lacks some are not listed."""
-        for name in names:
-            found = {n.version: n for n in self.guard.decisions(name) if n.kind in _WITHHELD}
+        for name, guard in product(names, self.guards.in_use()):
+            found = {n.version: n for n in guard.decisions(name) if n.kind in _WITHHELD}
             if found:
                 newest, *others = reversed(found.values())
                 message = "; ".join(notice.message for notice in (*others[:2], newest))
@@ -333,7 +336,8 @@ class GuardApplication:
             return await asyncio.to_thread(guarding.watch.most_requested)
         if question == "has" and access.is_trusted_peer(scope):
             subject = Subject.parse(argument)
-            if guarding.is_private(subject) and not access.readers.is_allowed_by_credential(scope):
+            is_private = await asyncio.to_thread(guarding.is_private, subject)
+            if is_private and not access.readers.is_allowed_by_credential(scope):
                 return []
             return await guarding.holdings(subject)
         return None
@@ -351,8 +355,12 @@ class GuardApplication:
             case "who-has":
                 subject = Subject.parse(argument)
                 # The question reveals the name.
-                keys = self._access.private_nodes if guarding.is_private(subject) else None
+                is_private = await asyncio.to_thread(guarding.is_private, subject)
+                keys = self._access.private_nodes if is_private else None
                 found = await guarding.who_has(subject, keys)
+            case "private":
+                subject = Subject.parse(argument)
+                found = {"private": await asyncio.to_thread(guarding.is_private, subject)}
             case "withheld":
                 found = {"notice": await asyncio.to_thread(guarding.withheld, argument.split(","))}
             case "warnings" if argument.isdecimal():
@@ -377,7 +385,10 @@ class GuardApplication:
         guarding, name = self._guarding, subject.name
         await guarding.policy.wait_for_feeds()
         with contextlib.suppress(DpipError):
-            page = await self._access.index.pages.confirmed(name) if name else None
+            may_ask = name and not await asyncio.to_thread(
+                guarding.guards.is_only_on_extra_index, name
+            )
+            page = await self._access.index.pages.confirmed(name) if may_ask else None
             attested = [file for file in by_age(listed_files(page)) if file.provenance]
             releases = list({version_of(name, file.filename): file for file in attested}.items())
             while releases and not subject.covers(releases[-1][0]):

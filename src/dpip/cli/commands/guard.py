@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import getpass
 import os
+import re
 import sys
 import time
 from contextlib import closing, suppress
@@ -36,7 +37,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     if command == "osv":
         actions = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
         update = actions.add_parser("update", help="Load the feeds in the setting osv_feeds now")
-        update.add_argument("--force", action="store_true", help="Also load unchanged feeds")
+        update.add_argument(
+            "--force",
+            action="store_true",
+            help="Also load unchanged and empty feeds, and keep no old record",
+        )
         export = actions.add_parser("export", help="Write a local database for osv-scanner")
         export.add_argument("directory", type=Path, help="The database directory of osv-scanner")
         parsers = [update, export]
@@ -77,6 +82,8 @@ def _rule(args: argparse.Namespace, loaded: settings.Settings) -> Result:
     from dpip.guard.store import RulingLog
 
     action, subject, now = Action(args.command), Subject.parse(args.subject), time.time()
+    if action is not Action.UNBLOCK:
+        _check_spelling(args.subject.strip(), subject)
     why, until = printable(args.why), None
     if len(why) > MAX_REASON or not (why or action is Action.UNBLOCK):
         raise UsageError(f"--why needs a reason of at most {MAX_REASON} characters")
@@ -96,8 +103,12 @@ def _rule(args: argparse.Namespace, loaded: settings.Settings) -> Result:
         log.add(ruling)
         blocks = [each for each in log.latest() if each.action is Action.BLOCK]
     lines = [f"{action}ed {subject}" + (f" until {moment(until)}" if until else "")]
-    if not _reload(loaded) and action is not Action.ALLOW:
-        lines.append("No node is running: peers get this after `dpip node start`.")
+    url = _reload(loaded)
+    if action is not Action.ALLOW:
+        if url is None:
+            lines.append("No node is running: peers get this after `dpip node start`.")
+        elif control.ask_guard(loaded.home, url, f"private/{subject}")["private"]:
+            lines.append("It does not come from upstream here, so only private_nodes get this.")
     if action is Action.BLOCK:
         lines.append(f"Installed copies are not removed. Find them with `dpip who-has {subject}`.")
     else:
@@ -108,6 +119,21 @@ def _rule(args: argparse.Namespace, loaded: settings.Settings) -> Result:
             and each.subject.covers(subject.version or each.subject.version)
         ]
     return ruling, lines
+
+
+def _check_spelling(text: str, subject: Subject) -> None:
+    """Raise UsageError for mistakes that would make a rule that matches nothing."""
+    from packaging.version import InvalidVersion, Version
+
+    hint = "use NAME, NAME==VERSION with one exact version, or all 64 digits of a SHA-256"
+    if re.search(r"-\d.*\.(whl|tar\.\w+|zip)$", text):
+        raise UsageError(f"{text} is a file name", hint=hint)
+    if re.fullmatch(r"[0-9a-f]{32,}", subject.name) and not subject.version:
+        raise UsageError(f"{text} is not a SHA-256", hint=hint)
+    try:
+        Version(subject.version or "0")
+    except InvalidVersion:
+        raise UsageError(f"{subject.version} is not a version", hint=hint) from None
 
 
 def _rules(args: argparse.Namespace, loaded: settings.Settings) -> Result:
@@ -217,14 +243,14 @@ def _export(args: argparse.Namespace, loaded: settings.Settings) -> Result:
     return {"path": str(target)}, [f"Wrote {target}. To use it:", f"  {usage}"]
 
 
-def _reload(loaded: settings.Settings) -> bool:
-    """Make the node apply a change; return whether one is running."""
+def _reload(loaded: settings.Settings) -> str | None:
+    """Make the node apply a change; return its URL, or None if it is not running."""
     try:
         url = control.running(loaded.home).url
     except NotRunning:
-        return False
+        return None
     control.ask_guard(loaded.home, url, "reload")
-    return True
+    return url
 
 
 def _user() -> str:

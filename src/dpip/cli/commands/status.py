@@ -62,7 +62,7 @@ def _described(facts: dict[str, Any]) -> str:
 def _guard_lines(facts: dict[str, Any]) -> list[str]:
     lines = []
     if cooldown := facts.get("cooldown"):
-        lines.append(f"cooldown: {cooldown / 86400:.3g} days")
+        lines.append(f"cooldown: {cooldown / 86400:.4g} days")
     if blocks := facts.get("blocks"):
         lines.append(f"blocks: {blocks:,} (see `dpip rules`)")
     if alarms := facts.get("alarms"):

@@ -7,7 +7,8 @@ use it, and peers learn nothing about it.
 
 The proxy of `dpip run` lists the extra indexes of a host in a header of each request, and passes on
 the tool's credentials, which stay in memory. Whatever cannot be answered here gets the status 421.
-The proxy then asks the host itself, so that the tool sees the real response, such as a 401.
+The proxy then asks the host itself, so that the tool sees the real response, such as a 401. That
+must not bypass the guard: it is refused for blocked files, and for pages that rules may change.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ from urllib.parse import unquote
 import msgspec
 
 from dpip.errors import DpipError
+from dpip.guard.rules import PackageBlocked
+from dpip.guard.serving import GuardedFiles, GuardedPages
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.files.content_store import extra_index_archives, extra_index_folder
 from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
@@ -56,6 +59,7 @@ from dpip.simple.server.server import SimpleApplication
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
+    from dpip.guard.catalogs import Guards
     from dpip.http.connection_settings import ConnectionSettings
     from dpip.node.http.mounts import Application
     from dpip.settings import Settings
@@ -71,9 +75,11 @@ DENIES_UNKNOWN_NAMES = ("https://download.pytorch.org/",)
 
 
 class ExtraIndex:
-    """The cache of one extra index. `serve` answers requests for `/simple/` and `/files/`."""
+    """The cache of one extra index."""
 
-    def __init__(self, url: str, settings: Settings, connection: ConnectionSettings) -> None:
+    def __init__(
+        self, url: str, settings: Settings, connection: ConnectionSettings, guards: Guards
+    ) -> None:
         """Open or create the cache. Raises HomeNotWritable and DiskFull."""
         folder, offline = extra_index_folder(settings.home, url), settings.offline
         archives = extra_index_archives(folder)
@@ -113,8 +119,20 @@ class ExtraIndex:
             offline=offline,
             on_new_hashes=self._pages.forget,
         )
-        self.serve: Application = SimpleApplication(pages=self._pages, files=files, offline=offline)
-        self.page_responses = PageResponses(self._pages, max_age=0, view=self._with_links)
+        guard = guards.add(url, catalog)
+        pages = GuardedPages(self._pages, guard)
+        self._simple = SimpleApplication(pages=pages, files=files, offline=offline)
+        self._files = GuardedFiles(self._simple, guard)
+        self.page_responses = PageResponses(pages, max_age=0, view=self._with_links)
+
+    async def serve(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer a request for `/simple/` or `/files/`."""
+        application = self._files if scope["path"].startswith("/files/") else self._simple
+        await application(scope, receive, send)
+
+    def denies(self, name: str) -> bool:
+        """Return whether the index has denied the last request for a page."""
+        return name in self._denied
 
     def log_in(self, authorization: str) -> None:
         """Use a tool's credentials from now on. Raises NotForPackages unless they are Basic."""
@@ -191,8 +209,13 @@ class ExtraIndexes:
     """The extra indexes of a node, opened at first use. `is_owner` decides who may use them."""
 
     def __init__(
-        self, settings: Settings, routes: Callable[[], Routes], is_owner: Callable[[Scope], bool]
+        self,
+        settings: Settings,
+        routes: Callable[[], Routes],
+        is_owner: Callable[[Scope], bool],
+        guards: Guards,
     ) -> None:
+        self._guards = guards
         self._settings = settings
         self._routes = routes
         self._is_owner = is_owner
@@ -229,6 +252,30 @@ class ExtraIndexes:
                 await send_error(send, NotForPackages(str(error)), status=421)
                 return
             await as_upstream(scope, receive, send)
+
+        return self._checking_421(application)
+
+    def _checking_421(self, answer: Application) -> Application:
+        """Return an application that refuses a blocked file instead of leaving it to its host."""
+
+        async def application(scope: Scope, receive: Receive, send: Send) -> None:
+            has_begun = False
+
+            async def checked(message: Message) -> None:
+                nonlocal has_begun
+                if message.get("status") == 421 and self._is_owner(scope):
+                    filename = scope["path"].rstrip("/").rpartition("/")[2]
+                    await self._guards.main.policy.wait_for_feeds()
+                    await asyncio.to_thread(self._guards.check_filename, filename)
+                has_begun = True
+                await send(message)
+
+            try:
+                await answer(scope, receive, checked)
+            except PackageBlocked as error:
+                if has_begun:
+                    raise
+                await send_error(send, error, status=403)
 
         return application
 
@@ -294,11 +341,19 @@ class ExtraIndexes:
             raise ProjectNotFound(f"{name!r} is private, so it is not requested from {url}")
 
     async def _send_page(self, url: str, name: str, scope: Scope, send: Send) -> None:
+        index, project = None, normalize(name)
         try:
-            await (await self._index(url, scope)).page_responses.project(scope, send, f"{name}/")
+            index = await self._index(url, scope)
+            await index.page_responses.project(scope, send, f"{name}/")
         except DpipError as error:
             if self._settings.offline or isinstance(error, ProjectNotFound):
                 raise
+            # The index will deny the tool as well, which then sends its credentials.
+            is_denied = index is not None and index.denies(project)
+            if not is_denied and self._guards.has_rules_for(project, url):
+                raise UpstreamUnavailable(
+                    f"cannot apply the cooldown and blocks to {project} on {url}: {error.message}"
+                ) from None
             raise NotForPackages(error.message) from None
 
     async def _index(self, url: str, scope: Scope, *, log_in: bool = True) -> ExtraIndex:
@@ -308,7 +363,7 @@ class ExtraIndexes:
             if len(self._open) >= MAX_OPEN or index_root(url) != url:
                 raise NotForPackages(f"cannot open the extra index {url[:200]!r}")
             if url not in self._open:
-                self._open[url] = ExtraIndex(url, self._settings, connection)
+                self._open[url] = ExtraIndex(url, self._settings, connection, self._guards)
         index, host = self._open[url], location_of(url).partition("/")[0]
         authorization = header(scope, INDEX_AUTHORIZATION.encode())
         if log_in and authorization and scope["path"].startswith(f"{PREFIX}{host}/"):

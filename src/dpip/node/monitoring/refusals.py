@@ -27,7 +27,7 @@ from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, Ups
 from dpip.simple.server.asgi import send_error
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
     from dpip.guard.rules import Notice
     from dpip.node.index import Index
@@ -41,6 +41,8 @@ MAX_LOOKUPS = 3
 """Projects for which the rules of a mirror are applied again, to find a reason."""
 TIMEOUT = 5.0
 _PAGE = re.compile(r"/(?:simple|pypi)/([^/]+)/")
+_PAGE_ON_HOST = re.compile(r"/upstream/.+/([^/]+)/")
+"""Other indexes have their pages below any path, such as /whl/cpu/."""
 _UNKNOWN = frozenset({ProjectNotFound.slug, FileNotFound.slug})
 _UNAVAILABLE = frozenset({UpstreamUnavailable.slug, NotStored.slug})
 
@@ -72,7 +74,9 @@ class PackageRequest:
     @property
     def page_of(self) -> str | None:
         """The project of the requested page; None for files."""
-        found = None if self.file_of else _PAGE.search(self.path)
+        found = (
+            None if self.file_of else _PAGE_ON_HOST.fullmatch(self.path) or _PAGE.search(self.path)
+        )
         return None if found is None else normalize(found[1])
 
 
@@ -101,13 +105,16 @@ class RecentRequests:
         return list(latest.values())
 
 
-def refused(requests: Iterable[PackageRequest]) -> list[Refusal]:
+def refused(requests: Sequence[PackageRequest]) -> list[Refusal]:
     """Return the refusals among requests, the most serious first."""
     found = [
         Refusal(request.page_of or request.file_of or "", *request.error)
         for request in requests
         if request.error is not None
     ]
+    # With several indexes, it is enough that one of them has a project.
+    read = {request.page_of for request in requests if request.error is None}
+    found = [r for r in found if r.error != ProjectNotFound.slug or r.project not in read]
     # Tools also ask for projects and metadata that need not exist.
     return sorted(found, key=lambda refusal: refusal.error in _UNKNOWN)
 
@@ -161,9 +168,10 @@ class Refusals:
         # pip also looks for a new version of itself.
         only_pip = all(request.page_of == "pip" for request in requests)
         names = [name for name in unsuitable(requests) if name != "pip" or only_pip]
-        if all(refusal.project == "pip" for refusal in refusals) and (
-            notice := await asyncio.to_thread(self._withheld, names)
-        ):
+        if others := [refusal for refusal in refusals if refusal.project != "pip"]:
+            # poetry asks for the JSON of a locked release, which is missing if it is withheld.
+            names = [each.project for each in others] if others[0].error in _UNKNOWN else []
+        if notice := await asyncio.to_thread(self._withheld, names):
             return Refusal(notice.project, notice.kind, notice.message, notice.hint)
         for refusal in refusals:
             return await self._explain(refusal)

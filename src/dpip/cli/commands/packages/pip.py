@@ -161,13 +161,16 @@ def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator
     aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
     known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
     has_own_tls = any(word.startswith(_OWN_TLS) for word in (*os.environ, *command))
+    named = extra_indexes(command, Path.cwd(), os.environ, known)
     extra = [
         index
-        for index in extra_indexes(command, Path.cwd(), os.environ, known)
+        for index in named
         if (loaded.cache_extra_indexes and not (has_own_tls and index.url.startswith("https:")))
         # Only the node keeps private names from such an index.
         or (found["has_routes"] and index.for_all_names)
     ]
+    if direct := {index.url for index in named} - {index.url for index in extra}:
+        _warn_unguarded(loaded, sorted(direct))
     with (
         through_node(
             node,
@@ -185,6 +188,21 @@ def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator
         if is_install:
             threading.Thread(target=_look_ahead, args=(command, node, known), daemon=True).start()
         yield environ
+
+
+def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
+    """Warn that tools reach these indexes directly, if the home has a cooldown or blocks."""
+    from dpip.node.routes import is_guarded
+
+    if is_guarded(loaded):
+        cause = (
+            "the tool has its own TLS settings"
+            if loaded.cache_extra_indexes
+            else "cache_extra_indexes is off"
+        )
+        sys.stderr.write(
+            f"dpip: warning: cooldown and blocks do not apply to {', '.join(urls)}: {cause}\n"
+        )
 
 
 def _look_ahead(command: Sequence[str], node: NodeAccess, indexes: Sequence[str]) -> None:
@@ -206,11 +224,15 @@ def _pip_is_set_up(node_url: str) -> bool:
 
 @contextlib.contextmanager
 def _guarded(command: Sequence[str], loaded: Settings, url: str) -> Iterator[None]:
-    """Let a command have its locked files in spite of a cooldown, and print the node's warnings."""
+    """Let a command have its locked files in spite of a cooldown, and print the node's warnings.
+
+    Raises PackageBlocked if the command has installed a blocked release without the node.
+    """
     from dpip.guard import environments
     from dpip.node.control import ask_guard
 
     home, began = loaded.home, time.monotonic()
+    since, blocked = time.time(), None
     with contextlib.ExitStack() as stack:
         if hashes := loaded.cooldown and environments.hashes_in_locks(command):
             stack.enter_context(environments.announce_hashes(home, hashes))
@@ -226,5 +248,15 @@ def _guarded(command: Sequence[str], loaded: Settings, url: str) -> Iterator[Non
         for folder in sorted(folders) if found["has_rules"] else ():
             for notice in ask_guard(home, url, f"blocked-in/{folder}")["notices"]:
                 sys.stderr.write(f"dpip: warning: installed in {folder}: {notice['message']}\n")
+                is_new = notice["project"] in environments.installed_since(folder, since)
+                if is_new and not notice["filename"]:
+                    blocked = notice["project"]
         if hashes:
             ask_guard(home, url, "reload")
+    if blocked:
+        from dpip.guard.rules import PackageBlocked
+
+        raise PackageBlocked(
+            f"a blocked release of {blocked} was installed, probably from the tool's own cache",
+            hint=f"uninstall it and clear that cache, as with `uv cache clean {blocked}`",
+        )

@@ -1,0 +1,188 @@
+"""Ways around the guard: extra indexes, requests left to a host, missing hashes, and mistakes."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.guard.records import aged, ask, command, path_of, record
+from tests.guard.test_one_node import NEW, OLD, home, index, said  # noqa: F401 - fixtures
+from tests.node.nodes import NodeProcess, dpip, node
+from tests.peers.processes import filenames, page, until
+from tests.programs import require
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.cli.main import main
+from dpip.guard.environments import locked_hashes
+from dpip.guard.rules import Action, Ruling, Subject
+from dpip.guard.store import RulingLog
+from dpip.node.access.owner import Owner
+from dpip.node.monitoring.refusals import PackageRequest
+
+# ruff: noqa: F811 - the fixtures above
+pytestmark = pytest.mark.process
+FIRST, SECOND = aged(wheel("acme", "1.0+cpu"), 20), aged(wheel("acme", "2.0+cpu"), 1)
+
+
+@pytest.fixture
+def extra() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as fixture:
+        fixture.add("acme", FIRST, SECOND)
+        yield fixture
+
+
+def proxied(running: NodeProcess, url: str, *extra: str, **headers: str) -> tuple[int, bytes]:
+    """Request a URL as the proxy of `dpip run` does."""
+    headers |= {"authorization": f"Bearer {Owner(running.home).token()}", "dpip_as_upstream": "1"}
+    headers["accept"] = "application/vnd.pypi.simple.v1+json"
+    if extra:
+        headers["dpip_extra_indexes"] = json.dumps([extra, [], False])
+    return ask(f"{running.url}/upstream/{url.removeprefix('http://')}", **headers)
+
+
+def test_installers_with_an_extra_index(
+    home: Path, index: FixtureIndex, extra: FixtureIndex
+) -> None:
+    uv = str(require("uv"))
+    Path("pyproject.toml").write_text(
+        '[project]\nname="x"\nversion="0"\ndependencies=["acme"]\n'
+        f'[[tool.uv.index]]\nurl="{extra.url}"\n'
+    )
+    subprocess.run([uv, "lock", "-q"], check=True)
+    sync = ("run", "--", uv, "sync", "--frozen", "--reinstall")
+    with node(home, DPIP_COOLDOWN="7 days"):
+        line = said("download", "--extra-index-url", extra.url, "acme>=2", fails=True)
+        assert "`dpip allow acme==2.0+cpu --for 3d --why TEXT`" in line
+        assert "acme==2.0+cpu is in cooldown" in said(*sync, fails=False)
+    index.requests.clear()
+    with node(home, DPIP_COOLDOWN="7 days", DPIP_COOLDOWN_EXCEPTIONS=extra.url) as running:
+        for subject in ("acme==2", SECOND.sha256):
+            copies = command(home, "who-has", subject, "--json")["copies"]
+            assert sorted(copy["kind"] for copy in copies) == ["installed", "stored"]
+        assert "exempt" in command(home, "explain", "acme==2")
+        assert index.count("/simple/acme") == 0
+        assert b"2.0+cpu" in proxied(running, f"{extra.url}acme/", extra.url)[1]
+        assert "only private_nodes" in command(home, "block", "acme==2", "--why", "steals tokens")
+        Path(".venv").rename("removed")
+        assert "steals tokens" in said(*sync, fails=True)
+        command(home, "config", "set", "cache_extra_indexes", "off")
+        assert f"do not apply to {extra.url}" in said("run", "true", fails=False)
+
+
+def test_nothing_blocked_is_left_to_the_host(
+    home: Path, index: FixtureIndex, extra: FixtureIndex
+) -> None:
+    url = extra.url
+    with node(home) as running:
+
+        def status(path: str, **headers: str) -> int:
+            return proxied(running, url + path, url, **headers)[0]
+
+        assert status("acme/") == 200
+        assert status("acme/", dpip_index_authorization="Bearer x") == 421
+        for subject in ("acme==3.post1", FIRST.sha256):
+            command(home, "block", subject, "--why", "bad")
+        assert status("x/acme-4.tar.gz") == 421
+        for name in ("Acme-3.0-1.tar.gz", "acme-3.post1-py3-none-any.whl", FIRST.filename):
+            assert status(f"x/{name}") == 403, name
+        assert proxied(running, f"{index.url}a/b/acme-3.post1.tar.bz2")[0] == 403
+        assert status("acme/", dpip_index_authorization="Bearer x") == 504
+        extra.switches.credentials = ("me", "secret")
+        assert status("acme/") == 421, "the tool needs the 401"
+        extra.switches.credentials, extra.switches.status = None, 500
+        assert status("other/") == 504
+
+
+def test_verdicts_records_and_quarantine_apply_to_a_mirror(
+    home: Path, index: FixtureIndex, extra: FixtureIndex, tmp_path: Path
+) -> None:
+    issuer = f"orn:koi-net.node:security+{'a' * 64}"
+    with contextlib.closing(RulingLog(home)) as log:
+        for version, private in (("1", False), ("2", True)):
+            log.add(
+                Ruling(Action.BLOCK, Subject("acme", version), "", "", 1, None, issuer, private)
+            )
+    (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-1", "acme", "3")))
+    extra.add("acme", wheel("acme", "3"), wheel("acme", "4"))
+    extra.add("demo", OLD)
+    with node(home, DPIP_TRUSTED_NODES=issuer, DPIP_OSV_FEEDS=str(tmp_path / "feed")) as running:
+
+        def only_file(name: str) -> str:
+            [file] = json.loads(proxied(running, f"{extra.url}{name}/", extra.url)[1])["files"]
+            return str(file["url"])
+
+        until(lambda: ask(f"{running.url}/osv/v1/vulns/MAL-2026-1")[0] == 200)
+        assert "acme-4" in only_file("acme")
+        assert filenames(running.url, "demo")
+        assert ask(running.url + path_of(OLD))[0] == 200
+        index.status["demo"] = ("quarantined", "malware")
+        until(lambda: not filenames(running.url, "demo"))
+        until(lambda: proxied(running, only_file("demo"), extra.url)[0] == 403)
+
+
+def test_blocks_on_an_index_without_hashes(home: Path, index: FixtureIndex) -> None:
+    index.switches.hashes = False
+    large = wheel("demo", "3.0", size=2**20)
+    index.add("demo", large)
+    for archive in (NEW, large):
+        command(home, "block", archive.sha256, "--why", "bad")
+    with node(home) as running:
+        files = (page(running.url, "demo") or {})["files"]
+        old, *blocked = (running.url + file["url"].removeprefix("../..") for file in files)
+        for url in blocked:
+            with contextlib.suppress(http.client.IncompleteRead, ConnectionError):
+                assert ask(url)[0] == 403
+            assert ask(url, range="bytes=10-")[0] == 403
+        assert ask(old) == (200, OLD.content)
+        assert "stored as" in command(home, "who-has", OLD.sha256)
+        command(home, "block", "demo==1.0", "--why", "bad")
+        for name in (OLD.filename, "other-1.zip"):
+            assert ask(f"{running.url}/files/{OLD.sha256}/{name}")[0] == 403
+
+
+def test_a_killed_command_leaves_no_exception_from_the_cooldown(tmp_path: Path) -> None:
+    script = (
+        "import pathlib, sys, dpip.guard.environments as e\n"
+        "with e.announce_hashes(pathlib.Path(sys.argv[1]), ['a']): input()"
+    )
+    with subprocess.Popen([sys.executable, "-c", script, tmp_path], stdin=subprocess.PIPE) as child:
+        until(lambda: locked_hashes(tmp_path) == {"a"})
+        child.kill()
+    assert not locked_hashes(tmp_path)
+
+
+@pytest.mark.parametrize("subject", [NEW.filename, NEW.sha256[:-1], "demo==1.x"])
+def test_a_block_that_would_match_nothing_is_refused(subject: str) -> None:
+    assert main(["block", subject, "--why", "bad"]) == 2
+
+
+@pytest.mark.parametrize("root", ["whl/cpu", "api/pypi/team/simple"])
+def test_failures_are_explained_for_pages_below_any_path(root: str) -> None:
+    assert PackageRequest(0, "", f"/upstream/host/{root}/demo/", None).page_of == "demo"
+
+
+def test_the_missing_json_of_a_blocked_release_is_explained(
+    home: Path, index: FixtureIndex
+) -> None:
+    command(home, "block", "demo==2.0", "--why", "steals tokens")
+    url = index.url.replace("/simple/", "/pypi/demo/2.0/json")
+    script = f"import urllib.request as r; r.urlopen({url!r})"
+    assert "steals tokens" in said("run", "--", sys.executable, "-c", script, fails=True)
+
+
+def test_an_install_from_the_cache_of_uv_fails(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("UV_NO_CACHE")
+    Path("pyproject.toml").write_text('[project]\nname="x"\nversion="0"\ndependencies=["demo"]\n')
+    sync = ("run", "--", str(require("uv")), "sync", "--cache-dir", "uv-cache")
+    assert dpip(*sync).returncode == 0
+    command(home, "block", "demo==2.0", "--why", "steals tokens")
+    assert "steals tokens" in said(*sync, "--frozen", fails=False)
+    Path(".venv").rename("removed")
+    done = dpip(*sync, "--frozen")
+    assert (done.returncode, "uv cache clean demo" in done.stderr) == (1, True)
