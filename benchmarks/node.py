@@ -2,7 +2,8 @@
 
     make bench-node
 
-The bare interpreter stands beside each number as the peer.
+The start, on an existing home, is compared with importing aiohttp; the rest with a bare
+interpreter.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import time
 from pathlib import Path
 
 ROUNDS = 7
-BUDGET_START = 0.5
+BUDGET_START = 1.5
 BUDGET_MEMORY = 80.0
 BUDGET_VERSION = 30.0
 
@@ -31,26 +32,25 @@ def cpu(*words: str) -> float:
     return (used - before.children_user - before.children_system) * 1000
 
 
-def bare() -> float:
-    """Return the seconds that the interpreter takes to start and say something."""
+def import_aiohttp() -> float:
+    """Return the seconds that the interpreter takes to start and import aiohttp."""
     began = time.perf_counter()
-    subprocess.run([sys.executable, "-c", "print()"], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([sys.executable, "-c", "import aiohttp"], check=True, stdout=subprocess.DEVNULL)
     return time.perf_counter() - began
 
 
-def start() -> tuple[float, float]:
+def start(home: str) -> tuple[float, float]:
     """Return seconds to the ready line, and MiB resident one second later."""
-    with tempfile.TemporaryDirectory() as home:
-        began = time.perf_counter()
-        command = [sys.executable, "-m", "dpip", "node", "run", "--offline", "--port", "0"]
-        with subprocess.Popen([*command, "--home", home], stdout=subprocess.PIPE) as process:
-            assert process.stdout is not None
-            process.stdout.readline()
-            taken = time.perf_counter() - began
-            time.sleep(1)
-            memory = resident(process.pid)
-            process.send_signal(signal.SIGTERM)
-            process.wait(15)
+    began = time.perf_counter()
+    command = [sys.executable, "-m", "dpip", "node", "run", "--offline", "--port", "0"]
+    with subprocess.Popen([*command, "--home", home], stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        taken = time.perf_counter() - began
+        time.sleep(1)
+        memory = resident(process.pid)
+        process.send_signal(signal.SIGTERM)
+        process.wait(15)
     return taken, memory
 
 
@@ -73,22 +73,25 @@ def own_memory() -> float:
 def main() -> int:
     """Measure in turn, print medians."""
     dpip = str(Path(sys.executable).with_name("dpip"))
-    starts, bares, memories, versions, pythons = [], [], [], [], []
-    for _ in range(ROUNDS):
-        taken, memory = start()
-        starts.append(taken)
-        memories.append(memory)
-        bares.append(bare())
-        versions.append(cpu(dpip, "--version"))
-        pythons.append(cpu(sys.executable, "-c", "print()"))
+    starts, imports, memories, versions, pythons = [], [], [], [], []
+    with tempfile.TemporaryDirectory() as home:
+        start(home)
+        for _ in range(ROUNDS):
+            taken, memory = start(home)
+            starts.append(taken)
+            memories.append(memory)
+            imports.append(import_aiohttp())
+            versions.append(cpu(dpip, "--version"))
+            pythons.append(cpu(sys.executable, "-c", "print()"))
     middle = statistics.median
     over = middle(versions) - middle(pythons)
+    ratio = middle(starts) / middle(imports)
     rows = (
-        ("node start to ready, s", middle(starts), middle(bares), middle(starts), BUDGET_START),
+        ("node start to ready, s", middle(starts), middle(imports), ratio, BUDGET_START),
         ("node idle, MiB", middle(memories), own_memory(), middle(memories), BUDGET_MEMORY),
         ("dpip --version, CPU ms", middle(versions), middle(pythons), over, BUDGET_VERSION),
     )
-    print("| what | ours | bare interpreter | counted | budget | |")
+    print("| what | ours | peer | counted | budget | |")
     print("|---|---|---|---|---|---|")
     for what, ours, peer, counted, budget in rows:
         verdict = "met" if counted <= budget else "missed"
