@@ -55,7 +55,7 @@ def _described(facts: dict[str, Any]) -> str:
         came = f"{facts.get(moved, 0):,} bytes transferred"
         lines.append(f"{what}: {files:,} files, {size:,} bytes ({came})")
     saved, wasted = facts.get("bytes_saved", 0), facts.get("bytes_wasted", 0)
-    lines.append(f"bandwidth saved: {saved:,} bytes, wasted: {wasted:,} bytes")
+    lines.append(f"saved by deltas: {saved:,} bytes, wasted: {wasted:,} bytes")
     return "\n".join(line.rstrip() for line in [*lines, *_guard_lines(facts)])
 
 
