@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -44,29 +45,105 @@ from dpip.peers.state import PeerDatabase, recover_guardians
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-
-    from dpip.guard.serving import BlockedContent
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.mirror.catalog.catalog import FileRecord
-    from dpip.mirror.files.traffic import Traffic
     from dpip.node.background.kubo import KuboConnection
     from dpip.node.http.mounts import Application
     from dpip.node.stores import Stores
     from dpip.peers.downloads.peer_downloads import PeerDownloader
+    from dpip.peers.downloads.scores import PeerActivity
     from dpip.settings import Settings
+    from dpip.simple.server.asgi import Scope
+
+
+@dataclass(frozen=True, slots=True)
+class _CoreParts:
+    """The index, the peers, and the rules about who gets what."""
+
+    settings: Settings
+    stored: Stores
+    index: Index
+    owner: Owner
+    access: PackageAccess
+    guarding: Guarding
+    graph: PeerGraph
+    koi_node: KoiNode
+    peer_downloads: PeerDownloader
+    totals: SavedTotals
+    routing: ipfs_content.ContentRouting
+    kubo: KuboConnection | None
+
+    def is_owner(self, scope: Scope) -> bool:
+        return is_owner(self.owner, scope)
+
+
+@dataclass(frozen=True, slots=True)
+class _DownloadParts:
+    """The parts that download and serve files."""
+
+    files: Files
+    downloader: Downloader
+    fleet: Fleet
+    provenances: ProvenanceStore
+    used: set[str]
+
+
+@dataclass(frozen=True, slots=True)
+class _MonitoringParts:
+    """The parts that observe the node and report on it."""
+
+    supervisor: Supervisor
+    stats: RequestStats
+    readiness: Readiness
+    web: WebSite
 
 
 def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     """Build the node of a home. Raises UsageError and the errors of `open_home`."""
-    stored = open_home(settings.home, archives)
+    core = _build_core(settings, open_home(settings.home, archives))
+    downloads = _build_downloads(core)
+    monitoring = _build_monitoring(core, downloads.fleet)
+    extra_indexes = ExtraIndexes(settings, core.index.routes, core.is_owner, core.guarding.guards)
+    mounts: dict[str, Application] = {
+        "koi-net": core.koi_node,
+        "fleet": downloads.fleet,
+        **_package_mounts(core, downloads, extra_indexes),
+        **_ipfs_mounts(core),
+        **_monitoring_mounts(core, downloads, monitoring),
+    }
+    monitoring.stats.routes = frozenset(mounts)
+    return Node(
+        settings=settings,
+        application=RequestMonitor(
+            AccessControl(Dispatcher(mounts), settings), monitoring.stats, core.index.routes.refresh
+        ),
+        stored=core.stored,
+        index=core.index,
+        extra_indexes=extra_indexes,
+        downloader=downloads.downloader,
+        koi_node=core.koi_node,
+        guarding=core.guarding,
+        peer_downloads=core.peer_downloads,
+        fleet=downloads.fleet,
+        totals=core.totals,
+        routing=core.routing,
+        used=downloads.used,
+        supervisor=monitoring.supervisor,
+        readiness=monitoring.readiness,
+        web=monitoring.web,
+        kubo=core.kubo,
+    )
+
+
+def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
+    """Build the parts that depend on each other. Lambdas refer to those that are built later."""
     save_index_url(settings, stored.catalog)
-    kubo = _kubo(settings, stored.leaves)
+    kubo = _connect_kubo(settings, stored.leaves)
     graph = PeerGraph(
         lambda: koi_node.node,
         settings.peer_networks,
-        allowed_keys=lambda name: access.allowed_nodes(name),  # noqa: PLW0108 - defined below
+        allowed_keys=lambda name: access.allowed_nodes(name),  # noqa: PLW0108
     )
     database = PeerDatabase(settings.home / "koi" / "ledger.sqlite3", repair=True)
     recover_guardians(database, settings.home / "koi")
@@ -79,7 +156,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         graph.peers_for_heads,
         peer_pages,
         remote_blocks,
-        peer_files=lambda record: peer_downloads.stored_files(record),  # noqa: PLW0108 - see above
+        peer_files=lambda record: peer_downloads.stored_files(record),  # noqa: PLW0108
         dial=graph.dial,
     )
     network = peer_config(settings, index, database, private_names)
@@ -108,6 +185,28 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     peer_downloads = build_peer_downloader(
         graph, stored.leaves, totals.savings, access.sign, offline=settings.offline
     )
+    return _CoreParts(
+        settings=settings,
+        stored=stored,
+        index=index,
+        owner=owner,
+        access=access,
+        guarding=guarding,
+        graph=graph,
+        koi_node=koi_node,
+        peer_downloads=peer_downloads,
+        totals=totals,
+        routing=ipfs_content.routing(
+            settings, stored.leaves, access.public_blocks, network.heads.is_followed
+        ),
+        kubo=kubo,
+    )
+
+
+def _build_downloads(core: _CoreParts) -> _DownloadParts:
+    """Build the downloader, which stores files from peers, the fleet or upstream."""
+    settings, stored, index = core.settings, core.stored, core.index
+    guarding, savings = core.guarding, core.totals.savings
     provenances = ProvenanceStore(stored.catalog, index.files, offline=settings.offline)
 
     async def on_stored(record: FileRecord) -> None:
@@ -116,11 +215,22 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         if record.provenance:
             guarding.touched.add(record.project)
 
-    fleet = Fleet(settings, FleetAccess(stored, index, guarding.guard.check), totals.savings)
+    fleet = Fleet(settings, FleetAccess(stored, index, guarding.guard.check), savings)
     index.upstream.exchange = fleet.exchange
-    traffic = totals.savings.traffic
-    downloader = _downloader(
-        settings, stored, index, peer_downloads, on_stored, fleet=fleet, traffic=traffic
+    downloader = Downloader(
+        upstream=index.files,
+        peers=core.peer_downloads,
+        fleet=fleet,
+        traffic=savings.traffic,
+        offline=settings.offline,
+        archives=stored.contents.files,
+        catalog=stored.catalog,
+        now=time.time,
+        max_size=settings.max_file_size,
+        check_delay=CHECK_DELAY,
+        on_stored=on_stored,
+        on_invalid=index.forget_page,
+        is_private=index.is_private,
     )
     used: set[str] = set()
     files = Files(
@@ -134,138 +244,62 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         on_new_hashes=index.forget_page,
     )
     index.filtered.files = files
+    return _DownloadParts(files, downloader, fleet, provenances, used)
+
+
+def _build_monitoring(core: _CoreParts, fleet: Fleet) -> _MonitoringParts:
+    """Build the supervisor of background tasks, the request statistics and the web page."""
     supervisor, stats = Supervisor(), RequestStats()
-    readiness = Readiness(settings, index, supervisor)
-    status = Status(
-        settings,
-        savings=totals.savings,
-        peers=lambda: koi_node.known_nodes + len(fleet.urls()),
-        upstream=lambda: index.upstream.url,
-        readiness=readiness,
-        is_owner=lambda scope: is_owner(owner, scope),
-        is_reader=access.readers.is_allowed,
-    )
-    routing = ipfs_content.routing(
-        settings, stored.leaves, access.public_blocks, network.heads.is_followed
-    )
+    readiness = Readiness(core.settings, core.index, supervisor)
+    traffic = core.totals.savings.traffic
+
+    def peer_activity() -> dict[str, PeerActivity]:
+        return fleet.report() | core.peer_downloads.scores.report(
+            core.graph.ordered_peers(None), core.koi_node.unreachable_urls()
+        )
+
     web = WebSite(
-        settings,
-        stored,
-        index,
+        core.settings,
+        core.stored,
+        core.index,
         readiness,
-        guarding,
+        core.guarding,
         traffic=traffic,
         history=TrafficHistory(
-            SyncQueue(stored.catalog), partial(sample, traffic, stats), time.time
+            SyncQueue(core.stored.catalog), partial(sample, traffic, stats), time.time
         ),
-        peers=lambda: (
-            fleet.report()
-            | peer_downloads.scores.report(graph.ordered_peers(None), koi_node.unreachable_urls())
-        ),
-        identify=partial(identify, access, owner),
+        peers=peer_activity,
+        identify=partial(identify, core.access, core.owner),
     )
-    mounts: dict[str, Application] = {
-        "koi-net": koi_node,
-        "fleet": fleet,
-        **packages(
-            settings,
-            stored,
-            index,
-            files,
-            access=access,
-            provenances=provenances,
-            traffic=traffic,
-            guarding=guarding,
-        ),
-        **_content(settings, stored, kubo, access, guarding.content),
-        "guard": GuardApplication(guarding, access, provenances, partial(is_owner, owner)),
-        "osv": LazyApplication(guarding.audit),
-        "routing": access.blocks(routing.full, routing.public),
-        "open": OpenPage(owner),
-        "healthz": status.health,
-        "readyz": status.ready,
-        "metrics": Metrics(
-            settings=settings,
-            catalog=stored.catalog,
-            index=index,
-            downloader=downloader,
-            savings=totals.savings,
-            stats=stats,
-            peers=web.peers,
-            supervisor=supervisor,
-            guarding=guarding,
-            readiness=readiness,
-        ),
-        "refusals": Refusals(
-            stats.recent,
-            index,
-            is_owner=lambda scope: is_owner(owner, scope),
-            untrusted_peer=koi_node.untrusted_peer,
-            withheld=guarding.withheld,
-        ),
-        **dict.fromkeys(WEB_PATHS, web),
-    }
-    extra_indexes = ExtraIndexes(settings, index.routes, partial(is_owner, owner), guarding.guards)
-    mounts |= {"extra": extra_indexes, "upstream": extra_indexes.before(mounts["upstream"])}
-    stats.routes = frozenset(mounts)
-    return Node(
-        settings=settings,
-        application=RequestMonitor(
-            AccessControl(Dispatcher(mounts), settings), stats, index.routes.refresh
-        ),
-        stored=stored,
-        index=index,
-        extra_indexes=extra_indexes,
-        downloader=downloader,
-        koi_node=koi_node,
-        guarding=guarding,
-        peer_downloads=peer_downloads,
-        fleet=fleet,
-        totals=totals,
-        routing=routing,
-        used=used,
-        supervisor=supervisor,
-        readiness=readiness,
-        web=web,
-        kubo=kubo,
-    )
+    return _MonitoringParts(supervisor, stats, readiness, web)
 
 
-def _downloader(
-    settings: Settings,
-    stored: Stores,
-    index: Index,
-    peer_downloads: PeerDownloader,
-    on_stored: Callable[[FileRecord], Coroutine[None, None, None]],
-    *,
-    fleet: Fleet,
-    traffic: Traffic,
-) -> Downloader:
-    return Downloader(
-        upstream=index.files,
-        peers=peer_downloads,
-        fleet=fleet,
-        traffic=traffic,
-        offline=settings.offline,
-        archives=stored.contents.files,
-        catalog=stored.catalog,
-        now=time.time,
-        max_size=settings.max_file_size,
-        check_delay=CHECK_DELAY,
-        on_stored=on_stored,
-        on_invalid=index.forget_page,
-        is_private=index.is_private,
-    )
-
-
-def _content(
-    settings: Settings,
-    stored: Stores,
-    kubo: KuboConnection | None,
-    access: PackageAccess,
-    blocked: BlockedContent,
+def _package_mounts(
+    core: _CoreParts, downloads: _DownloadParts, extra_indexes: ExtraIndexes
 ) -> dict[str, Application]:
-    """Build the IPFS gateway, for readers and for everybody else."""
+    """Build the applications for installers, uploaders and auditors."""
+    mounts = packages(
+        core.settings,
+        core.stored,
+        core.index,
+        downloads.files,
+        access=core.access,
+        provenances=downloads.provenances,
+        traffic=core.totals.savings.traffic,
+        guarding=core.guarding,
+    )
+    return {
+        **mounts,
+        "upstream": extra_indexes.before(mounts["upstream"]),
+        "extra": extra_indexes,
+        "guard": GuardApplication(core.guarding, core.access, downloads.provenances, core.is_owner),
+        "osv": LazyApplication(core.guarding.audit),
+    }
+
+
+def _ipfs_mounts(core: _CoreParts) -> dict[str, Application]:
+    """Build the IPFS gateway and router, for readers and for everybody else."""
+    settings, access, kubo, blocked = core.settings, core.access, core.kubo, core.guarding.content
     dns = None if settings.offline else DnsLinks(settings.dnslink_servers)
 
     def gateway(blocks: Blockstore) -> GatewayApplication:
@@ -275,7 +309,7 @@ def _content(
             dns=dns,
         )
 
-    full, public = gateway(stored.leaves), gateway(access.public_blocks)
+    full, public = gateway(core.stored.leaves), gateway(access.public_blocks)
     return {
         "ipfs": blocked.before(
             access.blocks(CompressedBlocks(full), CompressedBlocks(public), public.forget),
@@ -283,10 +317,51 @@ def _content(
             public.forget,
         ),
         "ipns": blocked.before(access.blocks(full, public, public.forget)),
+        "routing": access.blocks(core.routing.full, core.routing.public),
     }
 
 
-def _kubo(settings: Settings, blocks: Blockstore) -> KuboConnection | None:
+def _monitoring_mounts(
+    core: _CoreParts, downloads: _DownloadParts, monitoring: _MonitoringParts
+) -> dict[str, Application]:
+    """Build the health checks, the metrics and the paths of the web page."""
+    status = Status(
+        core.settings,
+        savings=core.totals.savings,
+        peers=lambda: core.koi_node.known_nodes + len(downloads.fleet.urls()),
+        upstream=lambda: core.index.upstream.url,
+        readiness=monitoring.readiness,
+        is_owner=core.is_owner,
+        is_reader=core.access.readers.is_allowed,
+    )
+    return {
+        "healthz": status.health,
+        "readyz": status.ready,
+        "metrics": Metrics(
+            settings=core.settings,
+            catalog=core.stored.catalog,
+            index=core.index,
+            downloader=downloads.downloader,
+            savings=core.totals.savings,
+            stats=monitoring.stats,
+            peers=monitoring.web.peers,
+            supervisor=monitoring.supervisor,
+            guarding=core.guarding,
+            readiness=monitoring.readiness,
+        ),
+        "refusals": Refusals(
+            monitoring.stats.recent,
+            core.index,
+            is_owner=core.is_owner,
+            untrusted_peer=core.koi_node.untrusted_peer,
+            withheld=core.guarding.withheld,
+        ),
+        "open": OpenPage(core.owner),
+        **dict.fromkeys(WEB_PATHS, monitoring.web),
+    }
+
+
+def _connect_kubo(settings: Settings, blocks: Blockstore) -> KuboConnection | None:
     """Connect to the IPFS daemon if the settings choose one."""
     if settings.engine == "embedded":
         return None
