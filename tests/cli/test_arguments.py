@@ -36,7 +36,7 @@ def test_a_date_includes_the_day_but_not_for_pip(monkeypatch: pytest.MonkeyPatch
     assert arguments.package_date("a=false") == ("a", arguments.NEVER)
 
 
-@pytest.mark.parametrize("text", ["soon", "", "7", "days", "P", "-7 days", "2026-13-01"])
+@pytest.mark.parametrize("text", ["soon", "", "7", "days", "P", "P1M", "-7 days", "2026-13-01"])
 def test_other_texts_are_no_dates(text: str) -> None:
     with pytest.raises(UsageError, match="invalid date"):
         arguments.date(text)

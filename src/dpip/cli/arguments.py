@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import re
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -16,12 +16,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 _INVALID_CHOICE = re.compile(r"invalid choice: '([^']*)' \(choose from (.*)\)")
-
-_AGE = re.compile(
-    r"(?:(?P<weeks>\d{1,4})\s*w(?:eeks?)?)?\s*(?:(?P<days>\d{1,5})\s*d(?:ays?)?)?\s*"
-    r"(?:(?P<hours>\d{1,6})\s*h(?:ours?)?)?\s*(?:(?P<minutes>\d{1,7})\s*m(?:in(?:ute)?s?)?)?"
-)
-"""Such as `7 days` or `1 week 12 hours`; also `7d`, which is `P7D` (ISO 8601) without its P."""
 
 
 class Parser(argparse.ArgumentParser):
@@ -137,12 +131,12 @@ def _parsed(text: str) -> datetime:
 
 
 def _before_now(text: str) -> float | None:
-    match = _AGE.fullmatch(re.sub(r"^p(?=\w)|t(?=\d)", "", text.strip().lower()))
-    age = match and timedelta(**{unit: int(n or 0) for unit, n in match.groupdict().items()})
-    if not age:
+    try:
+        age = settings.parse_duration(text)
+    except UsageError:
         return None
     # Whole hours, so that a repeated command gets the same result from the cache.
-    return (datetime.now(UTC) - age).replace(minute=0, second=0, microsecond=0).timestamp()
+    return max(0.0, datetime.now(UTC).timestamp() - age) // 3600 * 3600 if age else None
 
 
 NEVER = 1e12
