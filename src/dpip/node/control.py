@@ -107,7 +107,7 @@ def start(settings: Settings, flags: Sequence[str] = ()) -> RunningNode:
     `flags` are additional arguments of `dpip node run`. Raises the error that the node reported, or
     StartFailed.
     """
-    command = [sys.executable, "-m", "dpip", "node", "run", "--json"]
+    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json"]
     command += ["--home", str(settings.home), *flags]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(

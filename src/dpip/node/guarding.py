@@ -282,7 +282,7 @@ class Guarding:
             "DPIP_OSV_FEEDS": ",".join(settings.osv_feeds),
             "DPIP_OFFLINE": str(settings.offline),
         }
-        command = (sys.executable, "-m", "dpip", "osv", "update")
+        command = (sys.executable, "-P", "-m", "dpip", "osv", "update")
         child = await asyncio.create_subprocess_exec(
             *command, stdin=pipes.DEVNULL, stdout=pipes.DEVNULL, stderr=pipes.PIPE, env=environ
         )

@@ -85,7 +85,7 @@ def start(settings: Settings) -> bool:
     except Timeout:
         return False
     subprocess.Popen(
-        [sys.executable, "-m", "dpip.node.background.refresh_heads", str(settings.home)],
+        [sys.executable, "-P", "-m", "dpip.node.background.refresh_heads", str(settings.home)],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,

@@ -61,6 +61,7 @@ class StoreMaintenance:
     async def _round(self) -> None:
         process = await asyncio.create_subprocess_exec(
             sys.executable,
+            "-P",
             "-m",
             "dpip.node.background.maintain_store",
             *arguments(self._settings),

@@ -29,6 +29,7 @@ from dpip.http.connection_settings import from_environment
 from dpip.http.transport import Request, Transport
 from dpip.node.tools.pip_config import configuration
 from dpip.node.tools.project_indexes import index_root
+from dpip.node.tools.safe_path import with_safe_path
 from dpip.resolve.closure import protocol
 from dpip.resolve.fetch.fetcher import in_parallel
 from dpip.resolve.formats import requirements_txt
@@ -70,7 +71,7 @@ _LISTS = (
 )  # fmt: skip
 _NOT_FOLLOWED = ("--python", "--editable", "--uploaded-prior-to", "--isolated")
 """Settings that prevent a guess. On the command line, every unknown option does."""
-_PROBE = "import sys; print('%d.%d.%d' % sys.version_info[:3], *sys.path[1:], sep='\\n')"
+_PROBE = "import sys; print('%d.%d.%d' % sys.version_info[:3], *sys.path, sep='\\n')"
 
 
 class PipGuess(NamedTuple):
@@ -229,7 +230,11 @@ def _request(
 def _environment_of(python: Path) -> tuple[str, dict[str, str]]:
     """Return the version of a Python, and the versions of its packages by name ("" if unknown)."""
     probe = subprocess.run(
-        [python, "-c", _PROBE], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True
+        with_safe_path(python, "-c", _PROBE),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=True,
     )
     version, *folders = probe.stdout.splitlines()
     installed: dict[str, str] = {}

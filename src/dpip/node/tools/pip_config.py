@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.errors import DpipError
 from dpip.http.connection_settings import ConnectionSettings, from_environment
+from dpip.node.tools.safe_path import with_safe_path
 from dpip.resolve.fetch.cache_directory import default_directory, replace, state
 
 if TYPE_CHECKING:
@@ -92,7 +93,7 @@ def has_pip(python: Path) -> bool:
     if any((python.parent.parent / "lib").glob("python*/site-packages/pip/__main__.py")):
         return True
     code = "import sys, importlib.util as u; sys.exit(u.find_spec('pip') is None)"
-    return subprocess.run([python, "-c", code], check=False).returncode == 0
+    return subprocess.run(with_safe_path(python, "-c", code), check=False).returncode == 0
 
 
 def ask_pip(python: Path, environ: Mapping[str, str] | None = None) -> PipSettings:
@@ -216,7 +217,7 @@ def _run(command: Sequence[object], variables: Mapping[str, str]) -> str:
     shown = " ".join(map(str, command[:4]))
     try:
         done = subprocess.run(
-            list(map(str, command)),
+            with_safe_path(*command),
             capture_output=True, text=True, check=False, env=variables, timeout=60,
         )  # fmt: skip
     except (OSError, subprocess.TimeoutExpired) as error:

@@ -88,7 +88,7 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     if sys.platform != "darwin":
         _run(*_systemctl(), "show-environment")
     path = _file(home)
-    command = [sys.executable, "-m", "dpip", "node", "run", "--home", str(home.absolute())]
+    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--home", str(home.absolute())]
     kept = {name: value for name, value in sorted(environ.items()) if _KEPT.fullmatch(name)}
     # The sandbox would not let the node create it.
     if not home.is_dir():

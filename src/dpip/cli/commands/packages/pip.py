@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError, PortTaken, UsageError
+from dpip.node.tools.safe_path import with_safe_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -50,8 +51,8 @@ def run_raw(argv: Sequence[str]) -> int:
     command = pip_command(name, words, os.environ)
     asks_help = argv[-1] in {"-h", "--help"} and not any(w.startswith("-") for w in argv[:-1])
     if len(words) < len(argv) or not name or name in LOCAL or asks_help:
-        return run(command, os.environ)
-    return run_through_node(command, "pip runs with your own settings")
+        return run(with_safe_path(*command), os.environ)
+    return run_through_node(command, "pip runs with your own settings", safe_path=True)
 
 
 def is_command(argv: Sequence[str]) -> bool:
@@ -65,7 +66,7 @@ def is_command(argv: Sequence[str]) -> bool:
         return True
     try:
         # A newer pip may have more commands.
-        command = [str(environment_python()), "-m", "pip", "help", "--", name]
+        command = with_safe_path(environment_python(), "-m", "pip", "help", "--", name)
     except PipMissing:
         return False
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
@@ -78,11 +79,12 @@ def _command_name(argv: Sequence[str]) -> str:
     return next((word for word in argv if word in LOCAL | REMOTE), "")
 
 
-def run_through_node(command: Sequence[str], otherwise: str) -> int:
+def run_through_node(command: Sequence[str], otherwise: str, *, safe_path: bool = False) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
 
     For `otherwise` and errors see `environment_through_node`. If the command fails because of the
     node, a line with the reason is printed: pip says "no matching distribution" in any case.
+    With `safe_path`, the command is `PYTHON -m …` and imports nothing from the current directory.
     """
     from dpip.node.tools.environment import run
 
@@ -90,7 +92,7 @@ def run_through_node(command: Sequence[str], otherwise: str) -> int:
     more = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if Path(command[0]).stem == "pipenv" else {}
     with environment_through_node(command, otherwise) as environ:
         began = time.monotonic()
-        code = run(command, {**environ, **more})
+        code = run(with_safe_path(*command) if safe_path else command, {**environ, **more})
     if code not in {0, 130} and environ is not os.environ:
         from dpip.cli.failure import explain_failure
 
