@@ -108,7 +108,7 @@ def test_a_silent_address_does_not_hold_up_for_long(
 ) -> None:
     """A full queue of connections looks like an address that drops every packet."""
     port = int(index.origin.rpartition(":")[2])
-    monkeypatch.setattr(host_lookup, "PATIENCE", 0.1)
+    monkeypatch.setattr(host_lookup, "FALLBACK_TIMEOUT", 0.1)
     monkeypatch.setattr(socket, "getaddrinfo", Names("127.0.0.2", "127.0.0.1").look_up)
     with socket.socket() as silent, socket.socket() as waiting:
         silent.bind(("127.0.0.2", port))

@@ -38,7 +38,7 @@ class Mirror:
         self,
         *,
         offline: bool = False,
-        patience: float = 5.0,
+        max_wait: float = 5.0,
         source: str = DEFAULT_SOURCE,
         through: PageFetcher | None = None,
         available: AvailableFiles | None = None,
@@ -50,7 +50,7 @@ class Mirror:
             render=render,
             policy=FreshnessPolicy(offline=offline),
             now=self.clock,
-            patience=patience,
+            max_wait=max_wait,
             available=available,
             is_down=lambda: self.index.down,
         )

@@ -17,8 +17,8 @@ from dpip.mirror.files.content_store import (
     NotInStore,
     StoreBusy,
     StoreDamaged,
+    ipfs_errors,
     maintain,
-    mapped,
     opened,
 )
 from dpip.node.background.store_maintenance import arguments
@@ -160,7 +160,7 @@ def test_stops_when_told(tmp_path: Path) -> None:
     ],
 )
 def test_errors_are_mapped(inner: errors.IpfsError, outer: type[Exception]) -> None:
-    with pytest.raises(outer), mapped():
+    with pytest.raises(outer), ipfs_errors():
         raise inner
 
 

@@ -159,7 +159,7 @@ def test_stale_page_is_served_while_upstream_is_down(mirror: Mirror) -> None:
 
 def test_stored_page_is_served_if_upstream_is_slow(mirror: Mirror) -> None:
     mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
-    pages = mirror.pages(patience=0.01)
+    pages = mirror.pages(max_wait=0.01)
 
     async def story() -> None:
         await pages.page("thing")
@@ -427,7 +427,7 @@ def test_releases_are_not_hidden_while_upstream_answers_others(mirror: Mirror) -
     mirror.index.add("thing", "thing-2.0.tar.gz", b"2")
     mirror.index.add("other", "other-1.0.tar.gz", DATA)
     available = AvailableFiles(mirror.catalog, mirror.clock)
-    pages = mirror.pages(patience=0.1, available=available)
+    pages = mirror.pages(max_wait=0.1, available=available)
 
     async def story() -> None:
         await asyncio.gather(pages.page("thing"), pages.page("other"))

@@ -15,7 +15,7 @@ from tests.node.test_server import body_of, connected, get, hello, loop_factory,
 
 from dpip.node.http.limits import (
     FILES_PER_CONNECTION,
-    PATIENCE,
+    GRACE_PERIOD,
     RESERVED_FILES,
     ClientConnections,
     Limits,
@@ -85,9 +85,9 @@ def test_a_client_that_does_not_read_is_closed_after_a_while() -> None:
     clients.mark_blocked(cast("Any", slow), 10.0)
     clients.mark_busy(cast("Any", busy))
     late = Peer(b"c")
-    assert not add(clients, late, 10.0 + PATIENCE / 2)
+    assert not add(clients, late, 10.0 + GRACE_PERIOD / 2)
     clients.remove(cast("Any", late))
-    assert add(clients, Peer(b"c"), 10.0 + PATIENCE)
+    assert add(clients, Peer(b"c"), 10.0 + GRACE_PERIOD)
     assert not slow.open
 
 

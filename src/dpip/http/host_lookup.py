@@ -14,7 +14,7 @@ Address = tuple[socket.AddressFamily, str, int]
 """Family, numeric address, and the scope of a link-local IPv6 address."""
 LIFETIME = 60.0
 """Seconds for which an answer is used."""
-PATIENCE = 3.0
+FALLBACK_TIMEOUT = 3.0
 """Connection timeout in seconds if the host has another address to try."""
 
 
@@ -70,7 +70,7 @@ class HostLookup:
             connection = socket.socket(family, socket.SOCK_STREAM)
             is_last = address == addresses[-1]
             try:
-                connection.settimeout(timeout if is_last else min(timeout, PATIENCE))
+                connection.settimeout(timeout if is_last else min(timeout, FALLBACK_TIMEOUT))
                 connection.connect((number, port, 0, scope)[: 4 if scope else 2])
                 connection.settimeout(timeout)
             except BaseException as error:

@@ -138,7 +138,7 @@ def open_followed_indexes(
     from dpip.ipfs.gateway.client import GatewayBlockstore, GatewayClient
     from dpip.ipfs.names.keys import parse_name
     from dpip.ipfs.wrappers import CachedBlockstore, FailoverBlockstore, SingleFlight
-    from dpip.mirror.files.content_store import mapped
+    from dpip.mirror.files.content_store import ipfs_errors
     from dpip.mirror.published.indexes import Subscription
     from dpip.mirror.published.subscribed import PublishedIndex, SubscribedIndex
     from dpip.node.background.refresh_heads import linked_root
@@ -157,7 +157,7 @@ def open_followed_indexes(
         found = [store for store in stores if store is not None]
         blocks = CachedBlockstore(SingleFlight(FailoverBlockstore(found)), CACHE)
     heads = records(settings)
-    with mapped(), contextlib.ExitStack() as undo:
+    with ipfs_errors(), contextlib.ExitStack() as undo:
         if gateways is not None:
             undo.callback(gateways.close)
         indexes = tuple(

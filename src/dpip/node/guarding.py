@@ -23,11 +23,12 @@ from dpip.guard.alarms import ALARMS, POPULAR, by_age
 from dpip.guard.catalogs import Guards
 from dpip.guard.news import VerdictNews
 from dpip.guard.policy import ClientActivity, Guard, GuardPolicy, listed_files
-from dpip.guard.rules import NoticeKind, Subject, version_of
+from dpip.guard.rules import Subject, version_of
 from dpip.guard.serving import BlockedContent, GuardedPages
 from dpip.guard.watch import Holding, Watch
 from dpip.ipfs.connections import ConnectionPool, HttpRequest
 from dpip.ipfs.errors import IpfsError
+from dpip.node.access.visitors import WITHHELD
 from dpip.node.http.mounts import send_text
 from dpip.peers.news.trust import key_hash
 from dpip.resolve.fetch.cache_directory import state
@@ -127,7 +128,7 @@ class Guarding:
         self._reviewing, self._reloading = asyncio.Lock(), asyncio.Lock()
         self._downloaded: set[str] = set()
         self.touched: set[str] = set()
-        """Projects about which more is known now."""
+        """Projects with new attestations, whose alarms have to be updated."""
         self.policy = GuardPolicy(settings, repair=True)
         self.guard = Guard(
             self.policy,
@@ -212,9 +213,9 @@ class Guarding:
         return {"copies": copies, "answered": len(answers) - len(silent), "unanswered": silent}
 
     def withheld(self, names: Iterable[str]) -> Notice | None:
-        """Return why releases of the first of these projects that lacks some are not listed."""
+        """Return why releases are withheld, for the first of these projects that has any."""
         for name, guard in product(names, self.guards.in_use()):
-            found = {n.version: n for n in guard.decisions(name) if n.kind in _WITHHELD}
+            found = {n.version: n for n in guard.decisions(name) if n.kind in WITHHELD}
             if found:
                 newest, *others = reversed(found.values())
                 message = "; ".join(notice.message for notice in (*others[:2], newest))
@@ -296,9 +297,6 @@ class Guarding:
         if child.returncode:
             message = errors.decode(errors="replace").partition("\nhint: ")[0]
             raise NoOsvData(message.removeprefix("error: ")[-500:])
-
-
-_WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
 
 
 class GuardApplication:

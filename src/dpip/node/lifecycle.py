@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.check.rebuild import compute_missing_cids
-from dpip.mirror.files.content_store import mapped
+from dpip.mirror.files.content_store import ipfs_errors
 from dpip.mirror.pages.sources import PRIVATE
 from dpip.node import ipfs_content
 from dpip.node.background.republish import RENEWAL_INTERVAL, renew
@@ -160,7 +160,7 @@ class Node:
         self.index.reload_rules()
         self.fleet.reload()
         self._forget_changed_pages()
-        with mapped():
+        with ipfs_errors():
             await asyncio.to_thread(self.index.private_files.scan_blocks)
 
     async def _reload_private(self) -> None:
@@ -186,7 +186,7 @@ class Node:
         """Save which archives were used: the size limit deletes the others first."""
         if self.used:
             now = sorted(self.used)
-            with mapped():
+            with ipfs_errors():
                 await asyncio.to_thread(self.stored.contents.touch, now)
             self.used.difference_update(now)
 

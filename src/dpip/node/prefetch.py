@@ -20,7 +20,7 @@ from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.transport import Request
 from dpip.http.urls import without_credentials
 from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.files.content_store import extra_index_folder, mapped, opened
+from dpip.mirror.files.content_store import extra_index_folder, ipfs_errors, opened
 from dpip.node.access.owner import Owner, readable_url
 from dpip.node.tools.project_indexes import index_root
 from dpip.node.tools.projects import build_requires, read
@@ -151,7 +151,7 @@ class StoredPackages:
     def _opened(self, file: CandidateFile) -> Iterator[Path]:
         record = self._catalog.file(_key(file.url), file.filename)
         sha256 = (record and record.sha256) or ""
-        with mapped():
+        with ipfs_errors():
             whole = self._archives.files.find(sha256, file.filename)
             with (whole or self._archives.open(sha256)).as_file() as path:
                 yield path

@@ -25,7 +25,7 @@ from dpip.mirror.files.content_store import (
     BLOCKS,
     EXTRA_INDEXES,
     PARTIAL,
-    mapped,
+    ipfs_errors,
     open_archives,
     open_blocks,
 )
@@ -121,7 +121,7 @@ def _restore_private(home: Path, stored: Stores, *, was_empty: bool) -> None:
     lost = [name for name in sorted(names) if not private.has_project(name)]
 
     def find(sha256: str, filename: str) -> StoredArchive:
-        with mapped():
+        with ipfs_errors():
             return stored.contents.files.find(sha256, filename) or stored.contents.open(sha256)
 
     found = relist_uploads(private, catalog, lost, find)

@@ -34,7 +34,7 @@ class ObjectNotFound(DpipError):
     """The node has no object with this RID."""
 
     slug = "not-held"
-    default_hint = "list its objects with `dpip koi rids`"
+    default_hint = "list its objects with `dpip peers rids`"
 
 
 class KoiState:

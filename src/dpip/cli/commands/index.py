@@ -61,12 +61,12 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
-    from dpip.mirror.files.content_store import mapped
+    from dpip.mirror.files.content_store import ipfs_errors
     from dpip.node.ipfs_content import keys
     from dpip.node.mirroring.published_index import publish
 
     prepare(config.home)
-    with mapped():
+    with ipfs_errors():
         key = keys(config).find(args.key)
     name, done = key.name.encode("k"), publish(config, key)
     answer = {

@@ -14,7 +14,7 @@ from dpip.errors import NotRunning
 if TYPE_CHECKING:
     import argparse
 
-MOST_ALARMS = 10
+MAX_ALARMS = 10
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -67,5 +67,5 @@ def _guard_lines(facts: dict[str, Any]) -> list[str]:
         lines.append(f"blocks: {blocks:,} (see `dpip rules`)")
     if alarms := facts.get("alarms"):
         lines.append(f"alarms: {len(alarms):,} (see `dpip explain NAME`; --json lists all)")
-        lines += [f"  {alarm['kind']}: {alarm['message']}" for alarm in alarms[:MOST_ALARMS]]
+        lines += [f"  {alarm['kind']}: {alarm['message']}" for alarm in alarms[:MAX_ALARMS]]
     return lines

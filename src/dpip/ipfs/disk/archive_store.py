@@ -1,8 +1,8 @@
 """Stores of whole archives by SHA-256: the protocol, a local folder, and memory.
 
-Everything else that handles archives speaks the protocol and does not know where they lie.
+Everything else that handles archives uses the protocol and does not know where they are stored.
 Another kind of store, such as a bucket of an object store, is another class with these methods;
-`tests/ipfs/conformance/archive_store.py` says whether it is right.
+`tests/ipfs/conformance/archive_store.py` tests it.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ from ..cid import CID, RAW
 from ..errors import ContentMismatch, InvalidArchive, NotFound
 from ..unixfs.dag import children
 from .archive_store import LocalArchives, SharedArchiveStore, is_sha256
-from .index import mapped
+from .index import store_errors
 from .journal import Added, Removed
 from .pins import Pins
 from .proofs import Proved
@@ -70,7 +70,7 @@ class Archives:
     def __init__(self, store: DiskBlockstore, files: ArchiveStore | None = None) -> None:
         self.store = store
         self._making = tuple(threading.Lock() for _ in range(64))
-        with mapped(store.folder):
+        with store_errors(store.folder):
             self.files = LocalArchives(store.folder) if files is None else files
 
     def find(self, sha256: str) -> Archive | None:
@@ -147,7 +147,7 @@ class Archives:
                         raise ContentMismatch(
                             f"the recipe of {archive.filename} is of another file"
                         )
-                    with mapped(part):
+                    with store_errors(part):
                         whole = self.files.put(part, sha256, archive.filename)
         now = int(self.store.clock())
         if now - archive.used >= NOTE:

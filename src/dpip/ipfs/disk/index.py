@@ -86,7 +86,7 @@ class BlockIndex:
         self._writing = threading.RLock()
         self._open: list[sqlite3.Connection] = []
         try:
-            with mapped(path):
+            with store_errors(path):
                 self._writer = connect(path, FORMAT)
                 self._open.append(self._writer)
                 self._writer.execute(NAMED_PINS)
@@ -104,7 +104,7 @@ class BlockIndex:
     def read(self, statement: str, *values: Any) -> sqlite3.Cursor:
         """Run a query outside any transaction."""
         db = getattr(self._reading, "db", None)
-        with mapped(self._path):
+        with store_errors(self._path):
             if db is None:
                 db = self._reading.db = self._connect()
             return db.execute(statement, values)
@@ -118,7 +118,7 @@ class BlockIndex:
         Without `sync`, a power failure may undo it together with later transactions that were not
         synced. The next synced transaction makes all of them durable.
         """
-        with self._writing, mapped(self._path):
+        with self._writing, store_errors(self._path):
             if self._writer.in_transaction:
                 yield self._writer
                 return
@@ -140,7 +140,7 @@ class BlockIndex:
 
     def shrink(self) -> None:
         """Return the space of deleted rows to the disk. Writers have to wait, readers do not."""
-        with self._writing, mapped(self._path):
+        with self._writing, store_errors(self._path):
             self._writer.execute("VACUUM")
             self._writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
 
@@ -151,7 +151,7 @@ class BlockIndex:
 
 
 @contextmanager
-def mapped(where: Path) -> Iterator[None]:
+def store_errors(where: Path) -> Iterator[None]:
     """Convert errors of SQLite and the file system to exceptions of this package."""
     try:
         yield

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from .index import mapped
+from .index import store_errors
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -64,7 +64,7 @@ class Journal:
         """Append lines and sync the disk."""
         # The newline before each line terminates an incomplete line after a crash.
         text = b"".join(b"\n" + msgspec.json.encode(line) for line in lines) + b"\n"
-        with mapped(self._path), self._path.open("ab") as file:
+        with store_errors(self._path), self._path.open("ab") as file:
             file.write(text)
             file.flush()
             os.fsync(file.fileno())

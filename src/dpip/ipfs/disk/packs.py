@@ -11,7 +11,7 @@ import threading
 from collections import OrderedDict
 from typing import TYPE_CHECKING
 
-from .index import mapped
+from .index import store_errors
 
 if TYPE_CHECKING:
     import sqlite3
@@ -32,7 +32,7 @@ class Packs:
         self._folder, self._limit = folder, limit
         self._open: OrderedDict[int, int] = OrderedDict()
         self._lock = threading.Lock()
-        with mapped(folder):
+        with store_errors(folder):
             folder.mkdir(parents=True, exist_ok=True)
 
     def path(self, pack: int) -> Path:
@@ -56,7 +56,7 @@ class Packs:
         else:
             pack, at = last
         places = []
-        with mapped(self.path(pack)), self.path(pack).open("ab") as file:
+        with store_errors(self.path(pack)), self.path(pack).open("ab") as file:
             if file.tell() != at:
                 file.truncate(at)
             for frame in frames:

@@ -20,7 +20,7 @@ from ..blockstore import Block, Location
 from ..cid import CID, RAW, verify
 from ..errors import ContentMismatch, Damaged, NotFound
 from . import frames, recovery
-from .index import BlockIndex, add_frame, mapped, remove_block, touch_block
+from .index import BlockIndex, add_frame, remove_block, store_errors, touch_block
 from .journal import Journal
 from .packs import PACK, Packs
 
@@ -53,7 +53,7 @@ class DiskBlockstore:
         pack_size: int = PACK,
         remaking: bool = False,
     ) -> None:
-        with mapped(folder):
+        with store_errors(folder):
             folder.mkdir(parents=True, exist_ok=True)
         self.folder = folder
         self.packs = Packs(folder / "packs", pack_size)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from ..cid import CID
 from ..database import DatabaseFormat, connect_or_replace
-from ..disk.index import mapped
+from ..disk.index import store_errors
 from ..errors import IpfsError, NotFound, Unavailable
 from .http import RpcError
 
@@ -195,7 +195,7 @@ class JobQueue:
 
     def __init__(self, path: Path) -> None:
         self._lock = threading.Lock()
-        with mapped(path):
+        with store_errors(path):
             self._database, _ = connect_or_replace(path, FORMAT)
 
     def close(self) -> None:

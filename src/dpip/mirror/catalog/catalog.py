@@ -175,12 +175,12 @@ class Catalog:
         files: Iterable[FileRecord] | ReadFiles,
         reasons: RemovalReasons | None = None,
         *,
-        patience: float = 0.0,
+        delay: float = 0.0,
     ) -> Future[None]:
         """Replace a page and its files in one transaction, and write tombstones for removed files.
 
         Files that the page no longer lists stay in the catalog: lock files may refer to them.
-        `patience` is that of `Writer.submit`.
+        `delay` is that of `Writer.submit`.
         """
         queued = QueuedPage(record, page, files)
 
@@ -206,7 +206,7 @@ class Catalog:
             )
             connection.execute(_CHANGED, (record.name,))
 
-        return self._submit_page(queued, write, patience)
+        return self._submit_page(queued, write, delay)
 
     def put_page_record(
         self,
@@ -214,7 +214,7 @@ class Catalog:
         *,
         reason: Reason = Reason.DELETED,
         detail: str = "",
-        patience: float = 0.0,
+        delay: float = 0.0,
     ) -> Future[None]:
         """Record that a page is unchanged (304), or absent: then the stored page is deleted."""
         queued = QueuedPage(record, None, ())
@@ -233,11 +233,11 @@ class Catalog:
                 )
                 connection.execute(_CHANGED, (record.name,))
 
-        return self._submit_page(queued, write, patience)
+        return self._submit_page(queued, write, delay)
 
-    def _submit_page(self, queued: QueuedPage, write: Write, patience: float) -> Future[None]:
+    def _submit_page(self, queued: QueuedPage, write: Write, delay: float) -> Future[None]:
         self._queued.add(queued)
-        done = self._writer.submit(write, patience=0.0 if self.is_behind else patience)
+        done = self._writer.submit(write, delay=0.0 if self.is_behind else delay)
         done.add_done_callback(
             lambda done: self._queued.remove(queued, failed=done.exception() is not None)
         )

@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
 LONGEST = 0.05
 """Seconds after which a transaction is committed, even if more writes are waiting."""
-MAX_PATIENCE = 5.0
-"""Maximum number of seconds by which patient writes are postponed."""
+MAX_DELAY = 5.0
+"""Maximum number of seconds by which delayed writes are postponed."""
 
 
 class NotStorable(DpipError):
@@ -47,16 +47,16 @@ class Writer:
         self._ordered: deque[Queued] = deque()
         self._first: deque[Queued] = deque()
         self._due = self._latest = 0.0
-        """When to start with `_ordered`, and until when patient writes can postpone that."""
+        """When to start with `_ordered`, and until when delayed writes can postpone that."""
         self._closed = False
         self._thread = threading.Thread(target=self._run, name="catalog-writer", daemon=True)
         self._thread.start()
 
-    def submit(self, write: Write, *, patience: float = 0.0, first: bool = False) -> Future[None]:
+    def submit(self, write: Write, *, delay: float = 0.0, first: bool = False) -> Future[None]:
         """Queue a write; the future ends when it is committed, or with a DpipError.
 
         Writes are executed in order, except those with `first`, which must be independent of all
-        others. Those with `patience` wait until nothing was submitted for so many seconds.
+        others. Those with `delay` wait until nothing was submitted for so many seconds.
         """
         done: Future[None] = Future()
         # Nobody can cancel it: the write happens, whether the caller still waits or not.
@@ -64,11 +64,11 @@ class Writer:
         with self._changed:
             now = time.monotonic()
             if not first:
-                if not patience:
+                if not delay:
                     self._latest = now
                 elif not self._ordered:
-                    self._latest = now + MAX_PATIENCE
-                self._due = min(now + patience, self._latest)
+                    self._latest = now + MAX_DELAY
+                self._due = min(now + delay, self._latest)
             (self._first if first else self._ordered).append((write, done))
             self._changed.notify()
         return done

@@ -98,7 +98,7 @@ class FileUnusable(DpipError):
 
 
 @contextmanager
-def mapped() -> Iterator[None]:
+def ipfs_errors() -> Iterator[None]:
     """Convert errors of `dpip.ipfs` to `DpipError`."""
     try:
         yield
@@ -123,7 +123,7 @@ def mapped() -> Iterator[None]:
 def with_file_errors() -> Iterator[None]:
     """Convert errors of `dpip.ipfs` and of the user's files to `DpipError`."""
     try:
-        with mapped():
+        with ipfs_errors():
             yield
     except BrokenPipeError:
         raise
@@ -159,9 +159,9 @@ def _open_bucket(root: Path, url: str) -> ArchiveStore:
 
 @contextmanager
 def opened(home: Path) -> Iterator[Archives]:
-    """Open the store of a home, and close it in the end; errors inside are mapped too."""
+    """Open the store of a home, and close it in the end; errors inside are converted too."""
     prepare(home)
-    with mapped():
+    with ipfs_errors():
         store = DiskBlockstore(home / BLOCKS)
         try:
             yield Archives(store, open_archives(home))
@@ -209,7 +209,7 @@ def open_blocks(home: Path, most: float = inf) -> tuple[DiskBlockstore, bool]:
 
     Raises StoreDamaged if it needs rebuilding and the packs are larger than `most` bytes.
     """
-    with mapped():
+    with ipfs_errors():
         try:
             return DiskBlockstore(home / BLOCKS), False
         except Damaged:
@@ -225,7 +225,7 @@ def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
 
     Rebuilding takes as long as compressing. Raises StoreDamaged, StoreBusy, DiskFull.
     """
-    with suppress(NotInStore), mapped():
+    with suppress(NotInStore), ipfs_errors():
         try:
             return archives.open(sha256)
         except ContentMismatch as error:
@@ -336,7 +336,7 @@ def maintain(
     from dpip.ipfs.disk.compact import compact
 
     taken, removed = 0, 0
-    with mapped():
+    with ipfs_errors():
         for archive in _add_new(archives, Search(), stop, split=split):
             on_added(archive)
             taken += 1

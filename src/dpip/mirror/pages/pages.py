@@ -25,7 +25,7 @@ from dpip.mirror.pages.freshness import (
     retry_after,
 )
 from dpip.mirror.pages.page_cache import PageCache
-from dpip.mirror.pages.store_page import PATIENCE, log_failure, render_and_store
+from dpip.mirror.pages.store_page import WRITE_DELAY, log_failure, render_and_store
 from dpip.mirror.protocols import PageFilter
 from dpip.simple.client.upstream import Validators
 from dpip.simple.model import ProjectEntry
@@ -57,7 +57,7 @@ class Pages:
     """The pages of one source; `simple.routing.RoutedPages` combines several.
 
     `source` is its name in the routing table: stored pages of other sources are ignored. `now`
-    returns seconds since the epoch. `render` renders upstream's page. `patience` is the longest
+    returns seconds since the epoch. `render` renders upstream's page. `max_wait` is the longest
     time in seconds to wait for upstream if a page is stored.
 
     `available` selects the files that are listed during an outage; None lists all. While `is_down`
@@ -74,7 +74,7 @@ class Pages:
         render: Callable[[Project], StoredPage],
         policy: FreshnessPolicy,
         now: Callable[[], float],
-        patience: float = 5.0,
+        max_wait: float = 5.0,
         on_files: Callable[[list[FileRecord]], None] | None = None,
         available: AvailableFiles | None = None,
         is_down: Callable[[], bool] = lambda: False,
@@ -86,7 +86,7 @@ class Pages:
         self._render = render
         self.policy = policy
         self._now = now
-        self._patience = patience
+        self._max_wait = max_wait
         self._on_files = on_files
         self._available = available
         self._is_down = is_down
@@ -110,12 +110,12 @@ class Pages:
         """Return a page, asking upstream if it is expired."""
         if (page := self.cached(name)) is not None:
             return page
-        return await self._page(name, self._current_policy(), self._patience)
+        return await self._page(name, self._current_policy(), self._max_wait)
 
     async def confirmed(self, name: str) -> StoredPage:
         """Return a page that upstream confirmed a moment ago, else the stored one as stale."""
-        patience = min(self._patience, CONFIRMATION_TIMEOUT)
-        return await self._page(name, self.policy.for_confirmed_pages(), patience)
+        max_wait = min(self._max_wait, CONFIRMATION_TIMEOUT)
+        return await self._page(name, self.policy.for_confirmed_pages(), max_wait)
 
     async def only_stored(self, name: str) -> StoredPage:
         """Return a page with the files that are stored here, without asking anybody.
@@ -131,7 +131,7 @@ class Pages:
     def _current_policy(self) -> FreshnessPolicy:
         return self.policy.for_confirmed_pages() if self._is_down() else self.policy
 
-    async def _page(self, name: str, policy: FreshnessPolicy, patience: float) -> StoredPage:
+    async def _page(self, name: str, policy: FreshnessPolicy, max_wait: float) -> StoredPage:
         known = self._state(name)
         match decide(known, self._now(), policy):
             case FreshnessDecision.FRESH:
@@ -151,7 +151,7 @@ class Pages:
                     retry_after=retry_after(known, self._now(), policy),
                 )
             case FreshnessDecision.ASK:
-                return await self._request(name, known, patience)
+                return await self._request(name, known, max_wait)
 
     async def validator(self, name: str) -> str | None:
         """Return a fresh page's ETag without reading the page; None if `page` must be called."""
@@ -193,7 +193,7 @@ class Pages:
         if task is not None:
             # The running request may have started before the caller's change.
             await asyncio.wait([task])
-        return await self._request(name, self._state(name), self._patience)
+        return await self._request(name, self._state(name), self._max_wait)
 
     async def store_news(
         self, name: str, fetched: Fetched, at: float, on_rendered: Callable[[str], None]
@@ -308,7 +308,7 @@ class Pages:
         self._cache.put(page, since=0.0, max_age=0.0)
         return dataclasses.replace(page, stale=True)
 
-    async def _request(self, name: str, known: PageState, patience: float) -> StoredPage:
+    async def _request(self, name: str, known: PageState, max_wait: float) -> StoredPage:
         if known.stored and self._now() < self._silent_until:
             return await self._during_failure(name, outage=True)
         task = self._running.get(name)
@@ -321,9 +321,9 @@ class Pages:
         if self._prepare is not None:
             await self._prepare()
         answers = self._answers
-        await asyncio.wait([task], timeout=patience)
+        await asyncio.wait([task], timeout=max_wait)
         if not task.done():
-            return await self._before_response(name, task, answers, self._patience - patience)
+            return await self._before_response(name, task, answers, self._max_wait - max_wait)
         return await self._result(name, task)
 
     async def _result(self, name: str, task: asyncio.Task[StoredPage]) -> StoredPage:
@@ -338,19 +338,19 @@ class Pages:
             return await self._during_failure(name, outage=outage)
 
     async def _before_response(
-        self, name: str, task: asyncio.Task[StoredPage], answers: int, patience: float
+        self, name: str, task: asyncio.Task[StoredPage], answers: int, max_wait: float
     ) -> StoredPage:
         """Return the stored page, because the request for it takes too long.
 
         If upstream has answered nothing since `answers` were counted, it may be slow or
-        unreachable. Then the request gets another `patience` seconds if releases would be hidden.
+        unreachable. Then the request gets another `max_wait` seconds if releases would be hidden.
         """
         page = self._stale(name)
         if answers != self._answers:
             return page
         available = await self._select(page)
         if available.etag != page.etag:
-            await asyncio.wait([task], timeout=patience)
+            await asyncio.wait([task], timeout=max_wait)
             if task.done():
                 return await self._result(name, task)
         if answers != self._answers:
@@ -431,7 +431,7 @@ class Pages:
 
     def _store_record(self, record: PageRecord) -> None:
         """Store the response of the source; a full disk is no error for the client."""
-        stored = self._catalog.put_page_record(record, patience=PATIENCE)
+        stored = self._catalog.put_page_record(record, delay=WRITE_DELAY)
         stored.add_done_callback(lambda done: log_failure(record.name, done))
 
     async def _render_new(

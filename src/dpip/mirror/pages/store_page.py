@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 QUICK = 1000
 """Files of a page that is rendered in the event loop, in 2 ms; larger ones in a thread."""
-PATIENCE = 0.2
+WRITE_DELAY = 0.2
 """Seconds without further pages until new ones are written: installers ask for many in a row."""
 
 
@@ -74,7 +74,7 @@ async def render_and_store(
     # Files of private pages must be known as private before anybody can download them, also after
     # the node was killed.
     is_urgent = wait or on_files is not None
-    stored = catalog.put_page(record, page, files, reasons, patience=0 if is_urgent else PATIENCE)
+    stored = catalog.put_page(record, page, files, reasons, delay=0 if is_urgent else WRITE_DELAY)
     if wait:
         await asyncio.wrap_future(stored)
         return page

@@ -40,7 +40,7 @@ CROSS_SITE = "dpip.cross_site"
 _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 _PROXIED = (b"forwarded", b"x-forwarded-", b"x-real-ip", b"via")
 """Prefixes of headers that proxies add."""
-_MOST_ADDRESSES = 10_000
+_MAX_ADDRESSES = 10_000
 
 
 class HostNotAllowed(DpipError):
@@ -158,7 +158,7 @@ class Readers:
     def _is_near(self, address: str) -> bool:
         found = self._addresses.get(address)
         if found is None:
-            if len(self._addresses) >= _MOST_ADDRESSES:
+            if len(self._addresses) >= _MAX_ADDRESSES:
                 self._addresses.clear()
             found = self._addresses[address] = _is_inside(address, self._networks)
         return found

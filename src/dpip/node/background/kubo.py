@@ -18,7 +18,7 @@ from dpip.ipfs.kubo.follow import NameFollower, RecordFinder
 from dpip.ipfs.kubo.rpc import Kubo
 from dpip.ipfs.traverse import difference, walk
 from dpip.ipfs.wrappers import FailoverBlockstore
-from dpip.mirror.files.content_store import mapped
+from dpip.mirror.files.content_store import ipfs_errors
 from dpip.mirror.published.indexes import ipns_names
 from dpip.node.ipfs_content import records
 
@@ -47,7 +47,7 @@ def is_chosen(settings: Settings) -> bool:
 @contextlib.contextmanager
 def jobs(settings: Settings) -> Iterator[JobQueue]:
     """Open the job queue of a home."""
-    with mapped():
+    with ipfs_errors():
         opened = JobQueue(settings.home / "kubo.sqlite3")
     try:
         yield opened
@@ -57,7 +57,7 @@ def jobs(settings: Settings) -> Iterator[JobQueue]:
 
 def client(settings: Settings) -> Kubo:
     """Return a client for the daemon. Raises BadContent for an invalid address."""
-    with mapped():
+    with ipfs_errors():
         return Kubo(settings.kubo_api, authorization=settings.kubo_authorization or None)
 
 

@@ -23,7 +23,7 @@ from dpip.ipfs.gateway.client import GatewayBlockstore, GatewayClient
 from dpip.ipfs.names.dnslink import DnsLinks
 from dpip.ipfs.names.keys import parse_name
 from dpip.ipfs.names.records import write_atomically
-from dpip.mirror.files.content_store import mapped
+from dpip.mirror.files.content_store import ipfs_errors
 from dpip.mirror.published.indexes import Subscription
 from dpip.mirror.published.subscribed import store_newest_head
 from dpip.node.ipfs_content import records
@@ -102,7 +102,7 @@ def refresh(settings: Settings) -> list[dict[str, Any]]:
     """
     from dpip.node.background.kubo import finder
 
-    with mapped(), finder(settings) as daemon:
+    with ipfs_errors(), finder(settings) as daemon:
         for followed in map(Subscription.parse, settings.index):
             if followed.name:
                 _refresh_name(settings, parse_name(followed.name), followed.urls, daemon)
@@ -153,7 +153,7 @@ def _row(settings: Settings, kind: str, index: Subscription) -> dict[str, Any]:
     row |= {"domain": index.domain or None, "only": index.only, "root": None, "sequence": None}
     if not index.name:
         return row | {"root": linked_root(settings, index)}
-    with mapped(), contextlib.suppress(NotFound):
+    with ipfs_errors(), contextlib.suppress(NotFound):
         head = records(settings).get(parse_name(index.name))
         row |= {"root": head.value, "sequence": head.sequence}
     return row

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.errors import DpipError
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.names import ipns
-from dpip.mirror.files.content_store import mapped
+from dpip.mirror.files.content_store import ipfs_errors
 from dpip.node import ipfs_content
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ def renew(settings: Settings, blocks: Blockstore, now: int) -> list[ipns.Record]
     renewed = []
     for _, key in ipfs_content.keys(settings):
         try:
-            with mapped():
+            with ipfs_errors():
                 record = _renewed(settings, blocks, key, now)
         except (DpipError, sqlite3.Error) as error:
             log.warning("renewing the IPNS record of %s: %s", key.name.encode("k"), error)

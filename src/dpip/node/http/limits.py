@@ -19,7 +19,7 @@ FILES_PER_CONNECTION = 3
 """File descriptors of a connection: its socket, a duplicate of it, and the file being sent."""
 RESERVED_FILES = 256
 """File descriptors for databases, archives and outgoing connections."""
-_MOST_ON_MACOS = 10240
+_MAX_ON_MACOS = 10240
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ def raise_file_limit(connections: int) -> int:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     unlimited = resource.RLIM_INFINITY
     needed = connections * FILES_PER_CONNECTION + RESERVED_FILES
-    for wanted in (needed, min(needed, _MOST_ON_MACOS)):
+    for wanted in (needed, min(needed, _MAX_ON_MACOS)):
         reachable = wanted if hard == unlimited else min(wanted, hard)
         if soft != unlimited and soft < reachable:
             # macOS has a lower limit than the hard one that it reports.
@@ -69,7 +69,7 @@ def raise_file_limit(connections: int) -> int:
 # for its client. No address may have all connections: it could evict everybody else.
 
 
-PATIENCE = 1.0
+GRACE_PERIOD = 1.0
 """Seconds for which a client that does not read its response is not evicted."""
 
 
@@ -129,7 +129,7 @@ class ClientConnections:
 
     def evict(self, now: float, address: bytes | None = None) -> bool:
         """Close the longest waiting connection (of an address); False if there is none."""
-        blocked = (c for c, since in self._blocked.items() if since <= now - PATIENCE)
+        blocked = (c for c, since in self._blocked.items() if since <= now - GRACE_PERIOD)
         for connection in chain(self._idle, blocked):
             if address is None or connection.address == address:
                 self.remove(connection)

@@ -25,7 +25,7 @@ from packaging.version import InvalidVersion, Version
 from dpip.errors import DpipError
 from dpip.home import disk_errors
 from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
-from dpip.mirror.files.content_store import mapped
+from dpip.mirror.files.content_store import ipfs_errors
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
 from dpip.node.mirroring.filtered_upstream import FilteredUpstream
@@ -174,7 +174,7 @@ def _roots(contents: Contents, files: list[FileRecord], sha256: str | None) -> d
     for file in files:
         whole = contents.files.find(file.sha256 or "", file.filename)
         if whole is not None:
-            with mapped():
+            with ipfs_errors():
                 archive = contents.add(whole.sha256)
             found[archive.sha256] = archive.root
     return found

@@ -12,7 +12,7 @@ from dpip.errors import DpipError, UsageError
 from dpip.ipfs.errors import NotFound
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.check.differences import Difference
-from dpip.mirror.files.content_store import mapped, opened
+from dpip.mirror.files.content_store import ipfs_errors, opened
 from dpip.mirror.published.indexes import Subscription, publish_changes
 from dpip.mirror.published.publish import LIFETIME
 from dpip.mirror.published.subscribed import NoHead, PublishedIndex
@@ -61,7 +61,7 @@ def publish(settings: Settings, key: PrivateKey, *, only_changed: bool = False) 
 def publish_mirror(settings: Settings, key_name: str) -> None:
     """Publish what a sync has changed. The key is created at the first time."""
     keys = ipfs_content.keys(settings)
-    with mapped():
+    with ipfs_errors():
         try:
             key = keys.find(key_name)
         except NotFound:
@@ -73,7 +73,7 @@ def publish_mirror(settings: Settings, key_name: str) -> None:
 
 def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:
     """Return the name of a key and its head, with the age in seconds; None if it has no head."""
-    with mapped():
+    with ipfs_errors():
         try:
             name = ipfs_content.keys(settings).find(key_name).name
             head = ipfs_content.records(settings).get(name)

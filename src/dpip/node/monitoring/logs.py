@@ -24,7 +24,7 @@ _FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 _SIZE = 4 * 2**20
 _KEPT = 3
 _MINUTE = 60.0
-_MOST_CAUSES = 1000
+_MAX_CAUSES = 1000
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
@@ -48,7 +48,7 @@ class NodeLog(logging.handlers.RotatingFileHandler):
             self._repeats[cause] = first, count + 1
             if count >= 0:
                 return
-            if len(self._repeats) > _MOST_CAUSES:
+            if len(self._repeats) > _MAX_CAUSES:
                 self._write_oldest()
         super().emit(record)
 

@@ -74,7 +74,7 @@ def through_node(
         if environ.get("PIP_PROXY") or pip.get("proxy"):
             # pip would prefer this to all others.
             changed["PIP_PROXY"] = proxy.url
-        for name, own in _trusting(environ, pip.get("cert")).items():
+        for name, own in _ca_bundles(environ, pip.get("cert")).items():
             path = Path(folder, f"{name}.pem")
             try:
                 bundle = trusted(own, certificate)
@@ -107,15 +107,15 @@ def _by_origin(
     return found
 
 
-def _trusting(environ: Mapping[str, str], pips: str | None) -> dict[str, str]:
+def _ca_bundles(environ: Mapping[str, str], pip_cert: str | None) -> dict[str, str]:
     """Return the variables that name trusted certificates, with the user's own file or "".
 
-    `pips` is the file in pip's configuration.
+    `pip_cert` is the file in pip's configuration.
     """
     own = {name: environ.get(name, "") for name in ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE")}
     own["REQUESTS_CA_BUNDLE"] = own["REQUESTS_CA_BUNDLE"] or environ.get("CURL_CA_BUNDLE", "")
     # pip prefers its own setting to the others.
-    preferred = environ.get("PIP_CERT") or pips
+    preferred = environ.get("PIP_CERT") or pip_cert
     return own | ({"PIP_CERT": preferred} if preferred else {})
 
 
@@ -131,8 +131,10 @@ def proxy_variables(
     is_plain = any(scheme == "http" for scheme, *_ in indexes)
     if is_plain or any(environ.get(name) for name in (*_PLAIN_PROXIES, "ALL_PROXY", "all_proxy")):
         changed |= dict.fromkeys(_PLAIN_PROXIES, url)
-    is_near = any(host in _LOOPBACK for _, host, _ in indexes)
-    return changed | dict.fromkeys(("NO_PROXY", "no_proxy"), "" if is_near else ",".join(_LOOPBACK))
+    is_loopback = any(host in _LOOPBACK for _, host, _ in indexes)
+    return changed | dict.fromkeys(
+        ("NO_PROXY", "no_proxy"), "" if is_loopback else ",".join(_LOOPBACK)
+    )
 
 
 def run(command: Sequence[str], environ: Mapping[str, str]) -> int:

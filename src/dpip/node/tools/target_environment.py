@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _NEED_ENVIRONMENT = frozenset(
     {"check", "freeze", "inspect", "install", "list", "show", "uninstall"}
 )
-_NEED_NONE = frozenset({"-h", "--help", "-t", "--target", "--path"})
+_NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "-t", "--target", "--path"})
 """Options with which these commands leave the environment alone."""
 
 
@@ -46,7 +46,7 @@ def pip_command(name: str, words: Sequence[str], environ: Mapping[str, str]) -> 
         return [str(environment_python(environ)), "-m", "pip", *words]
     python = target_python(environ)
     if python is None:
-        if name in _NEED_ENVIRONMENT and options.isdisjoint(_NEED_NONE):
+        if name in _NEED_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
             raise NoEnvironment("no virtual environment found")
         python = Path(sys.executable)
     if has_pip(python):

@@ -23,14 +23,14 @@ class ReadmeRenderer:
 
     def __init__(self, timeout: float = TIMEOUT) -> None:
         self._timeout = timeout
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._cache: dict[tuple[str, str], str] = {}
 
     async def render(self, text: str, content_type: str) -> str:
         """Return HTML that can be put into a page as it is."""
         key = text, content_type.partition(";")[0].strip().lower()
         if text.strip() and key not in self._cache:
-            async with self._turn:
+            async with self._lock:
                 if key not in self._cache:
                     self._cache[key] = await asyncio.to_thread(self._convert, *key)
                 if len(self._cache) > MAX_CACHED:

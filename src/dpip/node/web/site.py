@@ -1,4 +1,4 @@
-"""The web page as the rest of the node sees it: its paths, its inputs, and its end."""
+"""The entry point of the web page: its paths, its data sources, and its shutdown."""
 
 from __future__ import annotations
 

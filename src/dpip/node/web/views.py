@@ -38,7 +38,7 @@ View = tuple[str, dict[str, Any]]
 """The name of a template, and its values."""
 PAGE_SIZE = 40
 MAX_QUERY = 100
-SEARCH_PATIENCE = 1.0
+SEARCH_TIMEOUT = 1.0
 """Seconds that a search waits for the search index. Other pages wait a fraction of it."""
 COUNT_PAUSE = 50
 """Counting a mirror's files scans the catalog; the result is kept this many times as long."""
@@ -80,7 +80,7 @@ class Views:
             with suppress(DpipError):
                 alarms = await self.run(site.guarding.watch.alarms)
             with suppress(DpipError):
-                await self._update_index(SEARCH_PATIENCE / 20)
+                await self._update_index(SEARCH_TIMEOUT / 20)
                 recent = await self.run(self._search.recent, self._visible(visitor), 6)
             values |= {
                 "recent": recent,
@@ -97,7 +97,7 @@ class Views:
         """Show the projects that match a text; all of them without one."""
         text = text[:MAX_QUERY].strip()
         number = max(1, int(page[:4])) if page.isdecimal() else 1
-        is_complete = await self._update_index(SEARCH_PATIENCE)
+        is_complete = await self._update_index(SEARCH_TIMEOUT)
         found = await self.run(
             self._search.find, self._visible(visitor), text, PAGE_SIZE + 1, (number - 1) * PAGE_SIZE
         )
@@ -123,7 +123,7 @@ class Views:
             )
         readme, is_complete = await asyncio.gather(
             self._readmes.render(release.readme, release.readme_type),
-            self._update_index(SEARCH_PATIENCE / 5),
+            self._update_index(SEARCH_TIMEOUT / 5),
         )
         notices = await self.run(self._site.guarding.guard.notices, name)
         needs = [need.name for need in release.needs]
@@ -177,11 +177,11 @@ class Views:
     def _visible(self, visitor: Visitor) -> IsVisible:
         return partial(visitor.may_see, self._site.index.routes())
 
-    async def _update_index(self, patience: float) -> bool:
+    async def _update_index(self, max_wait: float) -> bool:
         """Return whether the search index became current in time. If not, the work goes on."""
         if self._indexing is None or self._indexing.done():
             self._indexing = asyncio.create_task(self._index_changes())
-        done, _ = await asyncio.wait([self._indexing], timeout=patience)
+        done, _ = await asyncio.wait([self._indexing], timeout=max_wait)
         return bool(done)
 
     async def _index_changes(self) -> None:

@@ -124,8 +124,8 @@ class PeerDownloader:
         urls = self._choose_peers(record, self._exhaustive)[:PEERS_AT_ONCE]
         requests = [asyncio.create_task(self._metadata(url, record)) for url in urls]
         try:
-            patience = STALL_TIMEOUT if self._exhaustive else OFFER_TIMEOUT
-            for answer in asyncio.as_completed(requests, timeout=patience):
+            max_wait = STALL_TIMEOUT if self._exhaustive else OFFER_TIMEOUT
+            for answer in asyncio.as_completed(requests, timeout=max_wait):
                 with contextlib.suppress(TimeoutError):
                     body = await answer
                     if body is not None:
@@ -177,9 +177,9 @@ class PeerDownloader:
         return self._scores.available(urls, now)[:PEERS_AT_ONCE]
 
     async def _offers(
-        self, urls: Sequence[str], record: FileRecord, patience: float
+        self, urls: Sequence[str], record: FileRecord, max_wait: float
     ) -> AsyncGenerator[Offer, None]:
-        """Yield offers as they arrive, until `patience` seconds after the last request.
+        """Yield offers as they arrive, until `max_wait` seconds after the last request.
 
         Three peers are asked at a time, and the next three when these have responded or are slow.
         The late response of a slow peer still counts, because it may be the only one with the file.
@@ -191,7 +191,7 @@ class PeerDownloader:
                 batch = urls[first : first + PEERS_AT_ONCE]
                 requests |= {asyncio.create_task(self._ask(url, record), name=url) for url in batch}
                 is_last = first + PEERS_AT_ONCE >= len(urls)
-                until = clock() + (patience if is_last else SLOW_REPLY)
+                until = clock() + (max_wait if is_last else SLOW_REPLY)
                 while requests:
                     done, requests = await asyncio.wait(
                         requests, timeout=max(0, until - clock()), return_when=FIRST_COMPLETED
@@ -200,9 +200,9 @@ class PeerDownloader:
                         break
                     for offer in filter(None, (task.result() for task in done)):
                         yield offer
-            if requests and patience > OFFER_TIMEOUT:
+            if requests and max_wait > OFFER_TIMEOUT:
                 names = ", ".join(task.get_name() for task in requests)
-                log.info("%s: no response within %.0f s from %s", record.filename, patience, names)
+                log.info("%s: no response within %.0f s from %s", record.filename, max_wait, names)
         finally:
             await _cancel(requests)
 

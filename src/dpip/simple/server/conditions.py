@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 _TAG = re.compile(r'(?:W/)?("[^"]*")')
 _RANGE = re.compile(r"bytes\s*=\s*(\d*)\s*-\s*(\d*)", re.IGNORECASE)
-_MOST_DIGITS = 18
+_MAX_DIGITS = 18
 
 
 def is_not_modified(if_none_match: str | None, etag: str) -> bool:
@@ -49,7 +49,7 @@ def parse_range(header: str | None, size: int) -> Span | None:
     if match is None or match.group(1) == match.group(2) == "":
         return None
     first, last = match.groups()
-    if len(first) > _MOST_DIGITS or len(last) > _MOST_DIGITS:
+    if len(first) > _MAX_DIGITS or len(last) > _MAX_DIGITS:
         raise Unsatisfiable
     if not first:
         return _suffix(int(last), size)

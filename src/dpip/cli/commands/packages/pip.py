@@ -79,10 +79,10 @@ def _command_name(argv: Sequence[str]) -> str:
     return next((word for word in argv if word in LOCAL | REMOTE), "")
 
 
-def run_through_node(command: Sequence[str], otherwise: str, *, safe_path: bool = False) -> int:
+def run_through_node(command: Sequence[str], fallback: str, *, safe_path: bool = False) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
 
-    For `otherwise` and errors see `environment_through_node`. If the command fails because of the
+    For `fallback` and errors see `environment_through_node`. If the command fails because of the
     node, a line with the reason is printed: pip says "no matching distribution" in any case.
     With `safe_path`, the command is `PYTHON -m …` and imports nothing from the current directory.
     """
@@ -90,7 +90,7 @@ def run_through_node(command: Sequence[str], otherwise: str, *, safe_path: bool 
 
     # pipenv asks through pip, but writes a lock file: the node looks for this mark.
     more = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if Path(command[0]).stem == "pipenv" else {}
-    with environment_through_node(command, otherwise) as environ:
+    with environment_through_node(command, fallback) as environ:
         began = time.monotonic()
         code = run(with_safe_path(*command) if safe_path else command, {**environ, **more})
     if code not in {0, 130} and environ is not os.environ:
@@ -128,10 +128,10 @@ def _check_proxy_option(command: Sequence[str]) -> None:
 
 
 @contextlib.contextmanager
-def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator[Mapping[str, str]]:
+def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[Mapping[str, str]]:
     """Yield an environment in which tools use the node, which is started if necessary.
 
-    Without a node, print a warning that ends with `otherwise` and yield the current environment;
+    Without a node, print a warning that ends with `fallback` and yield the current environment;
     but raise the error if the home has private packages, routes or other rules.
     """
     from dpip import settings
@@ -154,7 +154,7 @@ def environment_through_node(command: Sequence[str], otherwise: str) -> Iterator
         if has_rules(loaded.home) or is_guarded(loaded):
             hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
             raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
-        sys.stderr.write(f"dpip: no node ({error.message}): {otherwise}\n")
+        sys.stderr.write(f"dpip: no node ({error.message}): {fallback}\n")
         yield os.environ
         return
     is_install = tuple(command[1:3]) == ("-m", "pip") and not LOOK_AHEAD.isdisjoint(command)
