@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from koinode import NodeInterface
 
 log = logging.getLogger(__name__)
-POLL_INTERVAL = 0.2
+POLL_INTERVAL = 1.0
 REPLY_TIMEOUT = 5.0
 """Seconds to wait for a new peer to introduce itself."""
 

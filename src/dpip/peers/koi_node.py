@@ -12,7 +12,7 @@ from dpip.errors import DpipError
 from dpip.peers.commands import CommandRunner, contact_url
 from dpip.peers.news.handlers import NewsHandlers
 from dpip.peers.news.importer import NewsImporter
-from dpip.peers.news.publisher import NewsPublisher
+from dpip.peers.news.publisher import IDLE_INTERVAL, NewsPublisher
 from dpip.peers.news.quota import UnlistedNodeQuota
 from dpip.peers.news.rids import KINDS, IpnsName, PypiVerdict
 from dpip.peers.news.trust import TrustPolicy, TrustTerms, load_terms, save_terms
@@ -190,7 +190,7 @@ class KoiNode:
         while True:
             if news := await asyncio.to_thread(self._config.heads.new_heads, node.cache):
                 node.processor.accept(news)
-            await asyncio.sleep(HEAD_INTERVAL)
+            await asyncio.sleep(HEAD_INTERVAL if self._should_publish() else 2 * IDLE_INTERVAL)
 
     def _start(
         self, url: str, loop: asyncio.AbstractEventLoop

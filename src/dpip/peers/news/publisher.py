@@ -40,6 +40,8 @@ if TYPE_CHECKING:
 
 POLL_INTERVAL = 0.1
 """Seconds between checks for changes; a check is one indexed query."""
+IDLE_INTERVAL = 1.0
+"""The same while there is no peer to send news to: each wake-up costs processor time."""
 BATCH = 200
 BACKLOG_BATCH = 10
 """Projects per batch of the backlog."""
@@ -81,7 +83,7 @@ class NewsPublisher:
             began = time.monotonic()
             is_publishing = is_publishing or should_publish()
             if not is_publishing or not await asyncio.to_thread(self.step):
-                await asyncio.sleep(POLL_INTERVAL)
+                await asyncio.sleep(POLL_INTERVAL if is_publishing else IDLE_INTERVAL)
             else:
                 await asyncio.sleep(time.monotonic() - began if self.has_backlog else 0)
 
