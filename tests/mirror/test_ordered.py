@@ -48,11 +48,19 @@ def test_outage_does_not_change_the_source() -> None:
         first_file(down, has("thing", "thing-9.tar.gz"))
 
 
-def test_index_without_head_is_skipped() -> None:
+def test_index_without_head_is_not_skipped() -> None:
     unknown = Failing(NoHead("no head yet"))
-    assert first_file(unknown, has("thing", "thing-1.tar.gz")) == "thing-1.tar.gz"
     with pytest.raises(NoHead):
-        first_file(unknown)
+        first_file(unknown, has("thing", "thing-1.tar.gz"))
+
+
+def test_page_from_a_peer_does_not_replace_that_of_a_closed_index() -> None:
+    upstream = has("thing", "thing-9.tar.gz")
+    page = asyncio.run(upstream.fetch("thing"))
+    assert asyncio.run(OrderedIndexes([FakeIndex(), upstream]).filter_page("thing", page)) == page
+    for closed in (has("thing", "thing-1.tar.gz"), Failing(NoHead("no head yet"))):
+        with pytest.raises(UpstreamUnavailable):
+            asyncio.run(OrderedIndexes([closed, upstream]).filter_page("thing", page))
 
 
 def test_files_are_read_by_the_scheme_of_their_url() -> None:

@@ -19,7 +19,10 @@ from tests.node.nodes import node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip import settings
+from dpip.cli.commands.packages.pip import environment_through_node
 from dpip.cli.main import main
+from dpip.errors import UsageError
+from dpip.node.tools.proxy import AS_UPSTREAM
 
 pytestmark = pytest.mark.process
 
@@ -158,6 +161,52 @@ def test_closed_index_by_domain_name(
             with node(home) as follower:
                 assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
     assert ask(home, "index", "drop", DOMAIN) == []
+
+
+@pytest.mark.parametrize("has_head", [False, True])
+def test_closed_index_never_falls_back_to_upstream(
+    upstream: FixtureIndex, head: Any, tmp_path: Path, has_head: bool
+) -> None:
+    home = tmp_path / "home"
+    with node(home) as follower:
+        if has_head:
+            with node(tmp_path / "mirror") as publisher:
+                follow(home, f"{head['name']}@{publisher.url}", "--only")
+        else:
+            run(home, "index", "use", "--only", f"{head['name']}@http://127.0.0.1:9")
+        # Until its restart, the node still stores upstream's pages.
+        get(f"{follower.url}/files/{offered(f'{follower.simple}demo/')[2].sha256}/{NEW.filename}")
+    with node(home) as follower:
+        for name in ("demo", "demo", "secret"):
+            with pytest.raises(urllib.error.HTTPError, match="503") as refused:
+                get(f"{follower.simple}{name}/")
+            refused.value.close()
+    assert upstream.count("/simple/secret") == 0
+
+
+def test_closed_index_holds_for_lock_tools_and_during_an_outage(head: Any, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    with node(tmp_path / "mirror") as publisher:
+        follow(home, f"{head['name']}@{publisher.url}", "--only")
+        with node(home) as follower:
+            public = json.loads(get(f"{follower.url}/upstream/"))["urls"][-1]
+            url = f"{follower.url}/upstream/{public.partition('://')[2].rstrip('/')}/demo/"
+            request = urllib.request.Request(url, headers={AS_UPSTREAM: "1"})
+            with urllib.request.urlopen(request, timeout=60) as response:
+                assert NEW.sha256.encode() not in response.read()
+            get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}")
+    with node(home, DPIP_PAGE_MAX_AGE="0") as follower:
+        assert offered(f"{follower.simple}demo/") == [OLD]
+
+
+def test_closed_index_keeps_tools_from_running_without_a_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    monkeypatch.setenv("DPIP_INDEX", f"only:{DOMAIN}")
+    command = ["pip", "install", "--proxy=http://127.0.0.1:9"]
+    with pytest.raises(UsageError, match="bypasses"), environment_through_node(command, ""):
+        pass
 
 
 def test_default_index_is_followed_until_it_is_dropped(

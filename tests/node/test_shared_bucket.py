@@ -21,6 +21,25 @@ def download(url: str, file: Archive) -> bytes:
     return get(f"{url}/files/{file.sha256}/{file.filename}")
 
 
+def test_files_come_from_upstream_while_the_bucket_is_down(tmp_path: Path) -> None:
+    demo = wheel("demo", "1.0")
+    with s3_server(tmp_path / "s3") as server, FixtureIndex() as index:
+        index.add("demo", demo)
+        bucket = server.bucket("down")
+        with node(tmp_path / "home", DPIP_ARCHIVE_URL=bucket, DPIP_INDEX_URL=index.url) as running:
+            url = f"{running.url}/files/{demo.sha256}/{demo.filename}"
+            assert download(running.url, demo) == get(url) == demo.content
+            assert index.count("/packages/") == 1
+            server.stop()
+            assert get(url) == demo.content
+            assert b"Name: demo" in get(f"{url}.metadata")
+            index.switches.status = 404
+            with pytest.raises(urllib.error.HTTPError, match="503") as failed:
+                get(url)
+            with failed.value:
+                assert b"object store" in failed.value.read()
+
+
 def test_homes_share_public_archives(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -44,9 +63,6 @@ def test_homes_share_public_archives(
             assert shared == [demo.sha256]
 
             connect(url).delete(f"{demo.sha256}/archive")
-            with pytest.raises(urllib.error.HTTPError, match="500") as lost:
-                download(second.url, demo)
-            lost.value.close()
             assert download(second.url, demo) == demo.content
         run(home, "gc", "--cache", "--grace", "0")
         run(mirror, "fsck")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
@@ -14,6 +15,7 @@ from dpip.ipfs.errors import IpfsError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
+    from pathlib import Path
 
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.cid import CID
@@ -51,6 +53,20 @@ class FollowedIndexes:
     """The last known root of each index, by its name."""
     publishers: list[MergedFiles] = field(default_factory=list)
     """The files of the indexes that `before` has merged with upstream."""
+
+    def closed_since(self) -> float:
+        """Return since when all closed indexes have been in force in this home; 0 without any.
+
+        An older page may be upstream's page of one of their projects.
+        """
+        if not self.indexes:
+            return 0.0
+        from dpip.mirror.published.indexes import Subscription
+
+        followed = map(Subscription.parse, self.settings.index)
+        return max(
+            _first_use(one.marker(self.settings.home)) if one.only else 0.0 for one in followed
+        )
 
     def before(
         self, pages: PageFetcher, files: FileFetcher, catalog: Catalog
@@ -168,6 +184,16 @@ def open_followed_indexes(
         )
         undo.pop_all()
     return FollowedIndexes(settings, indexes, blocks, gateways, peer_blocks)
+
+
+def _first_use(marker: Path) -> float:
+    with contextlib.suppress(OSError, ValueError):
+        return min(float(marker.read_text("ascii")), time.time())
+    now = time.time()
+    with contextlib.suppress(OSError):
+        marker.parent.mkdir(parents=True, exist_ok=True)
+        marker.write_text(str(now), "ascii")
+    return now
 
 
 def _root(index: PublishedIndex) -> CID | None:

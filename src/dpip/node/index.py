@@ -84,6 +84,7 @@ class Index:
         self.following = open_followed_indexes(
             settings, stored.leaves, peer_urls, remote_blocks, dial=dial
         )
+        self._closed_since = self.following.closed_since()
         self.filtered = FilteredUpstream(self.upstream, settings.home, stored.catalog)
         self.private_files = PrivateFiles(stored.catalog, stored.contents, self.is_private)
         self.private_files.add(stored.private.all_hashes())
@@ -115,6 +116,11 @@ class Index:
     def is_private(self, name: str) -> bool:
         """Return whether a normalized name is private or routed to another index."""
         return self.routes().source_of(name) != DEFAULT_SOURCE
+
+    def is_closed(self, name: str) -> bool:
+        """Return whether the stored page of a project may come from a closed index."""
+        urls = self._stored.catalog.file_urls(name).values() if self._closed_since else ()
+        return any(url.startswith("ipfs://") for url in urls)
 
     def origin(self, key: str, filename: str, *, for_reader: bool = True) -> Origin | None:
         """Return where a file comes from, by its key and name; None for private packages.
@@ -180,6 +186,7 @@ class Index:
             available=AvailableFiles(self._stored.catalog, time.time, peers),
             is_down=lambda: upstream.failure is not None,
             prepare=upstream.prepare,
+            valid_since=self._closed_since if source == DEFAULT_SOURCE else 0.0,
         )
 
     def _new_pages(

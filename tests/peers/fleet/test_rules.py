@@ -47,6 +47,9 @@ def test_addresses_of_members() -> None:
     for text in ("127.0.0.1", "::ffff:127.0.0.1", "0.0.0.0", "169.254.169.254", "8.8.8.8", "name"):
         assert not lan.is_allowed(text)
         assert not cluster.is_allowed(text)
+    cluster.interfaces = [ipaddress.IPv4Interface("169.254.1.2/16")]
+    for metadata_service in ("169.254.169.254", "fd00:ec2:0::254", "100.100.100.200"):
+        assert not cluster.is_allowed(metadata_service)
 
 
 def test_the_setting_cluster() -> None:

@@ -21,7 +21,8 @@ from dpip.node.background import fleet
 from dpip.node.compose import build
 from dpip.node.http.server import serve
 from dpip.node.lifecycle import Node
-from dpip.peers.fleet.client import CONTENT, HELLO
+from dpip.peers.fleet.client import CONTENT, HELLO, FleetClient
+from dpip.peers.fleet.members import FleetMember, Membership
 from dpip.peers.fleet.rules import proof
 from dpip.settings import Settings
 from dpip.simple.server.asgi import Scope, Send, header, send_whole
@@ -184,6 +185,61 @@ def test_a_hostile_peer_changes_nothing(
         assert len(local.index.downloaders) <= 2
 
     monkeypatch.setattr("dpip.peers.fleet.transfer.PERIOD", 0.005)
+    run(scenario)
+
+
+class Evasive(FakePeer):
+    """Claims to download everything, but has nothing when it is asked for bytes."""
+
+    async def __call__(self, scope: Scope, receive: object, send: Send) -> None:
+        self.stage = "" if header(scope, b"dpip-offset") else "fetching"
+        await super().__call__(scope, receive, send)
+
+
+class Innocent(FakePeer):
+    """Pretends that it only passes the first bytes on."""
+
+    async def __call__(self, scope: Scope, receive: object, send: Send) -> None:
+        self.stage = "fetching" if header(scope, b"dpip-offset") == "0" else "complete"
+        await super().__call__(scope, receive, send)
+
+
+@pytest.mark.parametrize("kind", [Evasive, Innocent])
+def test_a_peer_cannot_avoid_the_blame(run: Run, kind: type[FakePeer]) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.switches.etag = False
+        peer = await local.fake(kind(content=bytes(100)))
+        url = await local.node()
+        await local.install(url)
+        assert len(peer.seen) < 10
+        assert [one.failures for one in local.nodes[url].fleet.report().values()] == [1]
+
+    run(scenario)
+
+
+def test_a_page_has_a_deadline(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        await local.fake(FakePeer("complete", bytes(2**25), 1))
+        url = await local.node()
+        assert DEMO.sha256 in str(await local.get(f"{url}/simple/demo/"))
+
+    monkeypatch.setattr("dpip.peers.fleet.transfer.MIN_RATE", 0)
+    monkeypatch.setattr("dpip.peers.fleet.transfer.PAGE_TIME", 0.01)
+    run(scenario)
+
+
+def test_more_ports_do_not_escape_a_penalty(run: Run) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        client = FleetClient(1.0)
+        await client.aclose()
+        members = Membership(client, lambda _: True)
+        local.push_async_callback(members.aclose)
+        members.known = {str(port): FleetMember("10.0.0.1", port, str(port)) for port in range(9)}
+        members.known["honest"] = FleetMember("10.0.0.2", 1, "id")
+        for url, left in (("0", 9), ("1", 8), ("2", 1)):
+            members.exclude(url, 600)
+            assert len(members.usable()) == left
+
     run(scenario)
 
 

@@ -87,6 +87,8 @@ def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list
     wanted = replace(wanted, only=wanted.only or args.only)
     if not wanted.name:
         sys.stderr.write(f"warning: {wanted.domain} is not signed: its content depends on DNS\n")
+    if str(wanted) not in config.index:
+        wanted.marker(config.home).unlink(missing_ok=True)
     others = [str(s) for s in map(Subscription.parse, config.index) if not s.is_same(wanted)]
     return _save(config, [str(wanted), *others] if args.first else [*others, str(wanted)])
 

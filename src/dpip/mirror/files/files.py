@@ -6,10 +6,12 @@ import asyncio
 import contextlib
 import hashlib
 import logging
+import time
 from typing import TYPE_CHECKING
 
 from dpip.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.ipfs.archive.zips import TAIL
+from dpip.ipfs.disk.archive_store import RemoteStoreError
 from dpip.mirror.files.archive_metadata import NotAWheel, read_remote_metadata, read_wheel_metadata
 from dpip.mirror.files.content_store import StoreDamaged
 from dpip.mirror.protocols import fetcher_for
@@ -19,6 +21,7 @@ from dpip.simple.repository import (
     ArrivingFile,
     FileNotFound,
     FileNotListed,
+    FileUnreadable,
     NotStored,
     UpstreamInvalid,
     UpstreamUnavailable,
@@ -39,6 +42,10 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 MAX_CACHED = 100_000
 """Files whose size or verification is cached in memory."""
+STORE_TIMEOUT = 5.0
+"""Seconds for a remote store to respond, which leaves time to ask upstream."""
+STORE_PAUSE = 30.0
+"""Seconds after a failure of a remote store in which upstream is asked first."""
 
 
 class Files:
@@ -65,6 +72,7 @@ class Files:
         self._rebuild_archive = rebuild_archive
         self._on_use = on_use
         self._on_new_hashes = on_new_hashes
+        self._store_paused_until = 0.0
         self._sizes: dict[str, int] = {}
         self._verified: set[str] = set()
         """Keys of wheels whose metadata is verified: by the hash on their page, or by the wheel."""
@@ -131,7 +139,10 @@ class Files:
     async def open(self, key: str, filename: str) -> WholeFile | ArrivingFile:
         """Return a file, downloading it if necessary; concurrent requests share one download."""
         if (whole := self.whole(key, filename)) is not None:
-            return whole
+            with contextlib.suppress(FileNotFoundError):
+                return (
+                    whole if whole.archive.path else await self._open_remote(key, filename, whole)
+                )
         record = self._record(key, filename)
         await self._drop_damaged(key, filename)
         if (whole := self.whole(key, filename)) is not None:
@@ -150,6 +161,37 @@ class Files:
         if stored is None:
             return ArrivingFile(download.chunks(), download.size, key, download.edition)
         return self._edition(key, stored)
+
+    async def _open_remote(
+        self, key: str, filename: str, whole: WholeFile
+    ) -> WholeFile | ArrivingFile:
+        """Return a file of a remote store, or upstream's copy while the store is down.
+
+        Raises FileNotFoundError if the store has lost it.
+        """
+        is_paused = time.monotonic() < self._store_paused_until
+        if not is_paused and await self._is_readable(whole.archive):
+            return whole
+        reason, record = "the object store is unavailable", self._catalog.file(key, filename)
+        if record is not None and "://" in record.url and not self._offline:
+            with contextlib.suppress(FileNotFound, UpstreamUnavailable):
+                return await self._stream_unstored(record, reason)
+        if is_paused and await self._is_readable(whole.archive):
+            return whole
+        raise UpstreamUnavailable(
+            f"cannot read {filename}: {reason}", hint="see the node's log", retry_after=0
+        )
+
+    async def _is_readable(self, archive: StoredArchive) -> bool:
+        try:
+            async with asyncio.timeout(STORE_TIMEOUT):
+                # The last byte, because any other read fetches more than it needs.
+                await asyncio.to_thread(archive.read, max(0, archive.size - 1))
+        except (RemoteStoreError, TimeoutError) as error:
+            log.warning("the object store is unavailable: %s", error.strerror or "timed out")
+            self._store_paused_until = time.monotonic() + STORE_PAUSE
+            return False
+        return True
 
     async def _stream_unstored(self, record: FileRecord, reason: str) -> ArrivingFile:
         log.warning("%s is forwarded without storing it: %s", record.filename, reason)
@@ -280,6 +322,10 @@ class Files:
         stored = self._catalog.metadata(key)
         try:
             body = await asyncio.to_thread(read_wheel_metadata, filename, whole.archive)
+        except FileUnreadable:
+            if whole.archive.path is not None or "://" not in record().url:
+                raise
+            return stored or await self._fetch_metadata(record())
         except NotAWheel:
             # The page promises a metadata file, and installers fail if it is missing.
             sidecar = stored or (await self._fetch_sidecar(record()) if record().sidecar else None)

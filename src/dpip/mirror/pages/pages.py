@@ -63,6 +63,7 @@ class Pages:
     `available` selects the files that are listed during an outage; None lists all. While `is_down`
     is true, because another request to upstream failed, fresh pages are checked as well. `prepare`
     does what the first request needs, for which upstream must not be blamed; it never raises.
+    Pages that were last confirmed before `valid_since` are ignored, even during an outage.
     """
 
     def __init__(
@@ -79,6 +80,7 @@ class Pages:
         available: AvailableFiles | None = None,
         is_down: Callable[[], bool] = lambda: False,
         prepare: Callable[[], Awaitable[None]] | None = None,
+        valid_since: float = 0.0,
     ) -> None:
         self._upstream = upstream
         self._source = source
@@ -91,6 +93,7 @@ class Pages:
         self._available = available
         self._is_down = is_down
         self._prepare = prepare
+        self._valid_since = valid_since
         self._cache = PageCache()
         self._running: dict[str, asyncio.Task[StoredPage]] = {}
         self._tasks: set[asyncio.Task[StoredPage]] = set()
@@ -257,7 +260,7 @@ class Pages:
         record = self._catalog.page_record(name)
         if record is None or record.source != self._source:
             return None
-        return record
+        return None if record.confirmed_at < self._valid_since else record
 
     def _state(self, name: str) -> PageState:
         record = self._record_of(name)

@@ -89,6 +89,10 @@ class Subscription:
         """Return whether both have the same IPNS name or the same domain."""
         return any({self.name, self.domain} & {other.name, other.domain})
 
+    def marker(self, home: Path) -> Path:
+        """Return the file with the time at which a node first used this index as a closed one."""
+        return self.folder(home) / "closed-since"
+
     def folder(self, home: Path) -> Path:
         """Return the folder for what a home has read of the index."""
         return home / "indexes" / "followed" / self.label

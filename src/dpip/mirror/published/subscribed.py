@@ -98,7 +98,7 @@ class PublishedIndex:
         """Return the current root directory. Raises NoHead and UpstreamInvalid."""
         target = self._target()
         if target is None:
-            raise NoHead(f"no head is known for the index {self.label}")
+            raise NoHead(f"no head is known for the index {self.label}", retry_after=0)
         with _map_errors(UpstreamInvalid):
             return dag.split(target)[0]
 
@@ -271,8 +271,8 @@ class OrderedIndexes:
     """Several indexes as one PageFetcher: a project comes from the first index that has it.
 
     The order expresses trust. An unavailable index is not skipped, because an outage must not
-    change the source of a project. Only an index without any known head is: it never had the
-    project before.
+    change the source of a project. That includes an index without a known head: any name may be
+    one of its projects.
     """
 
     def __init__(self, sources: Sequence[PageFetcher]) -> None:
@@ -280,17 +280,25 @@ class OrderedIndexes:
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return the page of the first index that has the project."""
-        missing: ProjectNotFound | NoHead | None = None
+        missing: ProjectNotFound | None = None
         for source in self._sources:
             try:
                 return await source.fetch(name, known)
-            except (ProjectNotFound, NoHead) as error:
+            except ProjectNotFound as error:
                 missing = error
         raise missing or ProjectNotFound(f"there is no project {name!r}")
 
     async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
-        """Return a page filtered by the rules of the last index, which is upstream."""
-        last = self._sources[-1]
+        """Return a peer's copy of upstream's page, filtered by the rules of the last index.
+
+        Raises UpstreamUnavailable if the project may belong to an earlier index.
+        """
+        *closed, last = self._sources
+        for source in closed:
+            with contextlib.suppress(ProjectNotFound):
+                with contextlib.suppress(UpstreamInvalid):
+                    await source.fetch(name)
+                raise UpstreamUnavailable(f"{name!r} comes from a closed index")
         return await last.filter_page(name, fetched) if isinstance(last, PageFilter) else fetched
 
     def is_current(self, etag: str | None) -> bool:

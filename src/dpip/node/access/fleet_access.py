@@ -19,6 +19,9 @@ if TYPE_CHECKING:
     from dpip.node.stores import Stores
     from dpip.simple.server.asgi import Scope
 
+METADATA_SERVICES = {"169.254.169.254", "100.100.100.200", "fd00:ec2::254", "fd20:ce::254"}
+"""Where cloud providers hand out credentials."""
+
 
 class FleetAddresses:
     """The addresses that a node exchanges bytes with, in both directions.
@@ -39,7 +42,11 @@ class FleetAddresses:
             address = ipaddress.ip_address(text)
         except ValueError:
             return False
-        if "%" in text or getattr(address, "ipv4_mapped", None):
+        if (
+            "%" in text
+            or getattr(address, "ipv4_mapped", None)
+            or str(address) in METADATA_SERVICES
+        ):
             return False
         if text in self.named or any(address in network for network in self._networks):
             return True

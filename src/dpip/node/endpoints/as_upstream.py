@@ -173,7 +173,7 @@ class AsUpstream:
         serve: Application,
         read_metadata: ReadMetadata,
         is_private: Callable[[str], bool],
-        may_pass_on: Callable[[], bool],
+        may_pass_on: Callable[[str], bool],
         check_name: Callable[[str], Awaitable[object]],
     ) -> None:
         self._hosts = hosts
@@ -267,7 +267,7 @@ class AsUpstream:
 
     def _pass_on(self, scope: Scope, name: str) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""
-        if header(scope, _THROUGH_PROXY) and not self._is_private(name) and self._may_pass_on():
+        if header(scope, _THROUGH_PROXY) and not self._is_private(name) and self._may_pass_on(name):
             raise NotForPackages(f"this node has no such file of {name}")
 
     async def _with_links(self, scope: Scope, page: StoredPage) -> StoredPage:

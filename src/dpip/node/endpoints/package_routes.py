@@ -88,7 +88,9 @@ def packages(
             serve=serve_files,
             read_metadata=read_metadata,
             is_private=index.is_private,
-            may_pass_on=lambda: for_readers and is_unrestricted(),
+            may_pass_on=lambda name: (
+                for_readers and is_unrestricted() and not index.is_closed(name)
+            ),
             check_name=partial(guarding.guard.check, ""),
         )
 

@@ -86,7 +86,14 @@ class FleetClient:
         try:
             async with asyncio.timeout(seconds), request as response:
                 yield response
-        except (aiohttp.ClientError, msgspec.DecodeError, OSError, EOFError, ValueError) as error:
+        except (
+            aiohttp.ClientError,
+            msgspec.DecodeError,
+            OSError,
+            EOFError,
+            ValueError,
+            RecursionError,
+        ) as error:
             raise PeerFailed(f"{url}: {str(error) or type(error).__name__}") from None
 
 

@@ -12,6 +12,7 @@ import logging
 import random
 import secrets
 import time
+from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 MAX_MEMBERS = 256
 MAX_PER_ADDRESS = 64
+MAX_PENALTIES = 3
+"""Slow or lying members at which their whole address is left out: more ports cost nothing."""
 CHECK_INTERVAL = 60.0
 FIRST_PAUSE = 2.0
 LONGEST_PAUSE = 300.0
@@ -44,6 +47,7 @@ class FleetMember:
     failures: int = 0
     greeted_at: float = 0.0
     excluded_until: float = 0.0
+    penalized_until: float = 0.0
     files: int = 0
     size: int = 0
     """The files, and their bytes, that this member was the last to send."""
@@ -73,11 +77,15 @@ class Membership:
 
     def usable(self) -> dict[str, str]:
         """Return the IDs of the members that can be asked now, by URL."""
-        now = time.monotonic()
+        now, known = time.monotonic(), dict(self.known)
+        penalties = Counter(one.address for one in known.values() if one.penalized_until > now)
+        del penalties["127.0.0.1"]
         return {
             url: one.id
-            for url, one in list(self.known.items())
-            if one.id not in {"", self.id} and one.excluded_until <= now
+            for url, one in known.items()
+            if one.id not in {"", self.id}
+            and one.excluded_until <= now
+            and penalties[one.address] < MAX_PENALTIES
         }
 
     def report(self) -> dict[str, PeerActivity]:
@@ -135,6 +143,8 @@ class Membership:
             member.failures += 1
             self._greet(url)
         member.excluded_until = max(member.excluded_until, now + max(seconds, member.pause))
+        if seconds:
+            member.penalized_until = member.excluded_until
 
     def update(self, discovered: Collection[tuple[str, int]]) -> None:
         """Greet new candidates and those that are due; forget nodes that are gone."""

@@ -18,6 +18,7 @@ import asyncio
 import contextlib
 import logging
 import time
+from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -48,6 +49,10 @@ MAX_SKIPPED = 6
 """Slow or lying peers after which a transfer gives up."""
 MAX_CHOICES = 40
 MAX_STALLS = 2
+MAX_BROKEN_OFFERS = 10
+"""Offers that peers withdraw, or fail to serve, after which a transfer gives up."""
+PAGE_TIME = 4.0
+"""Time for a page, as a multiple of the time for a response. Its client gets nothing meanwhile."""
 MAX_SAMPLE_DELAY = 10
 """Slow periods after which even the last node in the order takes a sample."""
 SLOW_PENALTY = 30.0
@@ -84,6 +89,8 @@ class FleetTransfer:
         self._senders: set[tuple[str, Stage]] = set()
         self._written = 0
         self._stalls = 0
+        self._broken_offers: Counter[str] = Counter()
+        self._source: PeerHolding | None = None
         self._upstream_rate: float | None = None
         self.received = 0
         """Bytes from peers, including wrong ones."""
@@ -94,9 +101,24 @@ class FleetTransfer:
 
     async def run(self) -> bool:
         """Return True once the content is verified, False if the caller has to ask upstream."""
+        is_page = self._wanted.upstream is None
+        try:
+            async with asyncio.timeout(PAGE_TIME * self._client.patience if is_page else None):
+                if await self._try_sources():
+                    return True
+        except TimeoutError:
+            if (last := self._source) is not None:
+                self._skip(
+                    last.url, 0 if last.stage is Stage.FOLLOWING else SLOW_PENALTY, "too slow"
+                )
+        self._discard()
+        self._content.stage = Stage.FETCHING
+        return False
+
+    async def _try_sources(self) -> bool:
         use_tree = True
         for _ in range(MAX_CHOICES):
-            source = await self._choose(use_tree=use_tree)
+            source = self._source = await self._choose(use_tree=use_tree)
             if source is None and not self._written:
                 break
             if source is None:
@@ -111,12 +133,12 @@ class FleetTransfer:
                     self._members.count_file(source.url, self.from_peers)
                 return True
             self._reject(source)
-        self._discard()
-        self._content.stage = Stage.FETCHING
         return False
 
     def _candidates(self) -> dict[str, str]:
         if max(len(self._skipped), self.mismatches) >= MAX_SKIPPED:
+            return {}
+        if self._broken_offers.total() >= MAX_BROKEN_OFFERS:
             return {}
         return {url: id_ for url, id_ in self._members.usable().items() if url not in self._skipped}
 
@@ -168,7 +190,7 @@ class FleetTransfer:
             if source.stage is Stage.COMPLETE and self._written >= source.available:
                 return True
             if source.stage is Stage.FOLLOWING and not is_before:
-                return False
+                break
             if (elapsed := time.monotonic() - since) < self._period:
                 continue
             rate = (self._progress(source) - mark) / elapsed
@@ -181,6 +203,9 @@ class FleetTransfer:
                 if source.stage is Stage.FOLLOWING or await self._has_better(source):
                     return False
             since, mark = time.monotonic(), max(mark, self._progress(source))
+        self._broken_offers[source.url] += 1
+        if self._broken_offers[source.url] > 1:
+            self._skip(source.url, SLOW_PENALTY, "it does not send what it offers")
         return False
 
     def _only_waits(self, source: PeerHolding) -> bool:
@@ -223,6 +248,10 @@ class FleetTransfer:
             self._discard()
             self._skip(source.url, LIE_PENALTY, "too many bytes")
             raise PeerFailed(f"{source.url}: more than {self._wanted.limit} bytes")
+        if self._only_waits(source):
+            # Accepting them would let a liar blame its own source again and again.
+            self._skip(source.url, LIE_PENALTY, "unverified bytes")
+            raise PeerFailed(f"{source.url}: unverified bytes were not requested")
         self._senders.add((source.url, source.stage))
         self.from_peers += len(data)
         self._append(data)

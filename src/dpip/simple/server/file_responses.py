@@ -24,6 +24,7 @@ from dpip.simple.server.conditions import (
     is_range_valid,
     parse_range,
 )
+from dpip.simple.server.page_responses import ONLY_STORED
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -56,7 +57,12 @@ class FileResponses:
         if filename.endswith(METADATA_SUFFIX):
             await self._metadata(scope, send, key, filename.removesuffix(METADATA_SUFFIX))
             return
-        found = self._files.whole(key, filename) or await self._files.open(key, filename)
+        whole = self._files.whole(key, filename)
+        is_remote = whole is not None and whole.archive.path is None
+        if is_remote and ONLY_STORED not in (header(scope, b"cache-control") or ""):
+            # The store may be down; `open` then looks for another source.
+            whole = None
+        found = whole or await self._files.open(key, filename)
         if isinstance(found, WholeFile):
             await _send_whole_file(scope, send, found, key)
         else:

@@ -147,11 +147,13 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
         url = control.ensure_running(loaded).url
         found = control.indexes(loaded.home, url)
     except DpipError as error:
+        from dpip.mirror.published.indexes import ONLY
         from dpip.node.routes import has_rules, is_guarded
 
         if isinstance(error, PortTaken):
             raise
-        if has_rules(loaded.home) or is_guarded(loaded):
+        has_closed_index = any(text.startswith(ONLY) for text in loaded.index)
+        if has_closed_index or has_rules(loaded.home) or is_guarded(loaded):
             hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
             raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
         sys.stderr.write(f"dpip: no node ({error.message}): {fallback}\n")
