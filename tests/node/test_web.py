@@ -13,8 +13,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 import pytest
+from packaging.metadata import parse_email
 from tests.attacks.test_private_bytes import Claim
 from tests.attacks.test_web_pages import ask
 from tests.node.nodes import NodeProcess, dpip, node
@@ -30,6 +32,7 @@ from dpip.node.web.application import MAX_STREAMS
 from dpip.node.web.display import plot_week
 from dpip.node.web.markup import to_html
 from dpip.node.web.readme import ReadmeRenderer
+from dpip.simple.archive_metadata import parse_metadata
 
 PUBLIC = release(
     "pyyaml",
@@ -38,6 +41,14 @@ PUBLIC = release(
     "Requires-Dist: idna>=3\n\nIt is **fast**.\n",
 )
 PRIVATE = release("acme-tool", "1.0", "Summary: A secret parser\nRequires-Dist: PyYAML\n")
+HOSTILE = {
+    "nested": "Content-Type: message/rfc822\n\n" * 1500,
+    "surrogate": r'Requires-Dist: a; os_name == "\ud800"',
+    "quotes": r'Requires-Dist: a; os_name == "\x22\x27"',
+    "digits": "Requires-Dist: a<2,>=" + "9" * 5000,
+    "unclosed": "Description-Content-Type: text/markdown\n\n"
+    f'<p><a href="https://a.example/{"x" * 10_000}">{"<p>x" * 300}',
+}
 
 
 @pytest.fixture(scope="module")
@@ -118,11 +129,32 @@ class TestRunningNode:
         assert "secret" not in page
         assert ">stored<" not in page
 
+    def test_no_install_command_without_a_version(
+        self, running: NodeProcess, index: FixtureIndex
+    ) -> None:
+        index.add("old", replace(release("old", "1.0"), filename="old-1.0.egg"))
+        download(running, index, "old")
+        until(lambda: "old-1.0.egg" in text(running, "/project/old/"))
+        assert "pip install" not in text(running, "/project/old/")
+
     def test_a_token_signs_in(self, running: NodeProcess) -> None:
         assert "Basic" in ask(running.url, "/sign-in", Via="proxy").headers["www-authenticate"]
         basic = "Basic " + base64.b64encode(f"__token__:{token(running)}".encode()).decode()
         assert ask(running.url, "/sign-in", Via="proxy", Authorization=basic).status == 303
         assert "acme-tool" in text(running, "/search", Via="proxy", Authorization=basic)
+
+
+@pytest.mark.process
+def test_hostile_metadata_breaks_neither_page_nor_search(tmp_path: Path) -> None:
+    with FixtureIndex() as index, node(tmp_path, "--index-url", index.url) as running:
+        for name, attack in HOSTILE.items():
+            index.add(name, release(name, "1.0", f"Summary: Harmless\n{attack}"))
+            download(running, index, name)
+        until(lambda: found(running, "harmless") == sorted(HOSTILE))
+        for name in HOSTILE:
+            page = text(running, f"/project/{name}/")
+            assert len(page) < 2**20, name
+            assert "Harmless" in page, name
 
 
 @pytest.mark.process
@@ -205,6 +237,15 @@ def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
 def test_a_readme_that_takes_too_long_is_plain_text() -> None:
     html = asyncio.run(ReadmeRenderer(timeout=0).render("<b>", "text/markdown"))
     assert html == "<pre>&lt;b&gt;</pre>"
+
+
+def test_only_fields_of_core_metadata_are_parsed() -> None:
+    body = "Author: Zoë Å\nClassifier: a\nLicense: b\n c\nProject-URL: d, e\n\nCafé\n".encode()
+    unknown = b"".join(b"field-%d:\n" % number for number in range(1000))
+    with mock.patch("packaging.metadata.parse_email", wraps=parse_email) as parse:
+        assert parse_metadata(unknown + body) == parse_email(body)[0]
+    # Its time grows with the square of the number of names.
+    parse.assert_called_once_with(body)
 
 
 def test_the_history_books_growth_by_hour_and_survives_a_restart(tmp_path: Path) -> None:

@@ -30,12 +30,31 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
     from pathlib import Path
 
+    from packaging.metadata import RawMetadata
+
     from dpip.ipfs.archive.zips import Steps, T
 
 
 MAX_METADATA = 16 * 2**20
 MAX_UNPACKED, ALWAYS_UNPACKED, MAX_RATIO = 4 * 2**30, 256 * 2**20, 50
 """Source distributions expand about ten times, archive bombs a thousand times."""
+
+
+def parse_metadata(body: bytes) -> RawMetadata:
+    """Return the valid fields of METADATA or PKG-INFO, in linear time; never raises.
+
+    Only fields of core metadata reach `parse_email`. It scans all headers once for each name, and
+    follows a Content-Type into nested messages until the stack overflows.
+    """
+    from packaging.metadata import RawMetadata, parse_email
+
+    keys = {key.replace("_", "-") for key in RawMetadata.__annotations__}
+    # The keys of some repeated fields are plurals.
+    known = keys | {key.removesuffix("s") for key in keys}
+    # Latin-1 preserves every byte.
+    message = HeaderParser().parsestr(body.decode("latin-1"))
+    head = "".join(f"{name}: {text}\n" for name, text in message.items() if name.lower() in known)
+    return parse_email(f"{head}\n{message.get_payload()}".encode("latin-1"))[0]
 
 
 def wheel_metadata(filename: str, size: int, *, whole: bool = False) -> Steps[bytes]:

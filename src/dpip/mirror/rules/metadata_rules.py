@@ -14,10 +14,9 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from packaging.metadata import parse_email
-
 from dpip.errors import UsageError
 from dpip.mirror.rules.filters import python_allows
+from dpip.simple.archive_metadata import parse_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -77,7 +76,7 @@ class MetadataRules:
 
 def field_values(body: bytes) -> dict[str, list[str]]:
     """Return the values of each field of a METADATA file; never raises."""
-    raw, _ = parse_email(body)
+    raw = parse_metadata(body)
     found = {field: list(_values(raw, keys)) for field, keys in FIELDS.items()}
     # A license may also be given by a classifier, in its last part.
     found["license"] += [

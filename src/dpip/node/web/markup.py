@@ -44,7 +44,7 @@ def to_html(text: str, content_type: str) -> str:
 
 
 def _clean(html: str) -> str:
-    return nh3.clean(
+    cleaned = nh3.clean(
         html,
         tags=_TAGS,
         clean_content_tags={"object", "script", "style"},
@@ -53,6 +53,10 @@ def _clean(html: str) -> str:
         set_tag_attribute_values={"table": {"tabindex": "0"}},
         link_rel="nofollow noopener noreferrer",
     )
+    # An HTML parser repeats an unclosed link in every paragraph that follows.
+    if len(cleaned) > 2 * MAX_HTML:
+        raise ValueError("the README is too large as HTML")
+    return cleaned
 
 
 def _absolute_links(_tag: str, attribute: str, value: str) -> str | None:

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
-from packaging.metadata import parse_email
-from packaging.requirements import InvalidRequirement, Requirement
+from packaging.requirements import Requirement
 from packaging.version import Version
 
 from dpip.errors import DpipError
 from dpip.mirror.files.archive_metadata import read_pkg_info, read_wheel_metadata
 from dpip.mirror.files.provenance import stored_provenance
+from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.json_codec import decode_project
 from dpip.simple.model import version_in
 from dpip.simple.names import normalize
@@ -70,6 +70,14 @@ class ReleaseView:
     files: list[tuple[File, ArchiveRecord | None]]
     metadata: RawMetadata
     needs: list[DependencyRow]
+
+    @property
+    def requirement(self) -> str:
+        """The argument for `pip install`; empty if pip cannot request this version."""
+        try:
+            return f"{self.name}=={Version(self.version)}"
+        except ValueError:
+            return ""
 
     @property
     def readme(self) -> str:
@@ -138,7 +146,7 @@ class ReleaseReader:
             for file in files
         ]
         body = self._metadata([file for file in files if file_key(file) in keys])
-        metadata, _ = parse_email(body[:MAX_METADATA].decode(errors="replace"))
+        metadata = parse_metadata(body[:MAX_METADATA].decode(errors="replace").encode())
         needs = list(_needs(metadata))
         return ReleaseView(
             name, record.source, project, version, versions, archives, metadata, needs
@@ -185,6 +193,8 @@ def _preference(row: VersionRow) -> tuple[bool, ...]:
 
 def _needs(metadata: RawMetadata) -> Iterator[DependencyRow]:
     for line in metadata.get("requires_dist", [])[:MAX_ITEMS]:
-        with suppress(InvalidRequirement, RecursionError):
+        with suppress(ValueError, RecursionError):
             need = Requirement(line)
-            yield DependencyRow(normalize(need.name), str(need.specifier), str(need.marker or ""))
+            # An escape sequence in a marker can be a surrogate, which UTF-8 cannot encode.
+            if (marker := str(need.marker or "")).isprintable():
+                yield DependencyRow(normalize(need.name), str(need.specifier), marker)

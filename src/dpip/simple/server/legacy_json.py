@@ -8,14 +8,15 @@ under `/files/`.
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import msgspec
-from packaging.metadata import parse_email
 from packaging.version import InvalidVersion, Version
 
 from dpip.simple import json_codec
+from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
 from dpip.simple.render import file_key
@@ -100,7 +101,8 @@ class LegacyJsonApplication:
         )
         assert self._read_metadata is not None, "checked for each request"
         try:
-            raw, _ = parse_email(await self._read_metadata(file_key(found), found.filename))
+            body = await self._read_metadata(file_key(found), found.filename)
+            raw = await asyncio.to_thread(parse_metadata, body)
         except (FileNotFound, UpstreamInvalid):
             raw = {}
         yanked = all(row["yanked"] for row in files)
