@@ -46,6 +46,23 @@ def test_an_environment_without_pip() -> None:
     assert list(Path(".venv").rglob("demo-1.0.dist-info"))
 
 
+def test_resolve_follows_the_environment(tmp_path: Path) -> None:
+    python = Path(".venv/bin/python")
+    python.parent.mkdir(parents=True)
+    with FixtureIndex() as index:
+        index.add("demo", wheel("demo", "1.0"), wheel("demo", "2.0", requires_python=">=3.9.2"))
+        words = ("resolve", "demo", "-i", index.url, "--cache-dir", str(tmp_path / "cache"))
+        assert dpip(*words).stdout == "demo==2.0\n"
+        # Offline results never expire, so only the environment can invalidate them.
+        for version, pin in (("3.8.18", "demo==1.0\n"), ("3.9.2", "demo==2.0\n")):
+            python.write_text(f"#!/bin/sh\necho {version}\n")
+            python.chmod(0o755)
+            assert dpip(*words).stdout == dpip(*words, "--offline").stdout == pin
+        python.write_text("#!/bin/sh\nexit 1\n")
+        assert dpip(*words).returncode == NoEnvironment.exit_code
+        assert dpip(*words, "--python-version", "3.8").stdout == "demo==1.0\n"
+
+
 def test_a_broken_environment_is_not_skipped() -> None:
     Path(".venv/bin").mkdir(parents=True)
     Path(".venv/bin/python").symlink_to("gone")

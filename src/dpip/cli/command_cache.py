@@ -2,7 +2,7 @@
 
 A directory beside the facts store has one file for each command line, with these parts:
 
-    line    the key: arguments, relevant variables, this Python, this machine
+    line    the key: arguments, relevant variables, this Python and the user's, this machine
     plan    the output file (empty: standard output) and flags ("q": no warnings, "k": the file
             had pins, which were kept); then rows
             "text", a requirements file and its content
@@ -34,6 +34,7 @@ FILES = 4096
 _PART, _ROW, _FIELD = "\x1d", "\x1e", "\x1f"
 _NAMED = frozenset(
     {"HOME", "USERPROFILE", "VIRTUAL_ENV", "CONDA_PREFIX", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"}
+    | {"CONDA_DEFAULT_ENV"}
 )
 
 
@@ -129,7 +130,14 @@ def _line(words: "Sequence[str]") -> str | None:
     if "--" in words:
         return None
     machine = tuple(os.uname()) if hasattr(os, "uname") else (sys.platform,)
-    return _FIELD.join((__version__, sys.version, sys.prefix, *machine, *inputs))
+    return _FIELD.join((__version__, sys.version, sys.prefix, *machine, *_pythons(), *inputs))
+
+
+def _pythons() -> list[str]:
+    """Return the state of each Python that `target_environment.py` may choose."""
+    python = "Scripts/python.exe" if os.name == "nt" else "bin/python"
+    folders = (os.environ.get("VIRTUAL_ENV"), os.environ.get("CONDA_PREFIX"), ".venv")
+    return [state(os.path.join(folder, python)) for folder in folders if folder]
 
 
 def _facts_directory(words: "Sequence[str]") -> str | None:

@@ -316,6 +316,7 @@ def _builds(args: argparse.Namespace) -> BuildOptions | None:
     if not (args.build_constraint or args.config_settings or args.no_build_isolation):
         return None
     from dpip.node.tools.pip_config import environment_python
+    from dpip.node.tools.target_environment import target_python
     from dpip.resolve.metadata.isolated_build import BuildOptions
 
     limits, settings = requirements_txt.Inputs(), dict[str, str | list[str]]()
@@ -328,7 +329,9 @@ def _builds(args: argparse.Namespace) -> BuildOptions | None:
         before = settings.get(key, [])
         values = [*before, value] if isinstance(before, list) else [before, value]
         settings[key] = values if len(values) > 1 else value
-    python = str(environment_python()) if args.no_build_isolation else ""
+    python = (
+        str(target_python(os.environ) or environment_python()) if args.no_build_isolation else ""
+    )
     return BuildOptions(tuple(limits.constraints), settings, python)
 
 

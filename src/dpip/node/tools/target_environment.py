@@ -1,4 +1,4 @@
-"""The environment that pip's commands work on.
+"""The environment that pip's commands and `dpip resolve` work on.
 
 pip works on the environment in which it is installed. That is wrong for dpip when pipx or uv has
 installed it as a tool: nobody wants packages there. And the user's environment may have no pip, as
@@ -8,6 +8,7 @@ after `uv venv`; dpip's own pip then works on it, with `--python`.
 from __future__ import annotations
 
 import os
+import subprocess
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -70,6 +71,20 @@ def target_python(environ: Mapping[str, str]) -> Path | None:
         if python.is_symlink():
             raise NoEnvironment(f"the Python of the environment {folder} no longer exists")
     return None if is_tool_environment(Path(sys.prefix)) else Path(sys.executable)
+
+
+def target_version(environ: Mapping[str, str]) -> str | None:
+    """Return the version of `target_python`, or None for dpip's own. Raises NoEnvironment."""
+    python = target_python(environ)
+    if python is None or python.samefile(sys.executable):
+        return None
+    # pyvenv.cfg may be outdated or lack the patch version, and conda does not write one.
+    code = "import sys; print('%d.%d.%d' % sys.version_info[:3])"
+    try:
+        return subprocess.check_output([python, "-ISc", code], text=True, timeout=60).strip()
+    except (OSError, subprocess.SubprocessError):
+        hint = "create the environment again, or use --python-version"
+        raise NoEnvironment(f"cannot run {python}", hint=hint) from None
 
 
 def is_tool_environment(prefix: Path) -> bool:

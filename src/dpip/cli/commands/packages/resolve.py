@@ -7,6 +7,7 @@ fresh, or unchanged at upstream. A repeated command line does not even get here:
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from contextlib import closing
@@ -150,6 +151,7 @@ def run(args: argparse.Namespace) -> int:
     if args.output:
         output.check(args.output)
     args.format = args.format or _format_of(args.output)
+    args.python_version = args.python_version or _default_python(args)
     args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
     directory = Path(args.cache_dir or default_directory()).expanduser()
     now = time.time()
@@ -164,6 +166,15 @@ def run(args: argparse.Namespace) -> int:
         if held is not None and is_valid and not args.download:
             return _give(held, kept, args)
         return _resolve(args, kept)
+
+
+def _default_python(args: argparse.Namespace) -> str | None:
+    """Return the Python version of the user's environment, or None for dpip's own."""
+    from dpip.node.tools.target_environment import target_version
+
+    version = target_version(os.environ)
+    # A universal lock file must not depend on the patch version of one machine.
+    return version.rpartition(".")[0] if version and args.universal else version
 
 
 def _existing_pins(args: argparse.Namespace) -> dict[str, tuple[str, ...]]:
