@@ -39,7 +39,9 @@ _BUILD_SLOTS = threading.BoundedSemaphore(os.cpu_count() or 2)
 """A backend uses a whole processor, so more concurrent builds would not be faster."""
 
 _HOOKS = """
-import importlib, json, os, site, sys, threading, time
+import sys
+sys.path[:] = filter(None, sys.path)  # not the current directory
+import importlib, json, os, site, threading, time
 task = json.load(sys.stdin)
 def watch():
     while os.getppid() == task["parent"]:

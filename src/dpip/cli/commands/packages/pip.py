@@ -186,7 +186,7 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
         ) as environ,
         _guarded(command, loaded, url),
     ):
-        if "lock" in command and _pip_is_set_up(url):
+        if next((word for word in command if word in REMOTE), "") == "lock" and _pip_is_set_up(url):
             # pip would write the URLs of the node into the lock file.
             environ.setdefault("PIP_INDEX_URL", found["urls"][0])
         if is_install:

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
-from tests.guards.test_dependencies import KOINODE, dependencies
 from tests.programs import ROOT
+from tests.repository.test_dependencies import KOINODE, dependencies
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 pytestmark = pytest.mark.process
