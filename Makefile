@@ -74,11 +74,10 @@ unit: $(STAMP)
 	$(BIN)/python -m pytest -n auto -q
 	cd koinode && ../$(BIN)/python -m pytest -n auto -q
 
-# Tests that start processes or take long. The soak test runs alone: it measures what clients wait for.
-SOAK := tests/faults/test_soak.py
+# Tests that start processes or take long. The soak test and large networks run alone.
 test-slow: $(STAMP)
-	$(BIN)/python -m pytest -n auto -q -m "process or slow" --ignore $(SOAK)
-	$(BIN)/python -m pytest -q -m slow $(SOAK)
+	$(BIN)/python -m pytest -n auto -q -m "(process or slow) and not alone"
+	$(BIN)/python -m pytest -q -m alone
 	cd koinode && ../$(BIN)/python -m pytest -n auto -q -m slow
 
 # koinode as its users get it: installed into an empty environment, and tested without dpip or src/.

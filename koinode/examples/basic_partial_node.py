@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import signal
-import time
+from contextlib import suppress
+from queue import Empty, SimpleQueue
 
 from examples.options import Options, made, parse
 from koinode import HandlerType, KnowledgeObject, KnowledgeSource, NodeInterface
@@ -33,16 +34,19 @@ def make(options: Options) -> NodeInterface:
 
 def run(node: NodeInterface, *, pause: float = 5.0) -> None:
     """Poll until interrupted."""
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    # A queue, because an exception could interrupt the node in the middle of a write.
+    signals: SimpleQueue[int] = SimpleQueue()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda received, _: signals.put(received))
     node.start()
     try:
         while True:
             for event in node.network.poll_neighbors():
                 node.processor.handle(event=event, source=KnowledgeSource.External)
             node.processor.flush_kobj_queue()
-            time.sleep(pause)
-    except KeyboardInterrupt:
-        pass
+            with suppress(Empty):
+                signals.get(timeout=pause)
+                return
     finally:
         node.stop()
 

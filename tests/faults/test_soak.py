@@ -13,6 +13,7 @@ from tests.programs import ROOT
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.alone
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(sys.platform != "linux", reason="the run reads /proc and uses prlimit")

@@ -15,7 +15,8 @@ pytestmark = pytest.mark.process
 
 
 @pytest.mark.parametrize(
-    "count", [3, pytest.param(20, marks=[pytest.mark.slow, pytest.mark.timeout(600)])]
+    "count",
+    [3, pytest.param(20, marks=[pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(600)])],
 )
 def test_a_network(tmp_path: Path, count: int) -> None:
     first = wheel("demo", "1.0", size=100_000)

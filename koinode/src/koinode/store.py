@@ -128,8 +128,10 @@ class Store:
         try:
             if not self._connection.in_transaction:
                 self._connection.execute("BEGIN IMMEDIATE")
-        except sqlite3.Error as error:
+        except BaseException as error:
+            # Also for Ctrl-C: with the lock held, the node could not stop.
             self.end(error)
+            raise
         return self._connection
 
     def end(self, error: BaseException | None) -> None:

@@ -55,6 +55,7 @@ def test_two_laptops_need_one_setting(lab: Lab) -> None:
     until(lambda: not open_ports(first))
 
 
+@pytest.mark.alone
 def test_a_cold_fleet_takes_one_copy_although_a_node_dies(lab: Lab) -> None:
     lab.start(12, cluster=CLUSTER)
     lab.wait_for_peers()
