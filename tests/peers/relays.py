@@ -146,7 +146,7 @@ class Relays:
     def _owners(self, inodes: set[str]) -> dict[str, str]:
         """Return which node owns which of these sockets."""
         found: dict[str, str] = {}
-        for relay in self._relays.values():
+        for relay in tuple(self._relays.values()):  # another thread may add one
             if relay.pid and len(found) < len(inodes):
                 found.update((inode, relay.name) for inode in sockets(relay.pid) if inode in inodes)
         return found
@@ -183,8 +183,10 @@ async def _pour(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> N
         target.write_eof()
 
 
-def socket_inode(table: str, local: Address, remote: Address) -> str | None:
+def socket_inode(table: str, local: Address | None, remote: Address) -> str | None:
     """Return the inode of the socket between two addresses, from the kernel's table."""
+    if local is None:  # the caller has closed the connection already
+        return None
     at = table.find(f" {_spelled(local)} {_spelled(remote)} ")
     return None if at < 0 else table[at : table.find("\n", at)].split()[8]
 

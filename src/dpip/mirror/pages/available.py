@@ -52,7 +52,7 @@ class AvailableFiles:
         empty page says that there is no such release.
         """
         selected = self._cache.get_fresh(page.name, self._now())
-        if selected is None:
+        if selected is None or (selected.complete or selected).etag != page.etag:
             project = await asyncio.to_thread(decode_project, page.json)
             files = {_key(file): file for file in project.files}
             keys = await asyncio.to_thread(self._catalog.stored_keys, files)

@@ -217,7 +217,8 @@ class Pages:
             raise UpstreamUnavailable(f"the page of {name!r} is older than the stored one")
         page = await self._render_new(name, fetched, at, on_rendered)
         self._expired.discard(name)
-        self._cache.put(page, at, self.policy.max_age)
+        # Offline no page is fresh: each request selects the files that can be served.
+        self._cache.put(page, at, 0.0 if self.policy.offline else self.policy.max_age)
         return page
 
     async def mark_absent(self, name: str, at: float) -> None:
