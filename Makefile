@@ -76,7 +76,7 @@ unit: $(STAMP)
 
 # Tests that start processes or take long. The soak test and large networks run alone.
 test-slow: $(STAMP)
-	$(BIN)/python -m pytest -n auto -q -m "(process or slow) and not alone"
+	$(BIN)/python -m pytest -n auto -q -m "(process or slow) and not (alone or outside)"
 	$(BIN)/python -m pytest -q -m alone
 	cd koinode && ../$(BIN)/python -m pytest -n auto -q -m slow
 

@@ -101,7 +101,7 @@ def test_nothing_is_published_without_peers(
     somebody: list[str] = []
 
     async def life() -> None:
-        running = asyncio.create_task(teller.run(lambda: bool(somebody)))
+        running = asyncio.create_task(teller.run(lambda: bool(somebody), asyncio.Event()))
         await asyncio.sleep(0.1)
         assert heard.projects == []
         somebody.append("a peer")

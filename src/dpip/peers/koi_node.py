@@ -101,6 +101,7 @@ class KoiNode:
     ) -> None:
         self._verdicts = verdicts
         self._config = config
+        self._contacted = asyncio.Event()
         self._database = database
         self._catalog = catalog
         self._pages = pages
@@ -142,6 +143,7 @@ class KoiNode:
         if self._app is None:
             await send_error(send, NodeStarting("the node is starting"))
             return
+        self._contacted.set()
         await self._app({**scope, "root_path": ""}, receive, cast("Any", send))
 
     @contextlib.asynccontextmanager
@@ -169,7 +171,9 @@ class KoiNode:
         try:
             yield {
                 "peers: incoming news": importer.run,
-                "peers: outgoing news": lambda: publisher.run(self._should_publish),
+                "peers: outgoing news": lambda: publisher.run(
+                    self._should_publish, self._contacted
+                ),
                 "peers: commands": commands.run,
                 "peers: index heads": lambda: self._publish_heads(node),
             }

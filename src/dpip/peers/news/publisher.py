@@ -11,6 +11,7 @@ small batches in between, in at most half of the time.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -72,18 +73,23 @@ class NewsPublisher:
         self._ahead = 0
         """The last published change after `_start`."""
 
-    async def run(self, should_publish: Callable[[], bool]) -> None:
+    async def run(self, should_publish: Callable[[], bool], contacted: asyncio.Event) -> None:
         """Publish changes until cancelled, starting when `should_publish` returns True.
 
-        A node that has published before continues at once.
+        A node that has published before continues at once. `contacted` is set by the first request
+        of another node, which may ask for news right after joining.
         """
         epoch = self._catalog.epoch
         is_publishing = await asyncio.to_thread(self._database.cursor, epoch) > 0
         while True:
             began = time.monotonic()
             is_publishing = is_publishing or should_publish()
-            if not is_publishing or not await asyncio.to_thread(self.step):
-                await asyncio.sleep(POLL_INTERVAL if is_publishing else IDLE_INTERVAL)
+            if not is_publishing and not contacted.is_set():
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(IDLE_INTERVAL):
+                        await contacted.wait()
+            elif not is_publishing or not await asyncio.to_thread(self.step):
+                await asyncio.sleep(POLL_INTERVAL)
             else:
                 await asyncio.sleep(time.monotonic() - began if self.has_backlog else 0)
 
