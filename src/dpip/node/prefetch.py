@@ -79,11 +79,15 @@ class StoredPackages:
         stored = self._catalog.stored_keys(by_key)
         return [file for key, file in by_key.items() if key not in stored]
 
+    def is_listed(self, file: CandidateFile) -> bool:
+        """Return whether a stored page lists a file."""
+        return bool(self._catalog.listings(_key(file.url)))
+
     def wait_for_pages(self, files: Iterable[CandidateFile]) -> None:
         """Wait until the catalog lists files: a node sends a page first, and writes it later."""
         deadline = time.monotonic() + WRITE_TIMEOUT
         for file in files:
-            while time.monotonic() < deadline and not self._catalog.listings(_key(file.url)):
+            while time.monotonic() < deadline and not self.is_listed(file):
                 time.sleep(0.05)
 
     def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
@@ -163,6 +167,10 @@ class StoredWithExtraIndex(StoredPackages):
     def __init__(self, catalog: Catalog, archives: Archives, others: StoredPackages) -> None:
         super().__init__(catalog, archives)
         self._others = others
+
+    def is_listed(self, file: CandidateFile) -> bool:
+        """Return whether a stored page of any of the indexes lists a file."""
+        return self._lists(file) or self._others.is_listed(file)
 
     def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
         """Return the files that are not stored for the index that lists them."""
