@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import venv
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass, replace
@@ -75,10 +76,13 @@ class Place:
             "PIPENV_VENV_IN_PROJECT": "1",
             "PIPENV_IGNORE_VIRTUALENVS": "1",
             "PDM_CHECK_UPDATE": "0",
-            "PDM_PYTHON": sys.executable,
+            # pdm installs into the environment of this Python.
+            "PDM_PYTHON": str(self.folder / ".venv" / "bin" / "python"),
             "UV_PYTHON": sys.executable,
             **more,
         }
+        if any(Path(word).name == "pdm" for word in words):
+            venv.create(self.folder / ".venv", symlinks=True)
         done = subprocess.run(
             words, cwd=self.folder, env=environ, capture_output=True, text=True, check=False
         )
