@@ -29,6 +29,7 @@ from dpip.guard.rules import PackageBlocked
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.http.mounts import send_json
 from dpip.node.tools.pip_config import PipMissing, public_index
+from dpip.node.tools.project_indexes import location_of
 from dpip.node.tools.proxy import AS_UPSTREAM, STARTED
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
@@ -107,7 +108,7 @@ class UpstreamHosts:
 
     def project_in(self, location: str) -> str | None:
         """Return the last part of a page's location, such as "flask/"; None for other locations."""
-        root = _location(self._index.upstream.url).rstrip("/") + "/"
+        root = location_of(self._index.upstream.url).rstrip("/") + "/"
         if project_from_filename(location.rpartition("/")[2].removesuffix(METADATA_SUFFIX)):
             # Some indexes have their files beside the pages.
             return None
@@ -123,7 +124,7 @@ class UpstreamHosts:
 
     def is_other_index(self, location: str) -> bool:
         """Return whether a page belongs to another index on a host of upstream."""
-        root = unquote(_location(self._index.upstream.url)).rstrip("/")
+        root = unquote(location_of(self._index.upstream.url)).rstrip("/")
         own = f"{root}/", f"{root.rpartition('/')[0]}/pypi/"
         is_json = _JSON.fullmatch(location) is not None
         return not (self.is_public(location) or location.startswith(own if is_json else own[0]))
@@ -139,7 +140,7 @@ class UpstreamHosts:
         own = f"https://{public.files}/packages/"
         if all(url.startswith(own) and "?" not in url for url in urls.values()):
             return urls
-        paths = ((name, _PACKAGES.search(_location(url))) for name, url in urls.items())
+        paths = ((name, _PACKAGES.search(location_of(url))) for name, url in urls.items())
         return {name: f"https://{public.files}/{path[1]}" for name, path in paths if path}
 
     async def _of_files(self) -> set[str]:
@@ -261,7 +262,7 @@ class AsUpstream:
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
         found = self._catalog.files_named(name, filename, listed=self._is_private(name))
-        same = [record for record in found if unquote(_location(record.url)) == location]
+        same = [record for record in found if unquote(location_of(record.url)) == location]
         by_name = self._hosts.is_public(location) or not header(scope, _THROUGH_PROXY)
         return next(iter(same or (found if by_name or self._is_private(name) else ())), None)
 
@@ -297,15 +298,10 @@ class AsUpstream:
             if not url.startswith("http"):
                 row["url"] = own + row["url"].removeprefix("../..")
             else:
-                row["url"] = url if through_proxy else PREFIX + _location(url)
+                row["url"] = url if through_proxy else PREFIX + location_of(url)
         body = msgspec.json.encode(content)
         etag = f'"{sha256(body).hexdigest()[:24]}"'
         return StoredPage(page.name, body, etag, page.last_serial, page.stale)
-
-
-def _location(url: str) -> str:
-    """Return a URL without its scheme, its query and its fragment."""
-    return url.partition("://")[2].partition("#")[0].partition("?")[0]
 
 
 def _not_to_store(send: Send) -> Send:
