@@ -13,7 +13,6 @@ import logging
 import time
 from dataclasses import dataclass, replace
 from functools import partial
-from hashlib import blake2b
 from math import inf
 from typing import TYPE_CHECKING, Any
 
@@ -25,7 +24,7 @@ from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
 from dpip.ipfs.unixfs.dag import children, get
 from dpip.mirror.catalog.tombstones import QUARANTINED
-from dpip.simple.repository import StoredPage
+from dpip.simple.render import with_content
 from dpip.simple.routing import SupportsValidator
 from dpip.simple.server.asgi import send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX
@@ -38,7 +37,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.blockstore import Block, Blockstore, Location
     from dpip.ipfs.disk.archives import Archives
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.repository import PageSource
+    from dpip.simple.repository import PageSource, StoredPage
     from dpip.simple.server.asgi import Message, Receive, Scope, Send
 
     Application = Callable[[Scope, Receive, Send], Awaitable[None]]
@@ -172,10 +171,8 @@ class GuardedPages:
                 continue
             kept.append(file)
         _summarize(content, rules, list(withheld.values()), kept)
-        body = msgspec.json.encode(content)
-        changes = repr((page.etag, withheld, len(body))).encode()
-        etag = f'"{blake2b(changes, digest_size=12).hexdigest()}"'
-        return until, StoredPage(page.name, body, etag, page.last_serial)
+        # The result is cached, and may outlast an outage.
+        return until, replace(with_content(page, content), stale=False)
 
 
 def _summarize(

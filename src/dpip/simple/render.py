@@ -21,7 +21,7 @@ from dpip.simple import html_codec, json_codec
 from dpip.simple.repository import StoredPage
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from dpip.simple.model import File, Project
 
@@ -99,6 +99,22 @@ def encode_page(served: Project) -> StoredPage:
     json = json_codec.encode_project(served)
     etag = f'"{hashlib.blake2b(json, digest_size=12).hexdigest()}"'
     return StoredPage(served.name, json, etag, served.last_serial)
+
+
+def with_content(page: StoredPage, content: Mapping[str, object]) -> StoredPage:
+    """Return a page with other JSON content, and an ETag for that."""
+    json = msgspec.json.encode(content)
+    # This runs for each request, and most processors have instructions for SHA-256.
+    etag = f'"{hashlib.sha256(json).hexdigest()[:24]}"'
+    return StoredPage(page.name, json, etag, page.last_serial, page.stale)
+
+
+def with_links(page: StoredPage, link: Callable[[str, str], str]) -> StoredPage:
+    """Return a page with other file URLs. `link` gets the name of a file and its present URL."""
+    content = msgspec.json.decode(page.json)
+    for row in content["files"]:
+        row["url"] = link(row["filename"], row["url"])
+    return with_content(page, content)
 
 
 def compress(body: bytes) -> bytes:

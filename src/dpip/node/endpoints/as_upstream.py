@@ -18,11 +18,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote, urlsplit
-
-import msgspec
 
 from dpip.errors import DpipError
 from dpip.guard.rules import PackageBlocked
@@ -33,6 +30,7 @@ from dpip.node.tools.project_indexes import location_of
 from dpip.node.tools.proxy import AS_UPSTREAM, STARTED
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
+from dpip.simple.render import with_links
 from dpip.simple.repository import FileNotFound, ProjectNotFound, StoredPage
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.asgi import header, send_error
@@ -292,16 +290,14 @@ class AsUpstream:
                 hint="name the node as an index of its own, see docs/how-to/lock-files.md",
             )
         own = f"http://{header(scope, b'host')}" if through_proxy else ""
-        content = msgspec.json.decode(page.json)
-        for row in content["files"]:
-            url = urls.get(row["filename"], "")
+
+        def link(filename: str, served: str) -> str:
+            url = urls.get(filename, "")
             if not url.startswith("http"):
-                row["url"] = own + row["url"].removeprefix("../..")
-            else:
-                row["url"] = url if through_proxy else PREFIX + location_of(url)
-        body = msgspec.json.encode(content)
-        etag = f'"{sha256(body).hexdigest()[:24]}"'
-        return StoredPage(page.name, body, etag, page.last_serial, page.stale)
+                return own + served.removeprefix("../..")
+            return url if through_proxy else PREFIX + location_of(url)
+
+        return with_links(page, link)
 
 
 def _not_to_store(send: Send) -> Send:

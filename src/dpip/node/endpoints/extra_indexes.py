@@ -17,7 +17,6 @@ import asyncio
 import contextlib
 import time
 from base64 import b64decode
-from hashlib import blake2b
 from posixpath import commonpath
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
@@ -42,7 +41,7 @@ from dpip.simple.client.upstream import Upstream
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
-from dpip.simple.render import render
+from dpip.simple.render import render, with_links
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
@@ -193,16 +192,8 @@ class ExtraIndex:
         """Return a page with the links that it has on the index."""
         if page.name in self._denied:
             raise NotForPackages("the index denied access")
-        return await asyncio.to_thread(self._linked, page)
-
-    def _linked(self, page: StoredPage) -> StoredPage:
-        urls = {record.filename: record.url for record in self._catalog.files(page.name)}
-        content = msgspec.json.decode(page.json)
-        for row in content["files"]:
-            row["url"] = urls.get(row["filename"], "")
-        body = msgspec.json.encode(content)
-        etag = f'"{blake2b(body, digest_size=12).hexdigest()}"'
-        return StoredPage(page.name, body, etag, page.last_serial, page.stale)
+        urls = await asyncio.to_thread(self._catalog.file_urls, page.name)
+        return await asyncio.to_thread(with_links, page, lambda name, _: urls.get(name, ""))
 
 
 class ExtraIndexes:
