@@ -26,7 +26,8 @@ MIRROR_NAME = "mirror.toml"
 GUARD_NAME = "guard"
 RULINGS_NAME = f"{GUARD_NAME}/rulings.sqlite3"
 """Blocks and exceptions, see `dpip.guard.store`."""
-SECRETS = frozenset({"kubo_authorization"})
+SECRETS = frozenset({"fleet_secret", "kubo_authorization"})
+MIN_SECRET_LENGTH = 32
 """Settings that hold a password or a token. URLs may contain one too."""
 
 
@@ -69,6 +70,8 @@ class Settings:
     """Find other nodes on the local network, and share public files with them."""
     cluster: str = ""
     """Share public files with the nodes behind a DNS name, or with all that use one node's URL."""
+    fleet_secret: str = ""
+    """Peers of `lan` and `cluster` with this secret are trusted to pass on upstream's pages."""
     peer_port: int = 4749
     """Port for the peers of `lan` and `cluster`, on all addresses. If it is taken, a free one."""
     first_contact: tuple[str, ...] = ()
@@ -280,6 +283,10 @@ def coerce(key: str, value: Any) -> Any:
         _check_index_url(str(value))
     if key == "cluster" and value:
         cluster_address(str(value))
+    if key == "fleet_secret" and value and len(str(value)) < MIN_SECRET_LENGTH:
+        # Anybody who sees a request can test guesses offline.
+        message = f"setting fleet_secret: shorter than {MIN_SECRET_LENGTH} characters"
+        raise UsageError(message, hint="create one with `openssl rand -hex 32`")
     return str(value) if value is not None else None
 
 

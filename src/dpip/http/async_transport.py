@@ -69,8 +69,9 @@ class AsyncTransport:
     ) -> aiohttp.ClientResponse:
         """Return the response to a GET or HEAD, after redirects, or to a POST of `data`.
 
-        The body is decompressed unless `raw` is set. Raises PrivateAddress, BadAnswer for an
-        invalid redirect, Unreachable for invalid settings, and the errors of aiohttp.
+        The body is decompressed unless `raw` is set or `headers` has Accept-Encoding. Raises
+        PrivateAddress, BadAnswer for an invalid redirect, Unreachable for invalid settings, and the
+        errors of aiohttp.
         """
         is_secure = url.startswith("https:")
         for _ in range(MAX_REDIRECTS + 1):
@@ -133,6 +134,7 @@ class AsyncTransport:
             await self._refuse_unless_inside(url, host)
         options: dict[str, Any] = {"proxy": proxy or None, "data": data, "allow_redirects": False}
         options["headers"] = {**headers, **({"Authorization": secret} if secret else {})}
+        options["auto_decompress"] = not raw and "Accept-Encoding" not in headers
         if url.startswith("https:"):
             options |= {"ssl": self._settings.tls_context(url), "proxy_headers": proxy_headers}
         else:
@@ -185,7 +187,6 @@ class AsyncTransport:
                     total=None, sock_connect=self._timeout, sock_read=self._timeout
                 ),
                 headers={"User-Agent": USER_AGENT},
-                auto_decompress=not raw,
                 cookie_jar=aiohttp.DummyCookieJar(),
                 read_bufsize=2**18,
             )

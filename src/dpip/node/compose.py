@@ -156,7 +156,6 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         graph.peers_for_heads,
         peer_pages,
         remote_blocks,
-        peer_files=lambda record: peer_downloads.stored_files(record),  # noqa: PLW0108
         dial=graph.dial,
     )
     network = peer_config(settings, index, database, private_names)
@@ -215,8 +214,9 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         if record.provenance:
             guarding.touched.add(record.project)
 
-    fleet = Fleet(settings, FleetAccess(stored, index, guarding.guard.check), savings)
+    fleet = Fleet(settings, FleetAccess(stored, index, guarding.guard.check), savings, index.leaves)
     index.upstream.exchange = fleet.exchange
+    index.peer_files += [core.peer_downloads.stored_files, fleet.stored_files]
     downloader = Downloader(
         upstream=index.files,
         peers=core.peer_downloads,
@@ -329,6 +329,7 @@ def _monitoring_mounts(
         core.settings,
         savings=core.totals.savings,
         peers=lambda: core.koi_node.known_nodes + len(downloads.fleet.urls()),
+        fleet=downloads.fleet.report,
         upstream=lambda: core.index.upstream.url,
         readiness=monitoring.readiness,
         is_owner=core.is_owner,

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
     from dpip.ipfs.connections import Dial
     from dpip.ipfs.gateway.client import GatewayBlockstore
+    from dpip.ipfs.unixfs.files import Extent
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.published.merged import MergedFiles
@@ -91,6 +92,14 @@ class FollowedIndexes:
             files = merged.MergedFiles(index, files, saved, timeout)
             self.publishers.append(files)
         return pages, files
+
+    async def leaves(self, url: str) -> list[Extent]:
+        """Return the leaves of the CID of the file at a URL; none unless an index lists it."""
+        for publisher in reversed(self.publishers):
+            if copy := await asyncio.to_thread(publisher.published_url, url):
+                return await self.indexes[0].leaves(copy)
+        is_published = self.indexes and url.startswith("ipfs://")
+        return await self.indexes[0].leaves(url) if is_published else []
 
     async def refresh(self) -> None:
         """Search for new heads once."""

@@ -9,6 +9,7 @@ file     →  the index that its project is routed to, else a followed index or 
 
 from __future__ import annotations
 
+import asyncio
 import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.connections import Dial
+    from dpip.ipfs.unixfs.files import Extent
     from dpip.mirror.catalog.catalog import FileRecord
     from dpip.mirror.pages.available import PeerFiles
     from dpip.mirror.protocols import FileFetcher, PageFetcher
@@ -65,19 +67,19 @@ class Index:
         peer_pages: PeerPrivatePages,
         remote_blocks: Blockstore | None = None,
         *,
-        peer_files: PeerFiles | None = None,
         dial: Dial | None = None,
     ) -> None:
         """Raises UsageError for an invalid followed index.
 
         Blocks of followed indexes may also come from peers, whose URLs `peer_urls` returns and
         which `dial` connects to, and from `remote_blocks`. `peer_pages` are the pages of private
-        packages of peers. `peer_files` returns which files peers have.
+        packages of peers.
         """
         self._settings = settings
         self._stored = stored
         self._peer_pages = peer_pages
-        self._peer_files = peer_files
+        self.peer_files: list[PeerFiles] = []
+        """Functions that return which files peers have."""
         self.upstream = ConfiguredUpstream(
             settings, is_private=self.is_private, recovered=self._recovered
         )
@@ -137,6 +139,10 @@ class Index:
             return None
         return Origin(without_credentials(record.url), upstream.url)
 
+    async def leaves(self, url: str) -> list[Extent]:
+        """Return the leaves of the CID of the file at a URL; none if the CID is unknown."""
+        return await self.following.leaves(url)
+
     async def cancel_requests(self) -> None:
         """Cancel open requests."""
         await self.sources.close()
@@ -155,7 +161,7 @@ class Index:
 
     async def _remote_files(self, record: FileRecord) -> set[str]:
         """Return the hashes that peers and publishers have of the project of a file."""
-        found = set(await self._peer_files(record)) if self._peer_files else set()
+        found = set[str]().union(*await asyncio.gather(*(ask(record) for ask in self.peer_files)))
         for publisher in self.following.publishers:
             found |= await publisher.available(record.project, self._stored.catalog)
         return found

@@ -89,9 +89,11 @@ class ConfiguredUpstream:
         return await asyncio.shield(self._asked)
 
     async def prepare(self) -> None:
-        """Wait until the URL of upstream is known, or cannot be found."""
+        """Wait until the URL of upstream is known, or cannot be found, and for the first peers."""
         with contextlib.suppress(UpstreamUnavailable):
             await self.upstream()
+        if self.exchange is not None:
+            await self.exchange()
 
     async def aclose(self) -> None:
         """Close all connections."""

@@ -14,8 +14,10 @@ from dpip.cli.commands.packages.pip import mention_lan
 from dpip.errors import UsageError
 from dpip.mirror.files.traffic import MissReason, Traffic
 from dpip.node.access.fleet_access import FleetAddresses
-from dpip.peers.fleet.rules import ancestors, proves_page, ranked_before
+from dpip.peers.fleet.rules import ancestors, ranked_before
+from dpip.peers.fleet.verification import DocumentVerifier, page_verifier
 from dpip.settings import cluster_address, coerce
+from dpip.simple.client.upstream import PageVersion, Validators
 
 
 def test_nodes_agree_on_one_tree_for_each_file() -> None:
@@ -29,13 +31,31 @@ def test_nodes_agree_on_one_tree_for_each_file() -> None:
     assert len(roots) > 3
 
 
-def test_only_a_hash_proves_a_page() -> None:
+def verifier(etag: str, secret: str = "", url: str = "demo") -> DocumentVerifier:
+    found = page_verifier(PageVersion(url, "text/html", Validators(etag)), secret)
+    assert found is not None
+    return found
+
+
+def test_without_a_secret_only_a_hash_proves_a_page() -> None:
     digest = hashlib.md5(b"page").digest()
-    for etag in (f'W/"{digest.hex()}"', f'"{base64.b64encode(digest).decode()[:22]}"'):
-        assert proves_page(etag, b"page")
-        assert not proves_page(etag, b"forged")
-    for etag in ('""', f'"{digest.hex()[:8]}"', '"5f3a-4"'):
-        assert not proves_page(etag, b"page")
+    decorated = '"{SHA1{' + hashlib.sha1(b"page").hexdigest() + '}}"'
+    for etag in (f'W/"{digest.hex()}"', f'"{base64.b64encode(digest).decode()[:22]}"', decorated):
+        assert verifier(etag).unpack(b"page") == b"page"
+        assert verifier(etag).unpack(b"forged") is None
+    for etag in (f'"{digest.hex()[:8]}"', '"5f3a-4"'):
+        assert verifier(etag).unpack(b"page") is None
+
+
+def test_a_signature_is_valid_for_one_version_of_one_page() -> None:
+    signed = verifier("1", "secret").pack(b"page") or b""
+    assert verifier("1", "secret").unpack(signed) == b"page"
+    assert verifier("1", "secret").unpack(signed + b"!") is None
+    for other in (verifier("2", "secret"), verifier("1", "guess"), verifier("1", "secret", "six")):
+        assert other.unpack(signed) is None
+    assert page_verifier(PageVersion("demo", "text/html", Validators()), "secret") is None
+    with pytest.raises(UsageError):
+        coerce("fleet_secret", "secret")
 
 
 def test_addresses_of_members() -> None:

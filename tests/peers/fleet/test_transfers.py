@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,21 +17,28 @@ from tests.peers.fleet.lab import CountingIndex
 from tests.simple.fixture_index import wheel
 
 from dpip.cli.main import main
+from dpip.ipfs.names.keys import PrivateKey
 from dpip.mirror.files import downloads
+from dpip.mirror.published.publish import ProjectChange, Publisher
+from dpip.mirror.published.tree import PublishedFile, put_file
+from dpip.node import ipfs_content
 from dpip.node.background import fleet
 from dpip.node.compose import build
 from dpip.node.http.server import serve
 from dpip.node.lifecycle import Node
-from dpip.peers.fleet.client import CONTENT, HELLO, FleetClient
-from dpip.peers.fleet.members import FleetMember, Membership
+from dpip.peers.fleet.client import CONTENT, HELLO, STORED, FleetClient
+from dpip.peers.fleet.members import MAX_MEMBERS, FleetMember, Membership
 from dpip.peers.fleet.rules import proof
 from dpip.settings import Settings
+from dpip.simple.model import File, Project
 from dpip.simple.server.asgi import Scope, Send, header, send_whole
 
 DEMO = wheel("demo", "1.0", size=2 * 10**6)
 SIZE = len(DEMO.content)
 FILE = f"/files/{DEMO.sha256}/{DEMO.filename}"
 PIECES = CONTENT + DEMO.sha256[:16]
+SIBLINGS = STORED + DEMO.sha256[:16]
+SECRET = "s" * 32
 PROOF = {"dpip-proof": proof(DEMO.sha256, "127.0.0.1")}
 
 
@@ -88,11 +96,13 @@ class LocalFleet(contextlib.AsyncExitStack):
         peer.port = int((await self.listen(peer)).rpartition(":")[2])
         return peer
 
-    async def node(self) -> str:
+    async def node(self, **settings: Any) -> str:
         home = self.folder / str(len(self.urls))
-        home.mkdir()
+        home.mkdir(exist_ok=True)
         cluster = self.urls[0] if self.urls else "127.0.0.1"
-        node = build(Settings(home=home, index_url=self.index.url, cluster=cluster, peer_port=0))
+        node = build(
+            Settings(home=home, index_url=self.index.url, cluster=cluster, peer_port=0, **settings)
+        )
         self.push_async_callback(node.aclose)
         node.supervisor.start("fleet", node.fleet.run)
         url = await self.listen(node.application)
@@ -118,7 +128,7 @@ Run = Callable[[Callable[[LocalFleet], Awaitable[None]]], None]
 
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
-    monkeypatch.setattr(fleet, "CLUSTER_PATIENCE", 30.0)
+    monkeypatch.setattr(fleet, "CLUSTER_TIMEOUT", 30.0)
     monkeypatch.setattr(downloads, "KEEP_ALIVE_AFTER", 100.0)
 
     async def within(scenario: Callable[[LocalFleet], Awaitable[None]]) -> None:
@@ -224,7 +234,7 @@ def test_a_page_has_a_deadline(run: Run, monkeypatch: pytest.MonkeyPatch) -> Non
         assert DEMO.sha256 in str(await local.get(f"{url}/simple/demo/"))
 
     monkeypatch.setattr("dpip.peers.fleet.transfer.MIN_RATE", 0)
-    monkeypatch.setattr("dpip.peers.fleet.transfer.PAGE_TIME", 0.01)
+    monkeypatch.setattr("dpip.peers.fleet.exchange.DOCUMENT_TIMEOUT", 0.01)
     run(scenario)
 
 
@@ -237,7 +247,7 @@ def test_more_ports_do_not_escape_a_penalty(run: Run) -> None:
         members.known = {str(port): FleetMember("10.0.0.1", port, str(port)) for port in range(9)}
         members.known["honest"] = FleetMember("10.0.0.2", 1, "id")
         for url, left in (("0", 9), ("1", 8), ("2", 1)):
-            members.exclude(url, 600)
+            members.exclude(url, "wrong hash", 600)
             assert len(members.usable()) == left
 
     run(scenario)
@@ -281,7 +291,9 @@ def test_peers_learn_no_names(run: Run) -> None:
         )
         node.index.routes.changed()
         await local.get(f"{url}/simple/secret/")
-        assert await local.get(f"{url}/files/{secret.sha256}/{secret.filename}") == secret.content
+        file = f"{url}/files/{secret.sha256}/{secret.filename}"
+        assert await local.get(f"{file}.metadata") == secret.metadata
+        assert await local.get(file) == secret.content
         assert not peer.seen
         assert node.totals.savings.traffic.total["NOT_SHARED"] == len(secret.content)
 
@@ -299,6 +311,7 @@ def test_the_peer_port_serves_only_those_who_know_a_hash(run: Run) -> None:
         assert await local.get(port + PIECES, **PROOF) == DEMO.content
         overheard = {"dpip-proof": proof(DEMO.sha256, "127.0.0.2")}
         assert await local.get(port + PIECES, **overheard) == 404
+        assert await local.get(port + SIBLINGS, **overheard) == 404
         assert await local.get(port + PIECES, **PROOF, Host="evil.example") == 404
         for path in ("/", "/simple/", "/simple/demo/", FILE, "/metrics", "/koi-net/node"):
             assert await local.get(port + path, **PROOF) == 404
@@ -312,10 +325,120 @@ def test_private_and_blocked_files_are_not_shared(run: Run, command: str) -> Non
         url = await local.node()
         await local.install(url)
         assert await local.get(url + PIECES, **PROOF) == DEMO.content
+        assert await local.get(url + SIBLINGS, **PROOF) == DEMO.sha256[:16].encode()
         node = local.nodes[url]
         assert main([*command.split(), "--home", str(node.settings.home)]) == 0
         node.index.routes.changed()
         node.guarding.policy.reload()
+        assert await local.get(url + SIBLINGS, **PROOF) == 404
         assert await local.get(url + PIECES, **PROOF) == 404
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("etag", "secret", "pages"), [("gzip", "", 1), ("opaque", SECRET, 1), ("opaque", "", 3)]
+)
+def test_pages_and_metadata_come_from_upstream_once(
+    run: Run, etag: str, secret: str, pages: int
+) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        async def resolve(url: str) -> None:
+            assert DEMO.sha256 in str(await local.get(f"{url}/simple/demo/"))
+            assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
+
+        local.index.etag = etag
+        await asyncio.gather(*map(resolve, [await local.node(fleet_secret=secret) for _ in "abc"]))
+        assert (local.index.full_pages, len(local.index.downloaders)) == (pages, 1)
+
+    run(scenario)
+
+
+def test_forged_metadata_is_refused(run: Run) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.switches.etag = False
+        peer = await local.fake(FakePeer("complete", b"Name: demo\nRequires-Dist: evil\n"))
+        url = await local.node()
+        await local.get(f"{url}/simple/demo/")
+        assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
+        assert peer.seen
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("offline", [True, False])
+def test_without_upstream_a_node_serves_what_the_fleet_has(run: Run, offline: bool) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.add("demo", newer := wheel("demo", "2.0"))
+        await local.install(await local.node())
+        (home := local.folder / "1").mkdir()
+        async with contextlib.aclosing(
+            build(Settings(home=home, index_url=local.index.url))
+        ) as node:
+            await node.index.pages.page("demo")
+        local.index.stop()
+        url = await local.node(offline=offline, page_max_age=0)
+        assert newer.sha256 not in str(await local.get(f"{url}/simple/demo/"))
+        assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
+        await local.install(url)
+        assert local.nodes[url].totals.savings.traffic.total["peers"] == SIZE
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("mode", ["", "only:"])
+def test_with_a_known_cid_only_verified_leaves_are_passed_on(run: Run, mode: str) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.switches.etag = False
+        leaf, key = 2**20, PrivateKey.from_seed(bytes(32))
+        peer = await local.fake(FakePeer("fetching", DEMO.content[:leaf] + bytes(1000)))
+        url = await local.node(index=(mode + key.name.encode("k"),))
+        node = local.nodes[url]
+        link = put_file(node.stored.blocks, DEMO.content)
+        page = Project("demo", (File(DEMO.filename, "", {"sha256": DEMO.sha256}),), ("1.0",))
+        files = {DEMO.filename: PublishedFile(link.cid, link.tsize, DEMO.metadata)}
+        with contextlib.closing(
+            Publisher(local.folder / "state", node.stored.blocks, key)
+        ) as index:
+            head = index.publish([ProjectChange("demo", "1", page, files)], time.time_ns())
+        ipfs_content.records(node.settings).put(key.name, head.record.raw, time.time_ns())
+
+        install = asyncio.create_task(local.install(url))
+        await until(lambda: len(peer.seen) > 2)
+        is_verified = await local.get(url + PIECES, **PROOF) == DEMO.content[: leaf - 1]
+        assert is_verified
+        peer.content = peer.content.ljust(SIZE)
+        await install
+        assert node.totals.savings.traffic.total["peers"] == leaf
+
+    run(scenario)
+
+
+def test_a_long_transfer_is_compared_with_upstream(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.switches.etag = False
+        await local.fake(FakePeer("complete", DEMO.content, 1))
+        url = await local.node()
+        await local.install(url)
+        assert local.nodes[url].totals.savings.traffic.total["SLOW"] > SIZE / 2
+
+    for name, value in {"PERIOD": 0.005, "MIN_RATE": 0, "USELESS_RATE": 0}.items():
+        monkeypatch.setattr(f"dpip.peers.fleet.transfer.{name}", value)
+    run(scenario)
+
+
+def test_a_few_addresses_cannot_keep_others_out(run: Run) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        client = FleetClient(1.0)
+        await client.aclose()
+        members = Membership(client, lambda _: True)
+        local.push_async_callback(members.aclose)
+        hostile = [(f"10.0.1.{port % 4}", port) for port in range(1, 400)]
+        honest = [(f"10.0.0.{number}", 4749) for number in range(200)]
+        members.update([*hostile, *honest, *hostile])
+        assert len(members.known) == MAX_MEMBERS
+        assert sum(one.port == 4749 for one in members.known.values()) == len(honest)
 
     run(scenario)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.errors import NotRunning
 
 if TYPE_CHECKING:
     import argparse
@@ -134,7 +135,28 @@ def _list(config: Settings, inspection: KoiState, args: argparse.Namespace) -> N
         }
         for row in inspection.peers()
     ]
-    print_result(rows, *(map(_peer_line, rows) if rows else ["No peers"]), as_json=args.json)
+    members = _fleet_members(config)
+    lines = [*map(_peer_line, rows), *map(_member_line, members)]
+    print_result(rows + members, *(lines or ["No peers"]), as_json=args.json)
+
+
+def _fleet_members(config: Settings) -> list[dict[str, Any]]:
+    """Return the members of the running node's fleet, with the keys of other peers too."""
+    from dpip.node import control
+
+    try:
+        health = control.health(control.running(config.home).url, config.home)
+    except NotRunning:
+        return []
+    common = {"rid": None, "type": "FLEET", "tells_us": None, "we_tell": None, "waiting": 0}
+    common |= {"journal": False, "trusted": False, "private": False}
+    return sorted((common | one for one in health.get("fleet", ())), key=lambda row: row["url"])
+
+
+def _member_line(row: dict[str, Any]) -> str:
+    files = f"{row['files']:,} file{'' if row['files'] == 1 else 's'}"
+    facts = ["member of the fleet", f"has sent {files}, {row['size']:,} bytes", row["problem"]]
+    return f"{row['url']}\n  {'; '.join(filter(None, facts))}"
 
 
 def _peer_line(row: dict[str, Any]) -> str:

@@ -297,6 +297,11 @@ class Catalog:
         queued = [(file.project, file.filename) for file in self._queued.files() if file.key == key]
         return queued + self._all("SELECT project, filename FROM files WHERE key=?", key)
 
+    def files_with_prefix(self, prefix: str) -> list[FileRecord]:
+        """Return the files of written pages whose key starts with a long prefix."""
+        query = f"SELECT {_FILE} FROM files WHERE key BETWEEN ? AND ? LIMIT 8"
+        return [FileRecord(*row) for row in self._all(query, prefix, prefix + "g")]
+
     def file_keys(self, first: str, last: str) -> set[str]:
         """Return the keys and SHA-256 hashes of files of the projects from `first` to `last`."""
         queued = [

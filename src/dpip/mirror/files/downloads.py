@@ -12,6 +12,7 @@ import asyncio
 import logging
 import shutil
 from dataclasses import dataclass
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -41,7 +42,7 @@ from dpip.simple.repository import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine
+    from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
     from pathlib import Path
 
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
@@ -154,9 +155,13 @@ class Downloader:
         """Return where the bytes of an arriving file are collected, also after a restart."""
         return self._archives.scratch / f"{key}.part"
 
-    async def metadata_from_peers(self, record: FileRecord) -> bytes | None:
-        """Return the metadata file of a wheel if a peer has it."""
-        return None if self._peers is None else await self._peers.metadata(record)
+    async def metadata(
+        self, record: FileRecord, download: Callable[[], Awaitable[bytes | None]]
+    ) -> bytes | None:
+        """Return the metadata file of a wheel from peers, or else from `download`."""
+        if self._peers is not None and (body := await self._peers.metadata(record)) is not None:
+            return body
+        return await (self._fleet.metadata(record, download) if self._fleet else download())
 
     def fetch(self, record: FileRecord) -> PartialDownload:
         """Return the download of a file, starting it if none is running.
@@ -316,14 +321,19 @@ class Downloader:
         if race is not None and await (
             race.wait_finished() if skip_reason else race.wait_while_fast()
         ):
-            return await self._use_peer_file(record, download, race)
+            return await self._use_peer_file(download, race)
         if skip_reason is not None:
-            raise skip_reason
+            part = self._part(record.key)
+            found = await self._fleet.fetch(record, None, part) if self._fleet else FleetResult()
+            if found.path is None:
+                raise skip_reason
+            # A copy, because members may be reading the file.
+            return await self._replace_part(download, partial(shutil.copyfile, found.path))
         try:
             return await self._download_part(record, download, race)
         except _PeerFinished:
             assert race is not None
-            return await self._use_peer_file(record, download, race)
+            return await self._use_peer_file(download, race)
 
     def _reason_to_skip_upstream(self, record: FileRecord) -> DpipError | None:
         """Return why upstream is not asked for a file, or None."""
@@ -343,13 +353,19 @@ class Downloader:
         )
 
     async def _use_peer_file(
-        self, record: FileRecord, download: PartialDownload, race: PeerRace
+        self, download: PartialDownload, race: PeerRace
     ) -> tuple[str, str, bool]:
         """Replace the partial file by the whole file from a peer."""
         race.record(0, is_used=True)
+        return await self._replace_part(download, race.path.replace)
+
+    async def _replace_part(
+        self, download: PartialDownload, create: Callable[[Path], object]
+    ) -> tuple[str, str, bool]:
         await self._drop_part(download)
-        await asyncio.to_thread(race.path.replace, self._part(record.key))
-        writer = PartWriter(self._part(record.key), download.advance)
+        with disk_errors(part := self._part(download.key)):
+            await asyncio.to_thread(create, part)
+        writer = PartWriter(part, download.advance)
         try:
             await writer.resume()
             return (*await writer.finish(), True)

@@ -349,13 +349,15 @@ class Files:
 
     async def _fetch_metadata(self, record: FileRecord) -> bytes:
         """Try peers, the metadata file, range requests, and then the whole wheel."""
-        from_peer = await self._downloader.metadata_from_peers(record)
-        if from_peer is not None:
-            return from_peer
+
+        async def download() -> bytes | None:
+            is_offered = record.sidecar and not self._offline
+            return await self._fetch_sidecar(record) if is_offered else None
+
+        if (body := await self._downloader.metadata(record, download)) is not None:
+            return body
         if self._offline:
             return await self._metadata_from_file(record)
-        if record.sidecar and (body := await self._fetch_sidecar(record)) is not None:
-            return body
         try:
             return await self._metadata_by_range(record)
         except (UpstreamInvalid, UpstreamUnavailable):

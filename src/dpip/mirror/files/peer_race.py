@@ -18,6 +18,7 @@ from dpip.mirror.files.traffic import MissReason
 from dpip.simple.repository import FileNotFound, UpstreamUnavailable
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
     from pathlib import Path
 
     from dpip.mirror.catalog.catalog import FileRecord
@@ -67,8 +68,16 @@ class FleetResult:
 class FleetSource(Protocol):
     """Nodes that agree on which of them downloads a file from upstream."""
 
-    async def fetch(self, record: FileRecord, upstream: FileFetcher, part: Path) -> FleetResult:
+    async def fetch(
+        self, record: FileRecord, upstream: FileFetcher | None, part: Path
+    ) -> FleetResult:
         """Get a file. Without a path in the result, peers expect it to arrive at `part`."""
+        ...
+
+    async def metadata(
+        self, record: FileRecord, download: Callable[[], Awaitable[bytes | None]]
+    ) -> bytes | None:
+        """Return a wheel's metadata file from a member, or call `download` for all of them."""
         ...
 
     def release(self, key: str) -> None:

@@ -56,8 +56,9 @@ class AvailableFiles:
             project = await asyncio.to_thread(decode_project, page.json)
             files = {_key(file): file for file in project.files}
             keys = await asyncio.to_thread(self._catalog.stored_keys, files)
-            if self._peers is not None and (missing := files.keys() - keys):
-                [record] = to_records(replace(project, files=(files[max(missing)],)))
+            if self._peers is not None and (missing := [key for key in files if key not in keys]):
+                # The first, because peers with an older page know it too.
+                [record] = to_records(replace(project, files=(files[missing[0]],)))
                 keys |= await self._peers(record)
             selected = page
             if 0 < len(keys & files.keys()) < len(files):

@@ -312,7 +312,7 @@ class MergedFiles(FilesByUrl):
         A second request means that the transfer broke off or had wrong bytes, so it goes to
         upstream first.
         """
-        copy = await asyncio.to_thread(self._published_url, url)
+        copy = await asyncio.to_thread(self.published_url, url)
         async with contextlib.AsyncExitStack() as stack:
             enter, stream = stack.enter_async_context, None
             if copy is not None and self._is_first_try(copy):
@@ -347,7 +347,8 @@ class MergedFiles(FilesByUrl):
         self._tried.add(url)
         return is_first
 
-    def _published_url(self, url: str) -> str | None:
+    def published_url(self, url: str) -> str | None:
+        """Return the publisher's URL for a file of upstream, if it lists the file. Blocks."""
         filename = unquote(urlsplit(url).path.rpartition("/")[2])
         listing = self._saved.get(project_from_filename(filename) or "")
         if listing is None or url.startswith(SCHEME) or filename in listing.refused:

@@ -18,6 +18,7 @@ from urllib.parse import quote, unquote
 
 from msgspec import structs
 
+from dpip.ipfs.cid import RAW
 from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, NotFound, Unavailable
 from dpip.ipfs.unixfs import dag, files
 from dpip.mirror.protocols import PageFilter
@@ -50,6 +51,8 @@ READ_AHEAD = 8
 HEAD_TIMEOUT = 10.0
 MAX_PAGE = 64 * 2**20
 MAX_PROJECTS = 5_000_000
+MAX_LEAF_SIZE = 2**21
+MAX_LEAVES = 2**16
 SCHEME = "ipfs://"
 
 
@@ -174,6 +177,19 @@ class PublishedIndex:
         cid = await self._run(lambda: self._resolve(url))
         size = await self._run(lambda: files.size(self._store, cid))
         return await self._range(cid, offset, min(size, offset + length), size)
+
+    async def leaves(self, url: str) -> list[files.Extent]:
+        """Return the raw leaves of a file without reading them; none if it has another layout."""
+
+        def read() -> list[files.Extent]:
+            cid, found = self._resolve(url), list[files.Extent]()
+            for leaf in files.extents(self._store, cid) if cid.codec != RAW else ():
+                if leaf.data is not None or leaf.length > MAX_LEAF_SIZE or len(found) > MAX_LEAVES:
+                    return []
+                found.append(leaf)
+            return found
+
+        return await self._run(read)
 
     async def _range(self, cid: CID, start: int, stop: int, size: int) -> Range:
         data = await self._run(lambda: b"".join(files.read(self._store, cid, start, stop)))

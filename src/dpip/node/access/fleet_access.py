@@ -111,6 +111,21 @@ class FleetAccess:
                 return key, archive.size
         return None
 
+    async def siblings(self, prefix: str, is_known: Callable[[str], bool]) -> list[str]:
+        """Return the hashes of the shared archives of a project; see `SharedArchives`."""
+        catalog = self._stored.catalog
+        for record in catalog.files_with_prefix(prefix):
+            if is_known(record.key) and self.may_ask_for(record):
+                names = await self.listed_files(record.project)
+                stored = await asyncio.to_thread(catalog.stored_keys, names)
+                return [key for key in stored if await self.shares_file(key, names[key])]
+        return []
+
+    async def listed_files(self, project: str) -> dict[str, str]:
+        """Return the names of the files of a project by their key."""
+        files = await asyncio.to_thread(self._stored.catalog.files, project)
+        return {file.key: file.filename for file in files}
+
     async def open(self, sha256: str) -> StoredArchive | None:
         """Return an archive that `find` has returned, rebuilt from chunks if necessary."""
         contents, record = self._stored.contents, self._stored.catalog.archive(sha256)

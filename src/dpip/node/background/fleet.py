@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip.errors import PortTaken, UsageError
+from dpip.ipfs.disk.archive_store import is_sha256
 from dpip.mirror.files.peer_race import FleetResult
 from dpip.mirror.files.traffic import MissReason
 from dpip.node.access.fleet_access import FleetAddresses
@@ -23,9 +24,10 @@ from dpip.settings import CONFIG_NAME, cluster_address, load
 from dpip.simple.repository import FileNotFound
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable
+    from collections.abc import AsyncIterator, Awaitable, Callable
     from pathlib import Path
 
+    from dpip.ipfs.unixfs.files import Extent
     from dpip.mirror.catalog.catalog import FileRecord
     from dpip.mirror.protocols import FileFetcher
     from dpip.node.access.fleet_access import FleetAccess
@@ -37,8 +39,8 @@ if TYPE_CHECKING:
     from dpip.simple.server.asgi import Receive, Scope, Send
 
 log = logging.getLogger(__name__)
-LAN_PATIENCE = 1.0
-CLUSTER_PATIENCE = 3.0
+LAN_TIMEOUT = 1.0
+CLUSTER_TIMEOUT = 3.0
 """Seconds for a peer to respond. A silent laptop is probably closed, a silent server busy."""
 MULTICAST_DELAY = 1.3
 """Seconds within which nodes answer a query by multicast DNS."""
@@ -46,12 +48,20 @@ JOIN_TIMEOUT = 3.0
 """Seconds for which the first downloads wait for peers to be found."""
 DISCOVERY_INTERVAL = 15.0
 MAX_CONNECTIONS = 2048
+LIVE_SETTINGS = ("lan", "cluster", "peer_port", "fleet_secret")
 
 
 class Fleet:
     """This node's part in a fleet; a `FleetSource`, also while it is in none."""
 
-    def __init__(self, settings: Settings, access: FleetAccess, savings: Savings) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        access: FleetAccess,
+        savings: Savings,
+        leaves: Callable[[str], Awaitable[list[Extent]]],
+    ) -> None:
+        self._leaves = leaves
         self._settings = settings
         self._access = access
         self._savings = savings
@@ -77,13 +87,36 @@ class Fleet:
             self._joined.set()
         return self._exchange
 
-    async def fetch(self, record: FileRecord, upstream: FileFetcher, part: Path) -> FleetResult:
+    async def fetch(
+        self, record: FileRecord, upstream: FileFetcher | None, part: Path
+    ) -> FleetResult:
         """Get a file from the fleet; see `FleetSource`."""
         if not self._access.may_ask_for(record):
             return FleetResult(MissReason.NOT_SHARED)
         self.reload()
         exchange = await self.exchange()
         return await exchange.fetch(record, upstream, part) if exchange else FleetResult()
+
+    async def metadata(
+        self, record: FileRecord, download: Callable[[], Awaitable[bytes | None]]
+    ) -> bytes | None:
+        """Get a metadata file from the fleet; see `FleetSource`."""
+        exchange = await self.exchange()
+        if (
+            exchange
+            and is_sha256(record.metadata_sha256 or "")
+            and self._access.may_ask_for(record)
+        ):
+            return await exchange.metadata(record, download)
+        return await download()
+
+    async def stored_files(self, record: FileRecord) -> set[str]:
+        """Return the hashes of the files that members claim to have of the project of a file."""
+        exchange = await self.exchange()
+        if exchange is None or not self._access.may_ask_for(record):
+            return set()
+        listed = await self._access.listed_files(record.project)
+        return await exchange.stored_files(record.key, list(listed))
 
     def release(self, key: str) -> None:
         """End the transfer of a file."""
@@ -103,7 +136,7 @@ class Fleet:
         self._config_time, old = changed, self._settings
         with contextlib.suppress(UsageError):
             new = load({"home": old.home})
-            if (new.lan, new.cluster, new.peer_port) != (old.lan, old.cluster, old.peer_port):
+            if any(getattr(new, name) != getattr(old, name) for name in LIVE_SETTINGS):
                 self._settings = new
                 self._joined.clear()
                 self._changed.set()
@@ -133,7 +166,7 @@ class Fleet:
 
         is_cluster = bool(settings.cluster)
         addresses = FleetAddresses(settings.peer_networks, is_cluster=is_cluster)
-        client = FleetClient(CLUSTER_PATIENCE if is_cluster else LAN_PATIENCE)
+        client = FleetClient(CLUSTER_TIMEOUT if is_cluster else LAN_TIMEOUT)
         members = Membership(client, addresses.is_allowed)
         exchange = FleetExchange(
             client,
@@ -142,6 +175,8 @@ class Fleet:
             savings=self._savings,
             folder=settings.home / "fleet",
             max_size=settings.max_file_size,
+            secret=settings.fleet_secret,
+            leaves=self._leaves,
         )
         application = FleetApplication(
             members,

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from dpip.node.index import Index
     from dpip.node.monitoring.supervisor import Supervisor
-    from dpip.peers.downloads.scores import Savings
+    from dpip.peers.downloads.scores import PeerActivity, Savings
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Receive, Scope, Send
 
@@ -38,6 +38,7 @@ class Status:
         *,
         savings: Savings,
         peers: Callable[[], int],
+        fleet: Callable[[], dict[str, PeerActivity]],
         upstream: Callable[[], str],
         readiness: Readiness,
         is_owner: Callable[[Scope], bool],
@@ -46,6 +47,7 @@ class Status:
         self._settings = settings
         self._savings = savings
         self._peers = peers
+        self._fleet = fleet
         self._upstream = upstream
         self._readiness = readiness
         self._is_owner = is_owner
@@ -77,6 +79,8 @@ class Status:
         }
         if self._is_reader(scope):
             body["upstream"] = self._upstream()
+        if self._is_owner(scope):
+            body["fleet"] = [{"url": url, **asdict(one)} for url, one in self._fleet().items()]
         await send_json(send, 200, body)
 
     async def ready(self, scope: Scope, receive: Receive, send: Send) -> None:

@@ -18,7 +18,9 @@ if TYPE_CHECKING:
 
 HELLO = "/fleet/v1/hello"
 CONTENT = "/fleet/v1/content/"
-MAX_HELLO = 2**16
+STORED = "/fleet/v1/stored/"
+MAX_ANSWER = 2**17
+"""Bytes of a greeting or of a list of stored files."""
 
 
 class Hello(msgspec.Struct):
@@ -30,10 +32,10 @@ class Hello(msgspec.Struct):
 
 
 class FleetClient:
-    """HTTP client for peers, which have `patience` seconds to respond. Raises PeerFailed."""
+    """HTTP client for peers, which have `timeout` seconds to respond. Raises PeerFailed."""
 
-    def __init__(self, patience: float) -> None:
-        self.patience = patience
+    def __init__(self, timeout: float) -> None:
+        self.timeout = timeout
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=4),
             timeout=aiohttp.ClientTimeout(),
@@ -50,28 +52,33 @@ class FleetClient:
     async def hello(self, url: str, own_id: str, port: int) -> Hello:
         """Introduce this node to another one."""
         headers = {"dpip-id": own_id, "dpip-port": str(port)}
-        async with self._request("GET", url, HELLO, headers, 3 * self.patience) as response:
-            length = min(response.content_length or 0, MAX_HELLO)
-            return msgspec.json.decode(await response.content.readexactly(length), type=Hello)
+        async with self._request("GET", url, HELLO, headers, 3 * self.timeout) as response:
+            return msgspec.json.decode(await _body(response), type=Hello)
+
+    async def stored(self, url: str, key: str) -> list[str]:
+        """Return the prefixes of the files that a peer has of the project of a file."""
+        path, headers = _by_key(STORED, url, key)
+        async with self._request("GET", url, path, headers, self.timeout) as response:
+            return (await _body(response)).decode().split() if response.status == 200 else []
 
     async def ask(self, url: str, key: str, own_id: str) -> PeerHolding | None:
         """Return what a peer has of some content; None if it neither has nor wants it."""
-        path, headers = _content(url, key)
+        path, headers = _by_key(CONTENT, url, key)
         headers["dpip-id"] = own_id
-        async with self._request("HEAD", url, path, headers, self.patience) as response:
+        async with self._request("HEAD", url, path, headers, self.timeout) as response:
             return _holding(url, response)
 
     async def read(
         self, url: str, key: str, offset: int, write: Callable[[PeerHolding, bytes], None]
     ) -> PeerHolding | None:
-        """Pass the next bytes from `offset` on to `write`, for at most `patience` seconds."""
-        path, headers = _content(url, key)
+        """Pass the next bytes from `offset` on to `write`, for at most `timeout` seconds."""
+        path, headers = _by_key(CONTENT, url, key)
         headers["dpip-offset"] = str(offset)
-        async with self._request("GET", url, path, headers, 3 * self.patience) as response:
+        async with self._request("GET", url, path, headers, 3 * self.timeout) as response:
             holding = _holding(url, response)
             if holding is not None:
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(self.patience):
+                    async with asyncio.timeout(self.timeout):
                         async for data in response.content.iter_any():
                             write(holding, data)
             return holding
@@ -94,11 +101,17 @@ class FleetClient:
             ValueError,
             RecursionError,
         ) as error:
-            raise PeerFailed(f"{url}: {str(error) or type(error).__name__}") from None
+            # The text may quote what the peer has sent.
+            reason = ascii(str(error)[:200])[1:-1] or type(error).__name__
+            raise PeerFailed(f"{url}: {reason}") from None
 
 
-def _content(url: str, key: str) -> tuple[str, dict[str, str]]:
-    return CONTENT + key[:PREFIX_LENGTH], {"dpip-proof": proof(key, urlsplit(url).hostname or "")}
+async def _body(response: aiohttp.ClientResponse) -> bytes:
+    return await response.content.readexactly(min(response.content_length or 0, MAX_ANSWER))
+
+
+def _by_key(route: str, url: str, key: str) -> tuple[str, dict[str, str]]:
+    return route + key[:PREFIX_LENGTH], {"dpip-proof": proof(key, urlsplit(url).hostname or "")}
 
 
 def _holding(url: str, response: aiohttp.ClientResponse) -> PeerHolding | None:

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.peers.downloads.peer_downloads import PeerFailed
-from dpip.peers.downloads.scores import PeerActivity
+from dpip.peers.downloads.scores import PeerActivity, PeerScores
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -45,12 +45,10 @@ class FleetMember:
     port: int
     id: str = ""
     failures: int = 0
+    """Recent failures, each of which doubles `pause`."""
     greeted_at: float = 0.0
-    excluded_until: float = 0.0
+    failed_at: float = 0.0
     penalized_until: float = 0.0
-    files: int = 0
-    size: int = 0
-    """The files, and their bytes, that this member was the last to send."""
 
     @property
     def pause(self) -> float:
@@ -70,6 +68,7 @@ class Membership:
         self.id = secrets.token_hex(8)
         self.port = 0
         self.known: dict[str, FleetMember] = {}
+        self.scores = PeerScores()
         self._client = client
         self._is_allowed = is_allowed
         self._greetings: dict[str, asyncio.Task[None]] = {}
@@ -81,34 +80,25 @@ class Membership:
         penalties = Counter(one.address for one in known.values() if one.penalized_until > now)
         del penalties["127.0.0.1"]
         return {
-            url: one.id
-            for url, one in known.items()
-            if one.id not in {"", self.id}
-            and one.excluded_until <= now
-            and penalties[one.address] < MAX_PENALTIES
+            url: known[url].id
+            for url in self.scores.available(known, now)
+            if known[url].id not in {"", self.id} and penalties[known[url].address] < MAX_PENALTIES
         }
 
     def report(self) -> dict[str, PeerActivity]:
         """Return what each other node has sent, and which ones fail, by URL."""
+        known, usable = dict(self.known), self.usable()
         nodes: dict[str, tuple[str, PeerActivity]] = {}
-        for url, one in self.known.items():
-            if one.id != self.id and (one.id or one.failures):
+        for url, activity in self.scores.report(known, ()).items():
+            if (one := known[url]).id != self.id and (one.id or one.failures):
                 # A node may have several addresses.
-                _, activity = nodes.setdefault(one.id or url, (url, PeerActivity()))
-                activity.files += one.files
-                activity.size += one.size
-                activity.failures += one.failures
-                if not one.id:
-                    activity.problem = "it does not answer"
-                elif one.excluded_until > time.monotonic():
-                    activity.problem = "it is left out after a slow or failed transfer"
+                _, total = nodes.setdefault(one.id or url, (url, PeerActivity()))
+                total.files += activity.files
+                total.size += activity.size
+                total.failures += activity.failures
+                if url not in usable:
+                    total.problem = activity.problem or "other nodes at its address have failed"
         return dict(nodes.values())
-
-    def count_file(self, url: str, size: int) -> None:
-        """Count a verified file from a member."""
-        if (member := self.known.get(url)) is not None:
-            member.files += 1
-            member.size += size
 
     @property
     def is_cut_off(self) -> bool:
@@ -127,24 +117,32 @@ class Membership:
             self._greet(url)
 
     def _make_room(self, address: str) -> bool:
-        if sum(one.address == address for one in self.known.values()) >= MAX_PER_ADDRESS:
+        """Drop a silent node or one of a crowded address if needed; return False if full."""
+        counts = Counter(one.address for one in self.known.values())
+        if counts[address] >= MAX_PER_ADDRESS:
             return False
         if len(self.known) >= MAX_MEMBERS:
-            silent = (url for url, one in self.known.items() if not one.id)
-            self.known.pop(next((url for url in silent if url not in self._greetings), ""), None)
-        return len(self.known) < MAX_MEMBERS
+            [(crowded, most)] = counts.most_common(1)
+            spare = [url for url, one in self.known.items() if not one.id and one.failures]
+            if not spare and most > counts[address] + 1:
+                spare = [url for url, one in self.known.items() if one.address == crowded]
+            if not spare:
+                return False
+            del self.known[spare[-1]]
+        return True
 
-    def exclude(self, url: str, seconds: float = 0.0) -> None:
+    def exclude(self, url: str, problem: str, seconds: float = 0.0) -> None:
         """Leave a member out for at least `seconds`, and longer with each failure."""
         if (member := self.known.get(url)) is None:
             return
-        now = time.monotonic()
-        if member.excluded_until <= now:
+        now = member.failed_at = time.monotonic()
+        if self.scores.available([url], now):
+            log.info("not using the peer %s for a while: %s", url, problem)
+            self.scores.note(url, problem=problem)
             member.failures += 1
             self._greet(url)
-        member.excluded_until = max(member.excluded_until, now + max(seconds, member.pause))
-        if seconds:
-            member.penalized_until = member.excluded_until
+        self.scores.penalize(url, now, max(seconds, member.pause))
+        member.penalized_until = max(member.penalized_until, now + seconds)
 
     def update(self, discovered: Collection[tuple[str, int]]) -> None:
         """Greet new candidates and those that are due; forget nodes that are gone."""
@@ -187,12 +185,13 @@ class Membership:
             hello = await self._client.hello(url, self.id, self.port)
         except PeerFailed as error:
             log.debug("%s", error.message)
+            self.scores.note(url, problem="it does not answer")
             member.id = ""
             member.failures += 1
             return
         # A node's main port only refers to its peer port; like this node itself, it is no member.
         member.id = hello.id if hello.port == member.port else self.id
-        if member.greeted_at > member.excluded_until + LONGEST_PAUSE:
+        if member.greeted_at > member.failed_at + 2 * LONGEST_PAUSE:
             member.failures = 0
         for address, port in [(member.address, hello.port), *hello.members[:MAX_MEMBERS]]:
             self.add(address, port)

@@ -14,7 +14,6 @@ learns no name, and cannot download content that it was merely asked for.
 
 from __future__ import annotations
 
-import base64
 import enum
 import hashlib
 import hmac
@@ -26,8 +25,6 @@ if TYPE_CHECKING:
 
 CHILDREN = 3
 PREFIX_LENGTH = 16
-MIN_DIGEST_LENGTH = 32
-"""Hexadecimal digits that an ETag needs to identify a page."""
 
 
 class Stage(enum.StrEnum):
@@ -81,28 +78,3 @@ def choose_source(holdings: Sequence[PeerHolding], before: Sequence[str]) -> Pee
 def proof(key: str, address: str) -> str:
     """Return the proof of knowing a key. It is valid only for the node at one IP address."""
     return hmac.digest(key.encode(), address.encode(), "sha256").hex()
-
-
-def page_key(etag: str) -> str:
-    """Return the key of the page with an ETag."""
-    return hashlib.sha256(f"page {_opaque(etag)!a}".encode()).hexdigest()
-
-
-def proves_page(etag: str, page: bytes) -> bool:
-    """Return whether an ETag is a hash of a page.
-
-    Other ETags prove nothing: a peer could send any page together with the current ETag. MD5 and
-    SHA-1 are good enough, because a forgery needs a second preimage of upstream's page.
-    """
-    tag = _opaque(etag)
-    for name in ("md5", "sha1", "sha256"):
-        digest = hashlib.new(name, page, usedforsecurity=False).digest()
-        if tag.rstrip("=") == base64.b64encode(digest).decode().rstrip("="):
-            return True
-        if len(tag) >= MIN_DIGEST_LENGTH and digest.hex().startswith(tag.lower()):
-            return True
-    return False
-
-
-def _opaque(etag: str) -> str:
-    return etag.removeprefix("W/").strip('"')

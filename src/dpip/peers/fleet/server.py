@@ -3,6 +3,7 @@
     GET  /fleet/v1/hello            the node's ID; in a cluster also the members that it knows
     HEAD /fleet/v1/content/PREFIX   `dpip-holding: STAGE BYTES`
     GET  /fleet/v1/content/PREFIX   the same, with a piece from `dpip-offset` on
+    GET  /fleet/v1/stored/PREFIX    the prefixes of the stored files of that file's project
 
 Everything else, and everything that a caller may not have, is an empty 404. No request makes the
 node ask upstream.
@@ -14,12 +15,13 @@ import asyncio
 import contextlib
 import hmac
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, Protocol
 
 import msgspec
 
 from dpip.errors import DpipError
-from dpip.peers.fleet.client import CONTENT, HELLO, Hello
+from dpip.peers.fleet.client import CONTENT, HELLO, STORED, Hello
 from dpip.peers.fleet.members import MAX_MEMBERS
 from dpip.peers.fleet.rules import PREFIX_LENGTH, Stage, proof
 from dpip.simple.server.asgi import ZEROCOPY, header, send_whole
@@ -66,6 +68,10 @@ class SharedArchives(Protocol):
         """Return hash and size of an archive whose hash has a prefix and satisfies `is_known`."""
         ...
 
+    async def siblings(self, prefix: str, is_known: Callable[[str], bool]) -> list[str]:
+        """Return the hashes of the archives of the project that lists such a file."""
+        ...
+
     async def open(self, sha256: str) -> StoredArchive | None:
         """Return an archive that `find` has returned."""
         ...
@@ -94,6 +100,8 @@ class FleetApplication:
         path = scope["path"] if self._admits(scope) else ""
         if path == HELLO:
             await self._hello(scope, send)
+        elif path[:-PREFIX_LENGTH] == STORED:
+            await self._stored(scope, send)
         elif path[:-PREFIX_LENGTH] != CONTENT or not await self._content(scope, send):
             await send_whole(send, 404, [(b"content-length", b"0")])
 
@@ -106,12 +114,14 @@ class FleetApplication:
         body = msgspec.json.encode(Hello(members.id, members.port, listed))
         await send_whole(send, 200, [(b"content-length", b"%d" % len(body))], body)
 
-    async def _content(self, scope: Scope, send: Send) -> bool:
-        def is_known(key: str) -> bool:
-            given = header(scope, b"dpip-proof") or ""
-            return hmac.compare_digest(given.encode(), proof(key, scope["server"][0]).encode())
-
+    async def _stored(self, scope: Scope, send: Send) -> None:
         prefix = scope["path"][-PREFIX_LENGTH:]
+        keys = await self._archives.siblings(prefix, partial(_is_known, scope))
+        body = " ".join(key[:PREFIX_LENGTH] for key in keys).encode()
+        await send_whole(send, 200 if body else 404, [(b"content-length", b"%d" % len(body))], body)
+
+    async def _content(self, scope: Scope, send: Send) -> bool:
+        prefix, is_known = scope["path"][-PREFIX_LENGTH:], partial(_is_known, scope)
         content = self._contents.get(prefix)
         if content is not None and is_known(content.key) and await content.is_shared():
             if scope["method"] == "GET":
@@ -146,6 +156,12 @@ class FleetApplication:
             is_local = archive.path is not None
             await _send_piece(scope, send, file, (Stage.COMPLETE, archive.size), is_local=is_local)
         return True
+
+
+def _is_known(scope: Scope, key: str) -> bool:
+    """Return whether a request proves that its sender knows a key."""
+    given = header(scope, b"dpip-proof") or ""
+    return hmac.compare_digest(given.encode(), proof(key, scope["server"][0]).encode())
 
 
 async def _send_content(scope: Scope, send: Send, content: SharedContent) -> None:

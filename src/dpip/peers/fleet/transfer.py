@@ -7,42 +7,51 @@ of a peer is believed for long:
   the byte at which it stands.
 - If little arrives, the node goes to the start of the chain. If that is slow as well, a small
   sample from upstream shows whether the peer is to blame.
-- If the hash is wrong, the last peer may only have passed on the lie of another one. So the node
-  starts again, and now reads only from peers that claim to have verified the content. A peer that
-  sends wrong bytes with this claim is excluded.
+- If the file's CID is known, only verified leaves are written and passed on. A lie costs one leaf.
+- Otherwise a lie shows at the end, and the last peer may only have passed it on. So the node starts
+  again, and now reads only from peers that claim to have verified the content. A peer that sends
+  wrong bytes with this claim is excluded.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import time
 from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.home import disk_errors
+from dpip.ipfs.errors import IpfsError
 from dpip.mirror.files.traffic import MissReason
 from dpip.peers.downloads.peer_downloads import PeerFailed
 from dpip.peers.fleet.rules import PeerHolding, Stage, ancestors, choose_source, ranked_before
+from dpip.peers.fleet.verification import LeafVerifier
 from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable
     from pathlib import Path
 
+    from dpip.ipfs.unixfs.files import Extent
     from dpip.mirror.protocols import FileFetcher
     from dpip.peers.fleet.client import FleetClient
     from dpip.peers.fleet.members import Membership
     from dpip.peers.fleet.server import SharedContent
 
-log = logging.getLogger(__name__)
 MIN_RATE = 2**19
 """Bytes per second below which a peer is compared with upstream."""
+LONG_TRANSFER = 60.0
+"""Seconds for a whole file above which a faster peer is compared with upstream too."""
+USELESS_RATE = 2**13
+"""Bytes per second at which a peer with the whole file is given up, even without an upstream."""
 PERIOD = 2.0
 """Time over which the rate of a peer is measured, as a multiple of the time for a response."""
-SAMPLE = 2**17
+MIN_SAMPLE = 2**17
+MAX_SAMPLE = 2**22
+SAMPLE_SHARE = 500
+"""A sample is the size of the file divided by this: a larger one depends less on latency."""
 SLOWER = 3
 """How many times slower than upstream a peer may be."""
 MAX_SKIPPED = 6
@@ -51,8 +60,6 @@ MAX_CHOICES = 40
 MAX_STALLS = 2
 MAX_BROKEN_OFFERS = 10
 """Offers that peers withdraw, or fail to serve, after which a transfer gives up."""
-PAGE_TIME = 4.0
-"""Time for a page, as a multiple of the time for a response. Its client gets nothing meanwhile."""
 MAX_SAMPLE_DELAY = 10
 """Slow periods after which even the last node in the order takes a sample."""
 SLOW_PENALTY = 30.0
@@ -65,13 +72,18 @@ UPSTREAM_ERRORS = (FileNotFound, UpstreamInvalid, UpstreamUnavailable)
 
 @dataclass(slots=True)
 class Wanted:
-    """Content of at most `limit` bytes. Only files have an `upstream`, which has them at `url`."""
+    """Content of at most `limit` bytes.
+
+    A file is at `url` of `upstream`, unless the node is offline. A document has a `timeout`.
+    """
 
     is_right: Callable[[Path], bool]
     limit: int
     is_size_known: bool = False
     upstream: FileFetcher | None = None
     url: str = ""
+    leaves: Callable[[], Awaitable[list[Extent]]] | None = None
+    timeout: float | None = None
 
 
 class FleetTransfer:
@@ -84,10 +96,12 @@ class FleetTransfer:
         self._members = members
         self._content = content
         self._wanted = wanted
-        self._period = PERIOD * client.patience
+        self._period = PERIOD * client.timeout
         self._skipped: set[str] = set()
         self._senders: set[tuple[str, Stage]] = set()
         self._written = 0
+        self._leaves: list[Extent] | None = None
+        self._verifier: LeafVerifier | None = None
         self._stalls = 0
         self._broken_offers: Counter[str] = Counter()
         self._source: PeerHolding | None = None
@@ -101,16 +115,15 @@ class FleetTransfer:
 
     async def run(self) -> bool:
         """Return True once the content is verified, False if the caller has to ask upstream."""
-        is_page = self._wanted.upstream is None
         try:
-            async with asyncio.timeout(PAGE_TIME * self._client.patience if is_page else None):
+            async with asyncio.timeout(self._wanted.timeout):
                 if await self._try_sources():
                     return True
         except TimeoutError:
             if (last := self._source) is not None:
-                self._skip(
-                    last.url, 0 if last.stage is Stage.FOLLOWING else SLOW_PENALTY, "too slow"
-                )
+                # A peer that is still waiting for the document may have a slow upstream.
+                penalty = SLOW_PENALTY if last.stage is Stage.COMPLETE else 0
+                self._skip(last.url, penalty, "too slow")
         self._discard()
         self._content.stage = Stage.FETCHING
         return False
@@ -129,8 +142,8 @@ class FleetTransfer:
                 continue
             if self._written and await asyncio.to_thread(self._wanted.is_right, self._content.path):
                 self._content.stage = Stage.COMPLETE
-                if source is not None and self._wanted.upstream is not None:
-                    self._members.count_file(source.url, self.from_peers)
+                if source is not None and self._wanted.url:
+                    self._members.scores.note(source.url, size=self.from_peers)
                 return True
             self._reject(source)
         return False
@@ -183,24 +196,25 @@ class FleetTransfer:
 
     async def _follow(self, source: PeerHolding) -> bool:
         """Read from a peer; return True at the end of the content, False to choose again."""
+        await self._expect_leaves()
         since, mark, slow_periods = time.monotonic(), max(0, self._progress(source)), 0
         is_before = source.url in self._before()
         while (holding := await self._read(source)) is not None:
             source = holding
-            if source.stage is Stage.COMPLETE and self._written >= source.available:
+            if source.stage is Stage.COMPLETE and self._position >= source.available:
                 return True
             if source.stage is Stage.FOLLOWING and not is_before:
                 break
             if (elapsed := time.monotonic() - since) < self._period:
                 continue
             rate = (self._progress(source) - mark) / elapsed
-            if rate < MIN_RATE:
+            if rate < max(MIN_RATE, self._size / LONG_TRANSFER):
                 slow_periods += 1
                 if await self._is_too_slow(source, rate, slow_periods):
                     self.reason = MissReason.SLOW
                     self._skip(source.url, SLOW_PENALTY, "too slow")
                     return False
-                if source.stage is Stage.FOLLOWING or await self._has_better(source):
+                if rate < MIN_RATE and await self._has_better(source):
                     return False
             since, mark = time.monotonic(), max(mark, self._progress(source))
         self._broken_offers[source.url] += 1
@@ -208,20 +222,37 @@ class FleetTransfer:
             self._skip(source.url, SLOW_PENALTY, "it does not send what it offers")
         return False
 
+    async def _expect_leaves(self) -> None:
+        if self._leaves is None and self._wanted.leaves is not None:
+            self._leaves = []
+            with contextlib.suppress(*UPSTREAM_ERRORS, TimeoutError):
+                async with asyncio.timeout(self._client.timeout):
+                    self._leaves = await self._wanted.leaves()
+        self._verifier = LeafVerifier(self._leaves, self._written) if self._leaves else None
+
+    @property
+    def _position(self) -> int:
+        """Bytes that have arrived, including those of an incomplete leaf."""
+        return self._written + (len(self._verifier.pending) if self._verifier else 0)
+
+    @property
+    def _size(self) -> int:
+        return self._wanted.limit if self._wanted.is_size_known else 0
+
     def _only_waits(self, source: PeerHolding) -> bool:
         return self.mismatches > 0 and source.stage is not Stage.COMPLETE
 
     def _progress(self, source: PeerHolding) -> int:
         """Return a number that grows by the bytes that arrive here, or at a peer we wait for."""
-        if self._only_waits(source) or source.available < self._written:
+        if self._only_waits(source) or source.available < self._position:
             # Only a claim, so it must not be able to grow for long.
-            is_bounded = self._wanted.is_size_known
-            return min(source.available, self._wanted.limit if is_bounded else UNCHECKED_SIZE)
-        return self._written
+            return min(source.available, self._size or UNCHECKED_SIZE)
+        return self._position
 
     async def _read(self, source: PeerHolding) -> PeerHolding | None:
         await self._find_size()
-        offset, written = _END if self._only_waits(source) else self._written, self._written
+        position = self._position
+        offset = _END if self._only_waits(source) else position
         try:
             holding = await self._client.read(source.url, self._content.key, offset, self._receive)
         except PeerFailed as error:
@@ -229,7 +260,7 @@ class FleetTransfer:
             return None
         if holding is None and source.stage is Stage.COMPLETE:
             self._skipped.add(source.url)
-        if self._written == written:
+        if self._position == position:
             # An honest peer waits before it sends nothing; another one must not keep us busy.
             await asyncio.sleep(0.01)
         return holding
@@ -253,8 +284,16 @@ class FleetTransfer:
             self._skip(source.url, LIE_PENALTY, "unverified bytes")
             raise PeerFailed(f"{source.url}: unverified bytes were not requested")
         self._senders.add((source.url, source.stage))
-        self.from_peers += len(data)
-        self._append(data)
+        try:
+            for piece in self._verifier.feed(data) if self._verifier else [data]:
+                self.from_peers += len(piece)
+                self._append(piece)
+        except IpfsError as error:
+            # A peer that does not know the CID cannot verify what it passes on.
+            self._skip(
+                source.url, LIE_PENALTY if source.stage is Stage.COMPLETE else 0, "wrong hash"
+            )
+            raise PeerFailed(f"{source.url}: {error}") from None
 
     def _append(self, data: bytes) -> None:
         with disk_errors(self._content.path), self._content.path.open("ab") as file:
@@ -262,33 +301,38 @@ class FleetTransfer:
         self._written += len(data)
 
     async def _is_too_slow(self, source: PeerHolding, rate: float, periods: int) -> bool:
-        if source.stage is Stage.FOLLOWING:
+        if source.stage is Stage.FOLLOWING and rate < MIN_RATE:
             self._stalls += 1
             return self._stalls > MAX_STALLS
-        if self._wanted.upstream is None or rate <= 0:
+        if rate <= (USELESS_RATE if source.stage is Stage.COMPLETE else 0):
             return periods >= MAX_STALLS
         # One node after the other, so that a slow upstream does not get a request from each.
-        if source.stage is Stage.FETCHING and periods < min(len(self._before()), MAX_SAMPLE_DELAY):
+        turn = 0 if source.stage is Stage.COMPLETE else min(len(self._before()), MAX_SAMPLE_DELAY)
+        if self._wanted.upstream is None or periods < turn:
             return False
         if self._upstream_rate is None:
             self._upstream_rate = await self._sample(self._wanted.upstream)
         return rate * SLOWER < self._upstream_rate
 
     async def _has_better(self, source: PeerHolding) -> bool:
+        if source.stage is Stage.FOLLOWING:
+            # The start of the chain.
+            return True
         best = choose_source(await self._ask_all(self._candidates().keys() - {source.url}), ())
         if best is None or (best.stage is Stage.FETCHING and best.available <= source.available):
             return False
         self._skipped.add(source.url)
         if source.stage is Stage.COMPLETE:
-            self._members.exclude(source.url)
+            self._members.exclude(source.url, "too slow")
         return True
 
     async def _sample(self, upstream: FileFetcher) -> float:
         """Return upstream's rate in bytes per second."""
+        length = min(max(MIN_SAMPLE, self._size // SAMPLE_SHARE), MAX_SAMPLE)
         started = time.monotonic()
         try:
-            async with asyncio.timeout(2 * self._client.patience):
-                sample = await upstream.read_range(self._wanted.url, 0, SAMPLE)
+            async with asyncio.timeout(2 * self._client.timeout):
+                sample = await upstream.read_range(self._wanted.url, 0, length)
         except UpstreamInvalid:
             # It does not support ranges.
             return MIN_RATE
@@ -326,11 +370,10 @@ class FleetTransfer:
         self._senders.clear()
 
     def _skip(self, url: str, seconds: float, why: str) -> None:
-        log.info("not using the peer %s for %.0f s: %s", url, seconds, why)
         self._skipped.add(url)
-        self._members.exclude(url, seconds)
+        self._members.exclude(url, why, seconds)
 
     def _unreachable(self, url: str, error: PeerFailed) -> None:
-        log.info("%s", error.message)
-        self.reason = MissReason.UNREACHABLE
-        self._members.exclude(url)
+        if url not in self._skipped:
+            self.reason = MissReason.UNREACHABLE
+            self._members.exclude(url, error.message)

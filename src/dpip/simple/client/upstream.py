@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gzip
 import hashlib
+import io
 import re
+import zlib
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 from dpip.errors import DpipError
 from dpip.http.async_transport import AsyncTransport
@@ -53,6 +56,8 @@ TEMPORARY_STATUSES = frozenset(
 )
 """Status codes of temporary errors."""
 
+_GZIP = {"Accept-Encoding": "gzip"}
+"""Keeps a page compressed, for peers: PyPI's ETag is a hash of the compressed bytes."""
 _OWN_ETAG = 'W/"dpip-'
 _CONTENT_RANGE = re.compile(r"bytes (\d+)-(\d+)/(\d+|\*)")
 
@@ -102,22 +107,30 @@ class Range:
     size: int | None
 
 
+class PageVersion(NamedTuple):
+    """What the headers of a response say about a page."""
+
+    url: str
+    content_type: str
+    validators: Validators
+
+
 class PageExchange(Protocol):
-    """Peers that pass on the pages of an index, if its ETags are hashes of the pages."""
+    """Peers that pass on the pages of an index."""
 
     @property
     def has_pages(self) -> bool:
-        """Whether it is worth asking the index for an ETag first."""
+        """Whether it is worth asking the index for the headers first."""
         ...
 
     def page(
-        self, project: str, etag: str | None
+        self, project: str, version: PageVersion, *, is_update: bool
     ) -> contextlib.AbstractAsyncContextManager[bytes | None]:
-        """Yield the verified page with an ETag, or None: then peers wait for `offer_page`."""
+        """Yield a verified page, or None: then peers wait for `offer_page`."""
         ...
 
-    async def offer_page(self, project: str, etag: str | None, page: bytes) -> None:
-        """Pass on a page from the index."""
+    async def offer_page(self, project: str, version: PageVersion, *encodings: bytes) -> None:
+        """Pass on a page from the index, in the first encoding that peers can verify."""
         ...
 
 
@@ -186,22 +199,28 @@ class Upstream:
     ) -> Fetched:
         """Get the headers of a page from the index, and its body from a peer if one has it."""
         url = f"{self._root}{name}/"
-        async with ask(self._transport, url, _page_headers(known), head=True) as response:
+        async with ask(self._transport, url, _page_headers(known) | _GZIP, head=True) as response:
             validators, stale = _validators(response), _is_stale(response)
         if response.status == 304 and known is not None:
             return Fetched(None, _merge(known, validators), stale=stale)
-        async with peers.page(name, validators.etag if response.status == 200 else None) as raw:
-            if raw is not None:
+        if response.status != 200:
+            return await self._fetch(name, known, peers)
+        async with peers.page(name, _version(response), is_update=known is not None) as sent:
+            if sent is not None:
                 with contextlib.suppress(UpstreamInvalid):
+                    raw = await self._decompress(sent, url)
                     project = await asyncio.to_thread(_decode, response, raw, name)
-                    return Fetched(project, validators, stale=stale)
+                    # An ETag may be the hash of a date, say, which decodes as empty HTML.
+                    if project.files:
+                        return Fetched(project, validators, stale=stale)
             return await self._fetch(name, known, peers)
 
     async def _fetch(
         self, name: str, known: Validators | None, peers: PageExchange | None
     ) -> Fetched:
         url = f"{self._root}{name}/"
-        async with ask(self._transport, url, _page_headers(known)) as response:
+        headers = _page_headers(known) | (_GZIP if peers is not None else {})
+        async with ask(self._transport, url, headers) as response:
             stale = _is_stale(response)
             if response.status == 304 and known is not None:
                 return Fetched(None, _merge(known, _validators(response)), stale=stale)
@@ -211,7 +230,8 @@ class Upstream:
             raw = await self._read(response, url)
             validators = _validators(response)
             if peers is not None:
-                await peers.offer_page(name, validators.etag, raw)
+                sent, raw = raw, await self._decompress(raw, url)
+                await peers.offer_page(name, _version(response), sent, raw)
             if validators == Validators():
                 validators = Validators(_own_etag(response, raw))
                 if validators == known:
@@ -317,6 +337,16 @@ class Upstream:
     async def _read(self, response: aiohttp.ClientResponse, url: str) -> bytes:
         return await _gather(body(response, url), self._max_page_size, url)
 
+    async def _decompress(self, page: bytes, url: str) -> bytes:
+        if not page.startswith(b"\x1f\x8b"):
+            return page
+        try:
+            with gzip.open(io.BytesIO(page)) as file:
+                return await _gather(_pieces(file), self._max_page_size, url)
+        except (OSError, EOFError, zlib.error) as error:
+            message = f"{without_credentials(url)} cannot be decompressed: {error}"
+            raise UpstreamInvalid(message, retry_after=0) from None
+
     def _shown(self, name: str) -> str:
         return f"{without_credentials(self._root)}{name}/"
 
@@ -341,6 +371,12 @@ async def _gather(chunks: AsyncIterator[bytes], limit: int, url: str) -> bytes:
             raise UpstreamInvalid(f"{without_credentials(url)} is larger than {limit} bytes")
         parts.append(chunk)
     return b"".join(parts)
+
+
+async def _pieces(file: gzip.GzipFile) -> AsyncIterator[bytes]:
+    while piece := file.read(MEBIBYTE):
+        yield piece
+        await asyncio.sleep(0)
 
 
 def _decode(response: aiohttp.ClientResponse, raw: bytes, name: str) -> Project:
@@ -434,6 +470,11 @@ def _if_range(known: Validators | None) -> dict[str, str]:
 
 def _validators(response: aiohttp.ClientResponse) -> Validators:
     return Validators(response.headers.get("ETag"), response.headers.get("Last-Modified"))
+
+
+def _version(response: aiohttp.ClientResponse) -> PageVersion:
+    url = str(response.url.with_user(None))
+    return PageVersion(url, response.content_type, _validators(response))
 
 
 def _own_etag(response: aiohttp.ClientResponse, page: bytes) -> str:

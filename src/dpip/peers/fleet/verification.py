@@ -1,0 +1,113 @@
+"""How bytes from members of a fleet are verified. Pure.
+
+A file has its SHA-256 on a page, but nothing vouches for the page. Upstream's headers tell which
+version is current, yet a member can send any bytes for that version. So a page needs one of two
+proofs: its ETag is a hash of it, or a node with the fleet's secret has signed it.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import re
+from typing import TYPE_CHECKING, Protocol
+
+from dpip.ipfs.cid import verify
+from dpip.ipfs.errors import ContentMismatch
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from dpip.ipfs.unixfs.files import Extent
+    from dpip.simple.client.upstream import PageVersion
+
+SIGNATURE_SIZE = 32
+
+
+class DocumentVerifier(Protocol):
+    """Verifies one page or metadata file. Members request it by `key`."""
+
+    key: str
+
+    def pack(self, body: bytes) -> bytes | None:
+        """Return what members get for upstream's bytes; None if they could not verify it."""
+        ...
+
+    def unpack(self, data: bytes) -> bytes | None:
+        """Return upstream's bytes from those of a member; None if they are wrong."""
+        ...
+
+
+class DigestVerifier:
+    """For content whose MD5, SHA-1 or SHA-256 is in `tag`, in hexadecimal or Base64.
+
+    MD5 and SHA-1 are good enough, because a forgery needs a second preimage of upstream's bytes.
+    """
+
+    def __init__(self, kind: str, tag: str) -> None:
+        self.key = hashlib.sha256(f"{kind} {tag!a}".encode()).hexdigest()
+        self._base64 = tag.rstrip("=")
+        # Servers decorate it, as in `{SHA1{…}}` or `…-gzip`.
+        self._hexadecimal = tuple(re.findall("[0-9a-f]{32,}", tag.lower()))
+
+    def unpack(self, data: bytes) -> bytes | None:
+        """Return `data` if it has the digest."""
+        for name in ("md5", "sha1", "sha256"):
+            digest = hashlib.new(name, data, usedforsecurity=False).digest()
+            in_base64 = base64.b64encode(digest).decode().rstrip("=")
+            if in_base64 == self._base64 or digest.hex().startswith(self._hexadecimal):
+                return data
+        return None
+
+    def pack(self, body: bytes) -> bytes | None:
+        """Return `body` if it has the digest."""
+        return self.unpack(body)
+
+
+class SignatureVerifier:
+    """For content with an HMAC, which also covers `subject`, so that it is valid for no other."""
+
+    def __init__(self, secret: str, subject: str) -> None:
+        self._secret = ascii(secret).encode()
+        self.key = hmac.digest(self._secret, f"key {subject}".encode(), "sha256").hex()
+
+    def pack(self, body: bytes) -> bytes:
+        """Return `body` with its signature in front."""
+        return hmac.digest(self._secret, f"body {self.key}".encode() + body, "sha256") + body
+
+    def unpack(self, data: bytes) -> bytes | None:
+        """Return the body if its signature is right."""
+        body = data[SIGNATURE_SIZE:]
+        return body if hmac.compare_digest(data, self.pack(body)) else None
+
+
+def page_verifier(version: PageVersion, secret: str) -> DocumentVerifier | None:
+    """Return the verifier for a page; None if its headers do not identify it."""
+    # Proxies make an ETag weak when they compress, which some do for GET but not for HEAD.
+    etag = (version.validators.etag or "").removeprefix("W/").strip('"')
+    if secret and (validator := etag or version.validators.last_modified):
+        return SignatureVerifier(secret, ascii((version.url, version.content_type, validator)))
+    return DigestVerifier("page", etag) if etag else None
+
+
+class LeafVerifier:
+    """Holds the bytes of a file back until they match a leaf of its CID."""
+
+    def __init__(self, leaves: Iterable[Extent], offset: int) -> None:
+        """Start at the leaf that begins at `offset`."""
+        self.pending = bytearray()
+        self._leaves = iter(leaves)
+        while offset > 0:
+            offset -= next(self._leaves).length
+        self._leaf = next(self._leaves, None)
+
+    def feed(self, data: bytes) -> Iterator[bytes]:
+        """Yield the leaves that `data` completes. Raises ContentMismatch and InvalidCid."""
+        self.pending += data
+        while (leaf := self._leaf) is not None and len(self.pending) >= leaf.length:
+            yield verify(leaf.cid, bytes(self.pending[: leaf.length]))
+            del self.pending[: leaf.length]
+            self._leaf = next(self._leaves, None)
+        if leaf is None and self.pending:
+            raise ContentMismatch("bytes after the last leaf")
