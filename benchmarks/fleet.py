@@ -2,6 +2,7 @@
 
     make bench-fleet
     python -m benchmarks.fleet --nodes 50 --modes faults
+    python -m benchmarks.fleet --nodes 21 --modes lan
 
 All nodes download the same wheels at once, over one line of 100 Mbit/s to the index. With "faults",
 a tenth of them is killed in the middle, one lies, and one sends 100 kB per second.
@@ -36,6 +37,7 @@ COLUMNS = (
     "idle: all, B/s",
     "idle: each, % CPU",
     "idle: each, MB",
+    "after downloads: each, MB",
     "load",
 )
 SETTLE = 20.0
@@ -90,6 +92,7 @@ def measure(count: int, mode: str, args: argparse.Namespace) -> list[str]:
             f"{time.monotonic() - started:.1f}",
             f"{(sum(map(Machine.sent_bytes, machines)) - sent) / 1e6:.0f}",
             *at_rest,
+            "" if has_faults else f"{statistics.median(map(private_memory, machines)):.1f}",
             f"{os.getloadavg()[0]:.0f}",
         ]
 

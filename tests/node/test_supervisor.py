@@ -7,7 +7,13 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from dpip.node.monitoring import supervisor as module
-from dpip.node.monitoring.supervisor import LONGEST_PAUSE, Failure, Supervisor, restart_pause
+from dpip.node.monitoring.supervisor import (
+    LONGEST_PAUSE,
+    Failure,
+    Supervisor,
+    aligned_pause,
+    restart_pause,
+)
 
 
 @pytest.fixture(autouse=True)
@@ -116,3 +122,8 @@ def test_tasks_that_belong_together_end_together() -> None:
         assert set(tasks.tasks) == {"whole"}
 
     run(test)
+
+
+def test_slow_tasks_wake_up_together() -> None:
+    assert {now + aligned_pause(2.0, now) for now in (9.75, 10.0, 10.25)} == {12.0}
+    assert aligned_pause(0.25, 10.1) == 0.25

@@ -206,11 +206,13 @@ def test_event_streams_are_limited_and_end_with_the_node(tmp_path: Path) -> None
 
 
 @pytest.mark.process
-def test_a_node_starts_without_the_libraries_of_the_page() -> None:
+def test_a_node_starts_without_the_page_and_other_optional_parts() -> None:
     code = "import sys, dpip.node.compose; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     assert "dpip.node.web.site" in loaded
     assert not {"jinja2", "nh3", "docutils", "markdown_it"}.intersection(loaded)
+    optional = {"dpip.ipfs.gateway.server", "dpip.resolve.closure.protocol", "python_multipart"}
+    assert not optional.intersection(loaded)
 
 
 @pytest.mark.parametrize(

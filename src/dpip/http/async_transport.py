@@ -98,8 +98,9 @@ class AsyncTransport:
         import aiohttp
 
         assert aiohttp
-        with contextlib.suppress(Unreachable):
-            self._settings.tls_context(self._index.geturl())
+        if self._index.scheme == "https":
+            with contextlib.suppress(Unreachable):
+                self._settings.tls_context(self._index.geturl())
 
     async def _send_authorized(
         self, url: str, headers: Mapping[str, str], data: bytes | None, *, raw: bool, head: bool

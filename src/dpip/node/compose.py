@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from dpip.guard.serving import GuardedBlockstore
-from dpip.ipfs.gateway.server import GatewayApplication
 from dpip.ipfs.names.dnslink import DnsLinks
 from dpip.mirror.files.content_store import rebuild_archive
 from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
@@ -298,7 +297,19 @@ def _package_mounts(
 
 
 def _ipfs_mounts(core: _CoreParts) -> dict[str, Application]:
-    """Build the IPFS gateway and router, for readers and for everybody else."""
+    """Build the IPFS router. The gateway is loaded at its first request."""
+    gateways = cache(partial(_gateway_mounts, core))
+    return {
+        "ipfs": LazyApplication(lambda: gateways()["ipfs"]),
+        "ipns": LazyApplication(lambda: gateways()["ipns"]),
+        "routing": core.access.blocks(core.routing.full, core.routing.public),
+    }
+
+
+def _gateway_mounts(core: _CoreParts) -> dict[str, Application]:
+    """Build the IPFS gateway, for readers and for everybody else."""
+    from dpip.ipfs.gateway.server import GatewayApplication
+
     settings, access, kubo, blocked = core.settings, core.access, core.kubo, core.guarding.content
     dns = None if settings.offline else DnsLinks(settings.dnslink_servers)
 
@@ -317,7 +328,6 @@ def _ipfs_mounts(core: _CoreParts) -> dict[str, Application]:
             public.forget,
         ),
         "ipns": blocked.before(access.blocks(full, public, public.forget)),
-        "routing": access.blocks(core.routing.full, core.routing.public),
     }
 
 

@@ -27,7 +27,6 @@ from dpip.node.mirroring.filtered_upstream import FilteredUpstream
 from dpip.node.routes import RoutingTable
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.peers.access import NETWORK, add_peer_routes
-from dpip.resolve.closure.protocol import Origin
 from dpip.simple.render import render
 from dpip.simple.routing import DEFAULT_SOURCE, RoutedPages
 
@@ -43,6 +42,7 @@ if TYPE_CHECKING:
     from dpip.node.followed_indexes import Urls
     from dpip.node.stores import Stores
     from dpip.peers.access import PeerPrivatePages
+    from dpip.resolve.closure.protocol import Origin
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
 
@@ -129,6 +129,8 @@ class Index:
 
         Only readers may know what comes from another index than upstream.
         """
+        from dpip.resolve.closure.protocol import Origin
+
         record = self._stored.catalog.file(key, filename)
         if record is None or not record.url.startswith(("http://", "https://")):
             return None

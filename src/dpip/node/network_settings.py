@@ -101,9 +101,11 @@ def _key(text: str) -> None:
 def head_names(settings: Settings) -> Iterator[CID]:
     """Yield the IPNS names of the indexes that a home publishes or follows."""
     from dpip.ipfs.names.keys import parse_name
-    from dpip.mirror.published.indexes import ipns_names
 
-    published = [path.stem for path in (settings.home / "indexes").glob("k*.sqlite3")]
-    followed = ipns_names(settings.index)
-    for name in dict.fromkeys([*published, *followed]):
+    names = [path.stem for path in (settings.home / "indexes").glob("k*.sqlite3")]
+    if settings.index:
+        from dpip.mirror.published.indexes import ipns_names
+
+        names += ipns_names(settings.index)
+    for name in dict.fromkeys(names):
         yield parse_name(name)

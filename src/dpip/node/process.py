@@ -20,7 +20,7 @@ from dpip.errors import AlreadyRunning, DiskFull, HomeNotWritable
 from dpip.home import prepare
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 RECORD = "node.json"
 LOCK = "node.lock"
@@ -39,13 +39,10 @@ class RunningNode:
 @contextlib.contextmanager
 def home_lock(home: Path) -> Iterator[None]:
     """Lock a home for one node. Raises AlreadyRunning and HomeNotWritable."""
-    from filelock import FileLock, Timeout
-
     try:
         prepare(home)
-        lock = FileLock(home / LOCK, timeout=0)
-        lock.acquire()
-    except Timeout:
+        release = _lock(home / LOCK)
+    except TimeoutError:
         found = read_record(home)
         where = f" at {found.url} (process {found.pid})" if found else ""
         raise AlreadyRunning(f"a node already runs on {home}{where}") from None
@@ -54,7 +51,28 @@ def home_lock(home: Path) -> Iterator[None]:
     try:
         yield
     finally:
-        lock.release()
+        release()
+
+
+def _lock(path: Path) -> Callable[[], None]:
+    """Lock a file and return the function that releases it. Raises TimeoutError if it is held."""
+    if os.name == "posix":
+        # Importing filelock would cost each node 20 ms and 0.7 MB.
+        import fcntl
+
+        file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            # filelock tells a held lock from a file system without locks.
+            os.close(file)
+        else:
+            return lambda: os.close(file)
+    from filelock import FileLock
+
+    lock = FileLock(path, timeout=0)
+    lock.acquire()
+    return lock.release
 
 
 @contextlib.contextmanager

@@ -59,6 +59,7 @@ async def _serve(settings: Settings) -> None:
     node = build(settings)
     # Large pages cause full collections, which need not search modules and the node itself.
     gc.freeze()
+    gc.enable()
     stop = asyncio.Event()
     with contextlib.ExitStack() as until_stopped:
 

@@ -30,7 +30,6 @@ from dpip.mirror.files.partial_download import (
     read_from,
 )
 from dpip.mirror.files.peer_race import FleetResult, PeerRace
-from dpip.mirror.files.soundness import is_sound
 from dpip.mirror.files.traffic import MissReason, Traffic
 from dpip.mirror.protocols import fetcher_for
 from dpip.simple.client.upstream import Validators, is_retryable
@@ -426,7 +425,7 @@ class Downloader:
                 retry_after=0,
                 fault="wrong-hash",
             )
-        if record.sha256 is None and not await asyncio.to_thread(is_sound, part):
+        if record.sha256 is None and not await asyncio.to_thread(_is_sound, part):
             raise UpstreamInvalid(
                 f"{record.filename} is damaged, and the index gives no hash; it was not stored",
                 retry_after=0,
@@ -548,6 +547,13 @@ class Downloader:
                 f"{record.filename} is larger than {self._max_size} bytes",
                 hint="increase the setting max_file_size to allow it",
             )
+
+
+def _is_sound(path: Path) -> bool:
+    # Most indexes give hashes, so most nodes never load zipfile.
+    from dpip.mirror.files.soundness import is_sound
+
+    return is_sound(path)
 
 
 def _is_same(known: Validators | None, stream: FileStream) -> bool:

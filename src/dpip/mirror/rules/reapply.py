@@ -15,7 +15,6 @@ from msgspec import structs
 from dpip.mirror.catalog.catalog import PageRecord
 from dpip.mirror.catalog.tombstones import Reason
 from dpip.mirror.pages.store_page import render_and_store
-from dpip.mirror.rules.read_metadata import known_exclusions
 from dpip.simple import json_codec
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.render import file_key, render
@@ -42,6 +41,8 @@ async def reapply(catalog: Catalog, queue: SyncQueue, scope: MirrorScope, now: f
 async def _project(
     catalog: Catalog, queue: SyncQueue, scope: MirrorScope, name: str, now: float
 ) -> bool:
+    from dpip.mirror.rules.read_metadata import known_exclusions
+
     reason = scope.excludes(name)
     if reason is not None:
         absent = PageRecord(name, now, absent=True)

@@ -37,6 +37,14 @@ def restart_pause(failures: int, longest: float = LONGEST_PAUSE) -> float:
     return min(longest, FIRST_PAUSE * 2.0 ** min(failures - 1, 16))
 
 
+def aligned_pause(seconds: float, now: float) -> float:
+    """Round a long pause so that it ends at a full second.
+
+    Waking up costs an idle node more than its tasks do, so they all wake up together.
+    """
+    return round(now + seconds) - now if seconds >= 1 else seconds
+
+
 @dataclass(frozen=True, slots=True)
 class Failure:
     """Why a task fails, and what to do about it."""
@@ -86,7 +94,7 @@ class Task:
                 self.failure, self._failures = None, 0
                 if self._every is None:
                     return
-                await asyncio.sleep(self._every)
+                await asyncio.sleep(aligned_pause(self._every, time.monotonic()))
                 continue
             await asyncio.sleep(restart_pause(self._failures, self._longest_pause))
 
@@ -140,7 +148,7 @@ class Supervisor:
         every: float | None = None,
         longest_pause: float = LONGEST_PAUSE,
     ) -> asyncio.Task[None]:
-        """Start a task. With `every`, it runs again that many seconds after it returns."""
+        """Start a task. With `every`, it runs again about that many seconds after it ends."""
         task = self.tasks[name] = Task(name, work, every, longest_pause)
         running = asyncio.create_task(task.run(), name=name)
         self._running.add(running)
