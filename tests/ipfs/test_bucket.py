@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ from tests.ipfs.s3 import S3Server, s3_server
 
 from dpip.ipfs.bucket import BucketArchives, connect
 from dpip.ipfs.disk.archive_store import ArchiveStore, RemoteStoreError
-from dpip.ipfs.errors import InvalidArgument, Unavailable
+from dpip.ipfs.errors import InvalidArgument
 
 pytestmark = pytest.mark.process
 
@@ -88,13 +89,62 @@ def test_archives_wait_on_the_disk_while_the_bucket_refuses_them(
     url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     working = BucketArchives(tmp_path, url)
+    other = BucketArchives(tmp_path / "other", url)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
     refused = BucketArchives(tmp_path, url)
     assert put(refused).path is not None
-    with pytest.raises(Unavailable, match="403"):
-        refused.upload_local(lambda: False)
-    working.upload_local(lambda: False)
+    refused.share(SHA256)
+    with pytest.raises(RemoteStoreError, match="403"):
+        refused.catch_up(lambda: False)
+    working.catch_up(lambda: False)
     assert [(archive.path, archive.read()) for archive in working] == [(None, DATA)]
+    assert other.adopt(SHA256, NAME, len(DATA)) is not None
+
+
+@pytest.mark.parametrize("is_stored_again", [False, True])
+def test_deletion_during_an_outage_is_done_later(
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_stored_again: bool
+) -> None:
+    working, bucket = BucketArchives(tmp_path, url), connect(url)
+    put(working)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
+    BucketArchives(tmp_path, url).delete(SHA256)
+    assert working.find(SHA256) is None
+    if is_stored_again:
+        put(working)
+    working.catch_up(lambda: False)
+    assert len(bucket.list().collect()) == (2 if is_stored_again else 0)
+
+
+@pytest.mark.parametrize(
+    "content", [DATA[::-1], DATA[:9], b"", DATA * 2], ids=["forged", "short", "empty", "long"]
+)
+@pytest.mark.parametrize("offset", [0, len(DATA) - 1])
+def test_replaced_object_counts_as_missing(
+    url: str, tmp_path: Path, content: bytes, offset: int
+) -> None:
+    store = BucketArchives(tmp_path, url)
+    stored = put(store)
+    connect(url).put(f"{SHA256}/archive", content)
+    with pytest.raises(FileNotFoundError):
+        stored.read(offset, 1)
+    assert store.find(SHA256) is None
+    assert put(store).path is None
+
+
+def test_same_content_with_a_new_etag_is_kept(url: str, tmp_path: Path) -> None:
+    stored, bucket, key = put(BucketArchives(tmp_path, url)), connect(url), f"{SHA256}/archive"
+    before = bucket.head(key)["e_tag"]
+    assert bucket.put(key, DATA, use_multipart=True)["e_tag"] != before
+    assert stored.read() == DATA
+
+
+def test_homes_store_the_same_archive_at_once(url: str, tmp_path: Path) -> None:
+    stores = [BucketArchives(tmp_path / name, url) for name in "abcd"]
+    with ThreadPoolExecutor(4) as threads:
+        assert set(threads.map(lambda store: put(store).read(), stores)) == {DATA}
+        list(threads.map(lambda store: store.delete(SHA256), stores))
+    assert not connect(url).list().collect()
 
 
 @pytest.mark.parametrize("text", ["", "memory:///", "s3://a:hidden@b", "s3://b?token=hidden"])

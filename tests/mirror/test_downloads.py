@@ -3,6 +3,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import random
+import threading
 from typing import Any
 
 import pytest
@@ -14,7 +15,7 @@ from tests.mirror.fakes import BASE
 from dpip.errors import DiskFull
 from dpip.home import from_os
 from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.mirror.files import partial_download
+from dpip.mirror.files import downloads, partial_download
 from dpip.mirror.files.files import Files
 from dpip.mirror.files.partial_download import Editions
 from dpip.simple.repository import (
@@ -57,6 +58,28 @@ def test_concurrent_readers_share_one_transfer(mirror: Mirror) -> None:
 
     asyncio.run(story())
     assert mirror.index.asked[BASE + NAME] == 1
+
+
+def test_clients_do_not_wait_for_a_slow_store(
+    mirror: Mirror, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    received, put = threading.Event(), mirror.archives.put
+
+    def slow_put(*arguments: Any) -> Any:
+        received.wait(60)
+        return put(*arguments)
+
+    monkeypatch.setattr(mirror.archives, "put", slow_put)
+    monkeypatch.setattr(downloads, "MAX_STORE_WAIT", 0)
+
+    async def story() -> None:
+        assert await receive(await listed(mirror)) == DATA
+        assert mirror.archives.find(SHA256) is None
+        received.set()
+        await mirror.downloader.wait_idle()
+        assert mirror.catalog.archive(SHA256) is not None
+
+    asyncio.run(story())
 
 
 def test_sha256_and_cid_are_recorded(mirror: Mirror) -> None:

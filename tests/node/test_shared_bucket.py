@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import urllib.error
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from tests.node.test_following import ask, get, run
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.ipfs.bucket import connect
+from dpip.mirror.files.content_store import opened
 
 pytestmark = pytest.mark.process
 
@@ -26,12 +28,24 @@ def test_files_come_from_upstream_while_the_bucket_is_down(tmp_path: Path) -> No
     with s3_server(tmp_path / "s3") as server, FixtureIndex() as index:
         index.add("demo", demo)
         bucket = server.bucket("down")
-        with node(tmp_path / "home", DPIP_ARCHIVE_URL=bucket, DPIP_INDEX_URL=index.url) as running:
+        run(tmp_path / "home", "config", "set", "archive_url", bucket)
+        with node(tmp_path / "home", DPIP_INDEX_URL=index.url) as running:
             url = f"{running.url}/files/{demo.sha256}/{demo.filename}"
             assert download(running.url, demo) == get(url) == demo.content
             assert index.count("/packages/") == 1
+            connect(bucket).put(f"{demo.sha256}/archive", demo.content[::-1])
+            assert get(url) == demo.content
+            name = ask(tmp_path / "home", "index", "publish")["name"]
+            with opened(tmp_path / "home") as archives:
+                leaf = next(archives.leaf_cids(archives.add(demo.sha256)))
             server.stop()
             assert get(url) == demo.content
+            published = f"{running.url}/ipns/{name}/demo/{demo.filename}"
+            assert get(published) == demo.content
+            with pytest.raises(urllib.error.HTTPError, match="502") as failed:
+                get(f"{running.url}/ipfs/{leaf}?format=raw")
+            with failed.value:
+                assert b"s3://" not in failed.value.read()
             assert b"Name: demo" in get(f"{url}.metadata")
             index.switches.status = 404
             with pytest.raises(urllib.error.HTTPError, match="503") as failed:
@@ -58,6 +72,7 @@ def test_homes_share_public_archives(
             assert get(f"{first.url}/ipns/{name}/demo/{demo.filename}") == demo.content
             assert download(second.url, demo) == demo.content
             assert index.count("/packages/") == 1
+            assert json.loads(get(f"{second.url}/healthz"))["savings"]["percent"] == 100
             assert download(second.url, secret) == secret.content
             shared = [path.parent.name for path in server.folder.rglob("public")]
             assert shared == [demo.sha256]

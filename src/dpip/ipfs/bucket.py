@@ -8,10 +8,15 @@ Each home lists its archives in small local files. So `find` needs no network, a
 serves what only another one has stored, such as a private package. It adds a public archive of
 another home with `adopt`, which checks the hash first.
 
-A bucket has no transactions: one home may delete an archive at the moment when another adopts it. A
-home that misses an object takes it off its list, and downloads it again at the next request.
+The list has the ETag that each object had when its hash was right. If a read finds another one, the
+object is hashed again before any byte of it is used: another home may have uploaded the same file,
+or somebody a different one.
 
-While the bucket is unavailable, new archives stay on the local disk until `upload_local`.
+A bucket has no transactions: one home may delete an archive at the moment when another adopts it. A
+home takes a missing or damaged object off its list, and downloads it again at the next request.
+
+While the bucket is unavailable, new archives stay on the local disk, and `share` and `delete` leave
+a file in `pending/`. `catch_up` does the rest.
 """
 
 from __future__ import annotations
@@ -30,14 +35,15 @@ from functools import cached_property, partial
 from heapq import merge
 from itertools import groupby
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
+from filelock import FileLock
 from obstore.exceptions import BaseError
 from obstore.store import from_url
 
 from .disk.archive_store import LocalArchives, RemoteStoreError, StoredArchive, check_names
-from .errors import InvalidArgument, Unavailable
+from .errors import InvalidArgument
 from .names.records import write_atomically
 from .unixfs.importer import FileHasher
 
@@ -54,7 +60,18 @@ OPTIONS = ("endpoint", "region", "account_name")
 """Query parameters of a bucket's URL. Credentials come from the environment."""
 PAUSE = 30.0
 """Seconds after a failure in which downloads do not wait for the bucket."""
+READ_TIMEOUT = timedelta(seconds=5)
+"""Longest silence of the bucket. Installers wait for 15 seconds, and upstream needs time, too."""
+UPLOAD_TIMEOUT = timedelta(seconds=60)
+"""The same while a part of an archive is sent."""
 MIN_READ, MAX_READ = 2**18, 2**23
+
+
+class _ListEntry(NamedTuple):
+    filename: str
+    size: int
+    modified: float
+    etag: str | None = None
 
 
 class BucketArchives:
@@ -63,8 +80,10 @@ class BucketArchives:
     def __init__(self, root: Path, url: str) -> None:
         """Raises InvalidArgument for an invalid URL. Does not use the network."""
         self._bucket = connect(url)
+        self._uploads = connect(url, UPLOAD_TIMEOUT)
         self._url = url.partition("?")[0].rstrip("/")
         self._list = root / "buckets" / hashlib.sha256(self._url.encode()).hexdigest()[:16]
+        self._pending = self._list / "pending"
         self._local = LocalArchives(root)
         self._paused_until = 0.0
         self.scratch = self._local.scratch
@@ -91,17 +110,16 @@ class BucketArchives:
     def delete(self, sha256: str) -> None:
         """Remove an archive from this home, and from the bucket unless another home uses it."""
         self._local.delete(sha256)
-        if self._listed(sha256) is None:
+        if self._entry(sha256) is None:
             return
-        self._entry(sha256).unlink(missing_ok=True)
-        try:
-            with self._errors():
-                self._delete_object(f"{sha256}/homes/{self._home_id}")
-                if not self._bucket.list(f"{sha256}/homes").collect():
-                    self._delete_object(f"{sha256}/public")
-                    self._delete_object(f"{sha256}/archive")
-        except OSError as error:
-            log.warning("%s stays in the bucket: %s", sha256, error.strerror)
+        self._pending.mkdir(exist_ok=True)
+        with suppress(FileNotFoundError):
+            self._entry_path(sha256).replace(self._pending / f"{sha256}.delete")
+        if not self._is_paused():
+            try:
+                self._release(sha256)
+            except OSError as error:
+                log.warning("deleted archives stay in the bucket for now: %s", error.strerror)
 
     def __iter__(self) -> Iterator[StoredArchive]:
         """Iterate over the archives of this home in order of their hash."""
@@ -115,98 +133,170 @@ class BucketArchives:
         return self._local.strays()
 
     def share(self, sha256: str) -> None:
-        """Let other homes adopt an archive. If this fails, they download it themselves."""
-        if not self._is_paused():
-            with suppress(OSError), self._errors():
-                self._bucket.put(f"{sha256}/public", b"")
+        """Let other homes adopt an archive, now or after `catch_up`."""
+        with suppress(OSError):
+            self._pending.mkdir(parents=True, exist_ok=True)
+            (self._pending / f"{sha256}.share").touch()
+            if not self._is_paused() and self._entry(sha256) is not None:
+                self._mark_public(sha256)
 
     def adopt(self, sha256: str, filename: str, max_size: int) -> tuple[StoredArchive, CID] | None:
         """Add an archive that another home has shared; None if the bucket has no good copy."""
         if self._is_paused():
             return None
+        hasher = FileHasher()
         try:
             check_names(sha256, filename)
             with self._errors():
                 self._bucket.head(f"{sha256}/public")
-                self._bucket.put(f"{sha256}/homes/{self._home_id}", b"")
-                size = self._bucket.head(f"{sha256}/archive")["size"]
-            if size > max_size:
-                return None
-            digest, hasher = hashlib.sha256(), FileHasher()
-            for start in range(0, size, MAX_READ):
-                data = self._read(sha256, size, start, min(size, start + MAX_READ))
-                digest.update(data)
-                hasher.update(data)
-            if digest.hexdigest() == sha256:
-                return self._add_entry(sha256, filename, size), hasher.finish().cid
-            log.error("%s is damaged in %s, and is downloaded again", filename, self._url)
+            entry = self._verify(sha256, filename, max_size, hasher.update)
+            self._claim(sha256)
+            return self._add_entry(sha256, entry), hasher.finish().cid
         except (FileNotFoundError, InvalidArgument):
             pass
         except OSError as error:
             log.warning("cannot look for %s: %s", filename, error.strerror)
         return None
 
-    def upload_local(self, stop: Callable[[], bool]) -> None:
-        """Move the archives on the local disk into the bucket. Raises Unavailable."""
+    def catch_up(self, stop: Callable[[], bool]) -> None:
+        """Upload the archives on the local disk, then do what is pending. Raises OSError."""
         for archive in self._local:
             if stop():
                 return
-            try:
-                # A damaged file must not replace the object that other homes have checked.
-                if archive.hash() == archive.sha256:
-                    with archive.as_file() as path:
-                        self._upload(path, archive.sha256, archive.filename)
-            except OSError as error:
-                raise Unavailable(f"cannot upload an archive: {error.strerror}") from None
+            # A damaged file must not replace the object that other homes have checked.
+            if archive.hash_if_present() == archive.sha256:
+                with archive.as_file() as path:
+                    self._upload(path, archive.sha256, archive.filename)
+        for path in sorted(self._pending.glob("*.*")):
+            if stop():
+                return
+            if path.suffix == ".delete":
+                self._release(path.stem)
+            elif self.find(path.stem) is None:
+                path.unlink(missing_ok=True)
+            else:
+                self._mark_public(path.stem)
 
     def _upload(self, source: Path, sha256: str, filename: str) -> StoredArchive:
         size = source.stat().st_size
-        with self._errors():
-            self._bucket.put(f"{sha256}/homes/{self._home_id}", b"")
-            self._bucket.put(f"{sha256}/archive", source, max_concurrency=4)
-        stored = self._add_entry(sha256, filename, size)
+        self._claim(sha256)
+        with self._errors(may_be_missing=False):
+            etag = self._uploads.put(f"{sha256}/archive", source, max_concurrency=4)["e_tag"]
+        stored = self._add_entry(sha256, _ListEntry(filename, size, time.time(), etag))
         self._local.delete(sha256)
         return stored
 
-    def _read(self, sha256: str, size: int, start: int, stop: int) -> bytes:
-        try:
-            with self._errors():
-                response = self._bucket.get(f"{sha256}/archive", options={"range": (start, stop)})
-                if response.meta["size"] != size:
-                    raise FileNotFoundError
-                return bytes(response.bytes())
-        except FileNotFoundError:
-            # A missing bucket, a proxy or a server for credentials may answer 404, too. Then
-            # listing fails as well.
-            with self._errors(may_be_missing=False):
-                self._bucket.list(sha256).collect()
-            self._entry(sha256).unlink(missing_ok=True)
-            raise
+    def _mark_public(self, sha256: str) -> None:
+        with self._errors(may_be_missing=False):
+            self._bucket.put(f"{sha256}/public", b"")
+        (self._pending / f"{sha256}.share").unlink(missing_ok=True)
+
+    def _claim(self, sha256: str) -> None:
+        """Keep other homes, and a pending deletion of this one, from deleting an archive."""
+        pending = self._pending / f"{sha256}.delete"
+        if pending.exists():
+            with FileLock(self._list / "delete.lock"):
+                pending.unlink(missing_ok=True)
+        with self._errors(may_be_missing=False):
+            self._bucket.put(f"{sha256}/homes/{self._home_id}", b"")
+
+    def _release(self, sha256: str) -> None:
+        """Do a pending deletion, unless the archive was claimed again."""
+        pending = self._pending / f"{sha256}.delete"
+        with FileLock(self._list / "delete.lock"), self._errors(may_be_missing=False):
+            if pending.exists() and self._entry(sha256) is None:
+                self._delete_object(f"{sha256}/homes/{self._home_id}")
+                if not self._bucket.list(f"{sha256}/homes").collect():
+                    self._delete_object(f"{sha256}/archive")
+                    self._delete_object(f"{sha256}/public")
+            pending.unlink(missing_ok=True)
 
     def _delete_object(self, key: str) -> None:
         with suppress(FileNotFoundError):
             self._bucket.delete(key)
 
-    def _entry(self, sha256: str) -> Path:
+    def _verify(
+        self,
+        sha256: str,
+        filename: str,
+        max_size: int,
+        on_data: Callable[[bytes], object] = lambda _: None,
+    ) -> _ListEntry:
+        """Hash an object. Raises FileNotFoundError if it is missing, too large or damaged."""
+        digest = hashlib.sha256()
+        with self._errors():
+            response = self._bucket.get(f"{sha256}/archive")
+            size, etag = response.meta["size"], response.meta["e_tag"]
+            if size <= max_size:
+                for data in map(bytes, response.stream(MIN_READ)):
+                    digest.update(data)
+                    on_data(data)
+        if size > max_size or digest.hexdigest() != sha256:
+            problem = f"{filename} in {self._url} has a wrong size or hash"
+            log.error("%s", problem, extra={"fault": "damaged-file"})
+            raise FileNotFoundError(errno.ENOENT, problem)
+        return _ListEntry(filename, size, time.time(), etag)
+
+    def _read(self, sha256: str, start: int, stop: int) -> bytes:
+        entry = self._entry(sha256)
+        if entry is None:
+            raise FileNotFoundError(errno.ENOENT, f"{self._url}: the archive was deleted")
+        try:
+            data = self._read_unchanged(sha256, entry, start, stop)
+            if data is None:
+                entry = self._verify(sha256, entry.filename, entry.size)
+                self._add_entry(sha256, entry)
+                data = self._read_unchanged(sha256, entry, start, stop)
+        except FileNotFoundError:
+            # A missing bucket, a proxy or a server for credentials may answer 404, too. Then
+            # listing fails as well.
+            with self._errors(may_be_missing=False):
+                self._bucket.list(sha256).collect()
+            if self._entry(sha256) == entry:
+                self._entry_path(sha256).unlink(missing_ok=True)
+            raise
+        if data is None:
+            raise RemoteStoreError(errno.EIO, f"{self._url}: the archive is being replaced")
+        return data
+
+    def _read_unchanged(
+        self, sha256: str, entry: _ListEntry, start: int, stop: int
+    ) -> bytes | None:
+        """Return a range of an object, or None if it has changed since `entry` was written."""
+        with self._errors():
+            try:
+                response = self._bucket.get(f"{sha256}/archive", options={"range": (start, stop)})
+            except BaseError as error:
+                # The object has become shorter. The library has no exception for this status.
+                if "416 Range Not Satisfiable" in str(error):
+                    return None
+                raise
+            is_same = (response.meta["size"], response.meta["e_tag"]) == (entry.size, entry.etag)
+            return bytes(response.bytes()) if is_same else None
+
+    def _entry_path(self, sha256: str) -> Path:
         return self._list / sha256[:2] / sha256
 
-    def _add_entry(self, sha256: str, filename: str, size: int) -> StoredArchive:
-        entry = filename, size, time.time()
-        write_atomically(self._entry(sha256), json.dumps(entry).encode())
-        return self._archive(sha256, *entry)
-
-    def _listed(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
+    def _entry(self, sha256: str, filename: str | None = None) -> _ListEntry | None:
         try:
             check_names(sha256, sha256 if filename is None else filename)
-            return self._archive(sha256, *json.loads(self._entry(sha256).read_bytes()))
+            return _ListEntry(*json.loads(self._entry_path(sha256).read_bytes()))
         except (InvalidArgument, OSError, TypeError, ValueError):
             return None
 
-    def _archive(self, sha256: str, filename: str, size: int, modified: float) -> StoredArchive:
-        def opened() -> BinaryIO:
-            return io.BufferedReader(_ObjectReader(partial(self._read, sha256, size), size))
+    def _add_entry(self, sha256: str, entry: _ListEntry) -> StoredArchive:
+        write_atomically(self._entry_path(sha256), json.dumps(entry).encode())
+        return self._archive(sha256, entry)
 
-        return StoredArchive(sha256, filename, size, modified, opened)
+    def _listed(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
+        entry = self._entry(sha256, filename)
+        return None if entry is None else self._archive(sha256, entry)
+
+    def _archive(self, sha256: str, entry: _ListEntry) -> StoredArchive:
+        def opened() -> BinaryIO:
+            return io.BufferedReader(_ObjectReader(partial(self._read, sha256), entry.size))
+
+        return StoredArchive(sha256, entry.filename, entry.size, entry.modified, opened)
 
     @cached_property
     def _home_id(self) -> str:
@@ -267,7 +357,7 @@ class _ObjectReader(io.RawIOBase):
         return len(piece)
 
 
-def connect(url: str) -> ObjectStore:
+def connect(url: str, timeout: timedelta = READ_TIMEOUT) -> ObjectStore:
     """Return the client for a bucket. Raises InvalidArgument."""
     location, _, query = url.partition("?")
     options: dict[str, Any] = dict(parse_qsl(query))
@@ -281,8 +371,13 @@ def connect(url: str) -> ObjectStore:
             )
         # Plain HTTP is used only if the endpoint says so. The library's default is to retry for
         # minutes, which is longer than installers wait.
-        options["client_options"] = {"allow_http": True, "connect_timeout": timedelta(seconds=3)}
-        options["retry_config"] = {"max_retries": 3, "retry_timeout": timedelta(seconds=5)}
+        options["client_options"] = {
+            "allow_http": True,
+            "connect_timeout": timedelta(seconds=3),
+            "read_timeout": timeout,
+            "timeout": timedelta(hours=1),
+        }
+        options["retry_config"] = {"max_retries": 3, "retry_timeout": timeout}
         return from_url(location, **options)
     except (BaseError, ValueError) as error:
         raise InvalidArgument(_summary(error)) from None

@@ -27,6 +27,10 @@ class Unavailable(IpfsError):
     permanent = False
 
 
+class ArchiveUnreadable(Unavailable):
+    """A block is part of an archive that cannot be read now, such as one in a remote store."""
+
+
 class ContentMismatch(IpfsError):
     """Data does not match its CID. Another source may have the right data."""
 

@@ -45,6 +45,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.mirror.catalog.catalog import FileRecord
     from dpip.node.background.kubo import KuboConnection
@@ -313,11 +314,16 @@ def _gateway_mounts(core: _CoreParts) -> dict[str, Application]:
     settings, access, kubo, blocked = core.settings, core.access, core.kubo, core.guarding.content
     dns = None if settings.offline else DnsLinks(settings.dnslink_servers)
 
+    def file_url(root: CID) -> str | None:
+        archive = core.stored.contents.published_as(root)
+        return None if archive is None else f"/files/{archive.sha256}/{archive.filename}"
+
     def gateway(blocks: Blockstore) -> GatewayApplication:
         return GatewayApplication(
             GuardedBlockstore(kubo.with_fallback(blocks) if kubo else blocks, blocked),
             ipfs_content.records(settings),
             dns=dns,
+            other_url=file_url,
         )
 
     full, public = gateway(core.stored.leaves), gateway(access.public_blocks)

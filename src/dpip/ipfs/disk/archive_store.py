@@ -128,8 +128,8 @@ class SharedArchiveStore(ArchiveStore, Protocol):
         """Verify and add an archive that another home has shared, or return None."""
         ...
 
-    def upload_local(self, stop: Callable[[], bool]) -> None:
-        """Upload archives that are still on the local disk, until `stop`. Raises Unavailable."""
+    def catch_up(self, stop: Callable[[], bool]) -> None:
+        """Do the uploads and deletions that an outage has left, until `stop`. Raises OSError."""
         ...
 
 

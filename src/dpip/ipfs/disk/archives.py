@@ -119,7 +119,10 @@ class Archives:
                 raise NotFound(f"no archive {sha256}")
             # Chunks would bring the content of a remote store back to the local disk.
             split = split and not isinstance(self.files, SharedArchiveStore)
-            archive = self._import(file, search, split=split)
+            try:
+                archive = self._import(file, search, split=split)
+            except FileNotFoundError as error:
+                raise NotFound(f"{file.filename} is gone: {error.strerror}") from None
         Pins(self.store).add(archive.root, PIN)
         return archive
 

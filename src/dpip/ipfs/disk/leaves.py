@@ -6,11 +6,12 @@ rebuilt.
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING
 
 from ..blockstore import Block, Location
 from ..cid import CID, RAW, SHA2_256, verify
-from ..errors import ContentMismatch, NotFound
+from ..errors import ArchiveUnreadable, ContentMismatch, NotFound
 from .archives import leaf_key
 
 if TYPE_CHECKING:
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
     from .archives import Archives
 
+log = logging.getLogger(__name__)
 Slice = tuple[str, int, int]
 """SHA-256 of the archive, offset, length."""
 
@@ -38,9 +40,13 @@ class ArchiveBlockstore:
             return self._store.get(cid)
         except NotFound:
             for sha256, at, size in self._slices(cid):
-                data = self._archives.open(sha256).read(at, size)
                 try:
-                    return verify(cid, data)
+                    return verify(cid, self._archives.open(sha256).read(at, size))
+                except OSError as error:
+                    # The reason names the store, so it is not for clients.
+                    extra = {"cause": "unreadable archive"}
+                    log.warning("cannot read the archive %s: %s", sha256, error, extra=extra)
+                    raise ArchiveUnreadable(f"block {cid} cannot be read now") from None
                 except ContentMismatch:
                     continue
             raise

@@ -37,6 +37,8 @@ class ContentSource:
     records: RecordStore
     clock: Callable[[], int]
     dns: DnsLinks | None = None
+    other_url: Callable[[CID], str | None] = lambda _: None
+    """Returns where clients can get an archive that cannot be read now."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, MutableMapping
 
     from ..blockstore import Blockstore, Location
+    from ..cid import CID
     from ..names.dnslink import DnsLinks
     from ..names.records import RecordStore
 
@@ -50,7 +51,7 @@ class GatewayApplication:
     """Serves `/ipfs/` and `/ipns/` from a block store. Never fetches missing blocks.
 
     Small responses are cached in `CACHE_SIZE` bytes of memory. `clock` returns nanoseconds since
-    1970. `dns` resolves domain names.
+    1970. `dns` resolves domain names. `other_url`: see `ContentSource`.
     """
 
     def __init__(
@@ -60,8 +61,9 @@ class GatewayApplication:
         *,
         clock: Callable[[], int] = time.time_ns,
         dns: DnsLinks | None = None,
+        other_url: Callable[[CID], str | None] = lambda _: None,
     ) -> None:
-        self._source = ContentSource(store, records, clock, dns)
+        self._source = ContentSource(store, records, clock, dns, other_url)
         self._cache = ResponseCache(CACHE_SIZE)
 
     def forget(self) -> None:
@@ -95,7 +97,7 @@ class GatewayApplication:
         found = await asyncio.to_thread(answer, self._source, request)
         if isinstance(found.body, bytes) and len(found.body) <= MAX_CACHED_BODY:
             prepared = _prepare(request, found, self._source.clock())
-            if found.is_final and found.status < 400:
+            if found.is_final and found.status < 400 and found.status != 307:
                 self._cache.put(key, prepared)
             await send(prepared.start)
             await send(prepared.body)

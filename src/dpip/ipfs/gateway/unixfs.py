@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from http import HTTPStatus
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from ..blockstore import Location, SupportsLocation
 from ..cid import CBOR, CID, DAG_CBOR, DAG_JSON, DAG_PB, JSON, RAW
-from ..errors import NoLink
+from ..errors import ArchiveUnreadable, NoLink
 from ..unixfs import dag, files, nodes
 from . import codecs, html_pages, sniff
 from .answer import (
@@ -17,6 +18,7 @@ from .answer import (
     error_response,
     etag_matches,
     not_modified,
+    redirect,
     redirect_to_slash,
 )
 from .content import ContentRequest, ContentSource, roots_header
@@ -36,6 +38,18 @@ _DATA_CODECS = frozenset({JSON, CBOR, DAG_JSON, DAG_CBOR})
 def deserialized(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     """Return the file, directory page or data at the end of the path."""
     resolved = dag.resolve(source.store, target.root, target.segments)
+    try:
+        return _resolved(source, target, resolved)
+    except ArchiveUnreadable:
+        url = source.other_url(resolved.cid)
+        if url is None:
+            raise
+        return redirect(HTTPStatus.TEMPORARY_REDIRECT, url)
+
+
+def _resolved(
+    source: ContentSource, target: ContentRequest, resolved: dag.ResolvedPath
+) -> GatewayResponse:
     headers = _common(target, resolved)
     cid = resolved.cid
     if cid.codec in _DATA_CODECS:
@@ -130,7 +144,9 @@ def _body(
         return b"".join(files.read(store, cid, start, stop))
     pieces = list(files.extents(store, cid, start, stop))
     spans = _spans(store, pieces) if isinstance(store, SupportsLocation) else None
-    return spans or (files.content(store, piece) for piece in pieces)
+    stream = (files.content(store, piece) for piece in pieces)
+    # The first piece is read now, while an error can still change the status.
+    return spans or chain([next(stream, b"")], stream)
 
 
 def _spans(store: SupportsLocation, pieces: Sequence[Extent]) -> tuple[Location, ...] | None:

@@ -341,7 +341,7 @@ def maintain(
             on_added(archive)
             taken += 1
         if isinstance(archives.files, SharedArchiveStore):
-            archives.files.upload_local(stop)
+            archives.files.catch_up(stop)
         trimmed = size_limit.trim(archives, hot_size, stop=stop)
         freed = trimmed.freed
         if limit is not None and not stop():

@@ -63,6 +63,8 @@ LONG_CHECK_DELAY = 5.0
 """The same after a failed download. Installers wait for at least 15 seconds."""
 MAX_RETRY_DELAY = 600.0
 """Longest time in seconds until a file with a wrong hash is downloaded again."""
+MAX_STORE_WAIT = 3.0
+"""Seconds for which clients wait until a verified file is in the store."""
 MAX_INVALID_FILES = 1000
 KEEP_ALIVE_AFTER = 8.0
 """Seconds of a download from the fleet after which clients get single bytes."""
@@ -226,6 +228,7 @@ class Downloader:
         if found is not None:
             stored, cid = found
             await self._record(record, stored, str(cid), "bucket")
+            self._traffic.count_cached(stored.size, self._now())
         else:
             stored = await self._transfer(record, download)
             await asyncio.to_thread(self._shared.share, stored.sha256)
@@ -432,9 +435,18 @@ class Downloader:
             )
         self._invalid.pop(record.key, None)
         with disk_errors(part):
-            whole = await asyncio.to_thread(self._archives.put, part, sha256, record.filename)
+            whole = await self._put(record, sha256)
         await self._record(record, whole, cid, origin)
         return whole
+
+    async def _put(self, record: FileRecord, sha256: str) -> StoredArchive:
+        """Move a verified file into the store. Clients do not wait for a slow upload."""
+        part, download = self._part(record.key), self._running[record.key]
+        timer = asyncio.get_running_loop().call_later(MAX_STORE_WAIT, download.release, part)
+        try:
+            return await asyncio.to_thread(self._archives.put, part, sha256, record.filename)
+        finally:
+            timer.cancel()
 
     async def _record(self, record: FileRecord, file: StoredArchive, cid: str, origin: str) -> None:
         stored = ArchiveRecord(

@@ -54,6 +54,7 @@ class PartialDownload:
         self.has_readers = False
         """Whether clients may have bytes of the file, so that it cannot be restarted unnoticed."""
         self._started = 0.0
+        self._is_released = False
         self._part: Path | None = None
         self._outcome: StoredArchive | DpipError | None = None
         self._changed = asyncio.Event()
@@ -79,6 +80,11 @@ class PartialDownload:
         """Report that `count` more bytes were written."""
         self.written += count
         self._wake()
+
+    def release(self, part: Path) -> None:
+        """Let clients read all of a verified file that is not stored yet."""
+        self._is_released, self.check_delay = True, 0.0
+        self.start(part, self.written)
 
     def finish(self, outcome: StoredArchive | DpipError) -> None:
         """End the download with the verified file, or with an error."""
@@ -139,7 +145,8 @@ class PartialDownload:
     async def _from(self, file: BinaryIO) -> AsyncIterator[bytes]:
         position = 0
         while True:
-            changed, done = self._changed, isinstance(self._outcome, StoredArchive)
+            changed = self._changed
+            done = self._is_released or isinstance(self._outcome, StoredArchive)
             readable = self.written - (0 if done else 1)
             while position < readable:
                 if isinstance(self._outcome, DpipError):

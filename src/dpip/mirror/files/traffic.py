@@ -62,7 +62,11 @@ class Traffic:
         if key in self._unserved:
             del self._unserved[key]
         else:
-            self._add({"cache": size}, now)
+            self.count_cached(size, now)
+
+    def count_cached(self, size: int, now: float) -> None:
+        """Count a file that was stored already, here or in a shared object store."""
+        self._add({"cache": size}, now)
 
     def _add(self, amounts: dict[str, int], now: float) -> None:
         if self._month != (month := _month(now)):

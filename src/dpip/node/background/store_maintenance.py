@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import logging
 import sys
 import time
@@ -76,6 +77,9 @@ class StoreMaintenance:
             raise
         text = output.decode("utf-8", "replace").strip()
         if process.returncode:
+            with contextlib.suppress(ValueError, LookupError, TypeError):
+                error = json.loads(text)
+                raise StoreMaintenanceFailed(error["message"], hint=error["hint"] or None)
             raise StoreMaintenanceFailed(
                 text or f"the process ended with code {process.returncode}"
             )
