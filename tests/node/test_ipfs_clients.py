@@ -120,13 +120,27 @@ def test_kubo_how_to_works_as_written(site: Site, tmp_path: Path) -> None:
 def test_browsers_are_sent_to_a_subdomain_without_a_sandbox(site: Site) -> None:
     for namespace, root in (("ipfs", site.root), ("ipns", site.name)):
         host, path = f"{root}.{namespace}.localhost:4747", f"/{namespace}/{root}/demo/"
-        moved = site.send("localhost:4747", path, {"Sec-Fetch-Mode": "navigate"})
+        moved = site.send("localhost:4747", path)
         assert moved.headers["location"] == f"http://{host}/demo/"
         assert site.send(host, "/demo").headers["location"] == "/demo/"
-        isolated, sandboxed = site.send(host, "/demo/"), site.send("localhost:4747", path)
+        isolated, sandboxed = site.send(host, "/demo/"), site.send("127.0.0.1", path)
         assert (isolated.status, isolated.body) == (200, sandboxed.body)
         assert "content-security-policy" not in isolated.headers
         assert "sandbox" in sandboxed.headers["content-security-policy"]
+
+
+def test_package_tools_and_ipfs_clients_are_not_redirected(site: Site) -> None:
+    path = f"/ipfs/{site.root}/"
+    moved = site.send("localhost", path, {"X-Forwarded-Proto": "https"})
+    assert moved.headers["location"] == f"https://{site.root}.ipfs.localhost/"
+    assert site.send("localhost", path).status == 301
+    for headers in (
+        {"User-Agent": "pip/25.3"},
+        {"User-Agent": "uv/0.9.0"},
+        {"Accept": "application/vnd.ipld.raw"},
+        {"X-Forwarded-Host": "packages.example.org"},
+    ):
+        assert site.send("localhost", path, headers).status == 200, headers
 
 
 def test_subdomain_reaches_only_its_public_content(site: Site) -> None:
@@ -134,7 +148,7 @@ def test_subdomain_reaches_only_its_public_content(site: Site) -> None:
     get(f"{site.url}/files/{SECRET.sha256}/{SECRET.filename}")
     with opened(site.home) as archives:
         private = archives.add(SECRET.sha256).root
-    assert site.send("localhost", f"/ipfs/{private}").body == SECRET.content
+    assert site.send("127.0.0.1", f"/ipfs/{private}").body == SECRET.content
     assert site.send(f"{private}.ipfs.localhost", "/").status == 404
     host = f"{site.root}.ipfs.localhost"
     for path in ("/simple/secret/", "/healthz", f"/ipfs/{site.root}/", f"/%2e%2e/{site.root}/"):

@@ -36,6 +36,7 @@ SANDBOX = "sandbox allow-scripts allow-downloads"
 """Anybody can publish content. On the path gateway, this gives its scripts a separate origin, so
 that they cannot access other services on this host. Never add allow-same-origin."""
 _NOT_NORMALIZED = re.compile(r"//|/\.{1,2}(/|$)")
+_PACKAGE_TOOLS = re.compile(r"(?i)d?pip|uv/|poetry|pdm|hatch|pex|bandersnatch|python")
 _BARE_ROOT = re.compile(r"/ip[fn]s/[^/]+")
 
 
@@ -60,27 +61,35 @@ def answer(source: ContentSource, request: GatewayRequest) -> GatewayResponse:
 
 
 def _to_subdomain(request: GatewayRequest) -> GatewayResponse | None:
-    """Redirect browsers on localhost, and other spellings of a subdomain, to the canonical one.
-
-    Other clients stay on the path gateway: many systems cannot resolve names below localhost.
-    """
+    """Redirect localhost, and other spellings of a subdomain, to the canonical subdomain."""
     current, host = request.subdomain, request.header("host")
     _, namespace, root, rest = (*request.raw_path.split("/", 3), "", "", "")[:4]
     if current is not None:
         wanted = current if is_domain(root) else Subdomain.of(namespace, root, current.gateway)
-    elif request.header("sec-fetch-mode") == "navigate" and GATEWAY_HOST.fullmatch(host):
-        try:
-            wanted = Subdomain.of(namespace, root, host)
-        except InvalidCid:
-            return None
+    elif GATEWAY_HOST.fullmatch(host) and root and not _needs_path_gateway(request):
+        wanted = Subdomain.of(namespace, root, host)
     else:
         return None
     if wanted == current:
         return None
     query = f"?{request.raw_query}" if request.raw_query else ""
-    found = redirect(HTTPStatus.MOVED_PERMANENTLY, f"{request.scheme}://{wanted}/{rest}{query}")
-    found.headers["vary"] = "Sec-Fetch-Mode"
+    scheme = "https" if request.header("x-forwarded-proto") == "https" else request.scheme
+    found = redirect(HTTPStatus.MOVED_PERMANENTLY, f"{scheme}://{wanted}/{rest}{query}")
+    found.headers["vary"] = "Accept, User-Agent"
     return found
+
+
+def _needs_path_gateway(request: GatewayRequest) -> bool:
+    """Return whether a redirect to a subdomain could only harm the client.
+
+    Many systems cannot resolve names below localhost; browsers and curl do it themselves. Package
+    tools and clients that verify blocks need no origin. Behind a proxy, localhost is elsewhere.
+    """
+    return (
+        _PACKAGE_TOOLS.match(request.header("user-agent")) is not None
+        or negotiate(request).media_type in {RAW, CAR, IPNS_RECORD}
+        or request.header("x-forwarded-host") not in {"", request.header("host")}
+    )
 
 
 def _redirects(request: GatewayRequest) -> GatewayResponse | None:

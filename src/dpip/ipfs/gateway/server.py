@@ -37,7 +37,7 @@ MAX_CACHED_BODY = 256 * 1024
 PIECE = 1 << 20
 _VARYING = frozenset({
     b"accept", b"cache-control", b"if-none-match", b"if-range", b"range", b"service-worker",
-    b"host", b"sec-fetch-mode",
+    b"host", b"user-agent", b"x-forwarded-host", b"x-forwarded-proto",
 })  # fmt: skip
 """Request headers that influence the response."""
 _SHARED = [(name.encode(), value.encode()) for name, value in SHARED_HEADERS.items()]

@@ -38,15 +38,10 @@ class Subdomain:
     @classmethod
     def of(cls, namespace: str, root: str, gateway: str) -> Subdomain:
         """Return the canonical subdomain of a root. Raises InvalidCid if it has none."""
-        if namespace == "ipfs":
-            cid = CID.parse(root)
-            cid = CID.v1(cid.codec, cid.multihash)
-            label = cid.encode("b" if len(cid.encode("b")) <= MAX_LABEL else "k")
-        elif is_domain(root):
-            label = root.lower().replace("-", "--").replace(".", "-")
-        else:
-            key = parse_name(root) if root.startswith("1") else CID.parse(root)
-            label = CID.v1(LIBP2P_KEY, key.multihash).encode("k")
+        try:
+            label = _label(namespace, root)
+        except InvalidCid as error:
+            raise InvalidCid(f'invalid path "/{namespace}/{root}": {error}') from None
         if len(label) > MAX_LABEL:
             raise InvalidCid(f"CID incompatible with DNS label length limit of {MAX_LABEL}")
         return cls(label, namespace, gateway)
@@ -74,3 +69,14 @@ class Subdomain:
 
     def __str__(self) -> str:
         return f"{self.label}.{self.namespace}.{self.gateway}"
+
+
+def _label(namespace: str, root: str) -> str:
+    if namespace == "ipfs":
+        cid = CID.parse(root)
+        cid = CID.v1(cid.codec, cid.multihash)
+        return cid.encode("b" if len(cid.encode("b")) <= MAX_LABEL else "k")
+    if is_domain(root):
+        return root.lower().replace("-", "--").replace(".", "-")
+    key = parse_name(root) if root.startswith("1") else CID.parse(root)
+    return CID.v1(LIBP2P_KEY, key.multihash).encode("k")
