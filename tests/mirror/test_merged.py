@@ -8,13 +8,24 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from tests.mirror.conftest import Mirror
 from tests.mirror.fakes import BASE, FakeIndex
 
+from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.pages.store_page import render_and_store
-from dpip.mirror.published.merged import MergedFiles, MergedPages, PublisherTimeout, SavedListings
-from dpip.simple.client.upstream import Fetched
+from dpip.mirror.published.merged import (
+    MergedFiles,
+    MergedPages,
+    PublisherTimeout,
+    SavedListings,
+    merge,
+)
+from dpip.mirror.published.subscribed import PublishedIndex
+from dpip.simple.client.upstream import Fetched, Validators
+from dpip.simple.model import File, Project
 from dpip.simple.render import render
+from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 
 SHARED, CONFLICTING, PUBLISHED, PUBLIC = (f"demo-{number}.tar.gz" for number in range(4))
@@ -66,6 +77,36 @@ def test_index_decides_about_its_files_and_upstream_adds_the_others(both: BothSi
     shared = fetched.project.files[0]
     assert (shared.url, shared.yanked) == (BASE + SHARED, "broken")
     assert list(both.saved.refused()) == [CONFLICTING]
+
+
+def test_hashes_of_any_algorithm_can_conflict() -> None:
+    listed, upstream = (
+        Project("demo", (File(SHARED, "", hashes),))
+        for hashes in ({"sha256": "a" * 64, "md5": "b" * 32}, {"md5": "c" * 32})
+    )
+    page, refused = merge(listed, upstream, {})
+    assert (page.files, list(refused)) == ((), [SHARED])
+
+
+def test_running_request_uses_a_new_source(mirror: Mirror) -> None:
+    closed = FakeIndex()
+    closed.add("demo", PUBLISHED, b"own")
+
+    class Replaced(FakeIndex):
+        async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+            pages.replace_upstream(closed, 0)
+            return await super().fetch(name, known)
+
+    upstream = Replaced()
+    upstream.add("demo", PUBLIC, b"public")
+    pages = mirror.pages(through=upstream)
+    assert PUBLISHED.encode() in asyncio.run(pages.page("demo")).json
+
+
+def test_head_with_a_path_is_refused() -> None:
+    index = PublishedIndex("demo", MemoryBlockstore(), lambda: "/ipfs/bafkqaaa/other")
+    with pytest.raises(UpstreamInvalid, match="points into"):
+        index.root()
 
 
 def test_page_changes_with_either_side(both: BothSides) -> None:

@@ -16,13 +16,16 @@ from unittest import mock
 import pytest
 from tests.ipfs.name_server import name_server
 from tests.node.nodes import node
+from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip import settings
 from dpip.cli.commands.packages.pip import environment_through_node
 from dpip.cli.main import main
 from dpip.errors import UsageError
+from dpip.node.mirroring.published_index import IndexComparison
 from dpip.node.tools.proxy import AS_UPSTREAM
+from dpip.simple.model import File
 
 pytestmark = pytest.mark.process
 
@@ -102,6 +105,50 @@ def test_follower_gets_all_of_upstream_with_and_without_the_publisher(
             assert get(f"{follower.url}/files/{file.sha256}/{file.filename}") == file.content
 
 
+def test_use_and_drop_apply_to_the_next_request(
+    upstream: FixtureIndex, head: Any, tmp_path: Path
+) -> None:
+    home = tmp_path / "home"
+    upstream.projects["demo"] = [LISTED, NEW]
+    with node(tmp_path / "mirror") as publisher:
+        index = f"{head['name']}@{publisher.url}"
+        run(home, "index", "use", index)
+        with node(home) as follower:
+            page = f"{follower.simple}demo/"
+            assert offered(page) == [OLD, LISTED, NEW]
+            run(home, "index", "drop", index)
+            assert offered(page) == [LISTED, NEW]
+            run(home, "index", "use", "--only", index)
+            assert offered(page) == [OLD, LISTED]
+            assert get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}") == OLD.content
+            (home / "config.toml").write_text("index = [")
+            until(lambda: "stay as they are" in (home / "node.log").read_text())
+            assert offered(page) == [OLD, LISTED]
+
+
+def test_head_comes_from_a_peer_that_announced_it_earlier(head: Any, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    with (
+        node(tmp_path / "mirror") as publisher,
+        node(home, "--first-contact", publisher.url) as follower,
+    ):
+        until(lambda: json.loads(get(f"{follower.url}/healthz"))["peers"])
+        run(home, "index", "use", "--only", head["name"])
+        until(lambda: ask(home, "index", "list")[0]["root"])
+        assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
+
+
+def test_verify_finds_forged_metadata() -> None:
+    genuine, forged, unhashed = (
+        File(LISTED.filename, "", {"sha256": LISTED.sha256}, core_metadata=hashes)
+        for hashes in ({"sha256": "a" * 64}, {"sha256": "b" * 64}, {})
+    )
+    report = IndexComparison("", "", 1)
+    for listed in (genuine, forged, unhashed):
+        report.add("demo", [listed], [genuine])
+    assert [one.filename for one in report.differences] == [f"{LISTED.filename}.metadata"] * 2
+
+
 def test_outage_of_upstream_leaves_what_can_be_installed(
     upstream: FixtureIndex, head: Any, tmp_path: Path
 ) -> None:
@@ -169,13 +216,15 @@ def test_closed_index_never_falls_back_to_upstream(
 ) -> None:
     home = tmp_path / "home"
     with node(home) as follower:
+        get(f"{follower.url}/files/{offered(f'{follower.simple}demo/')[2].sha256}/{NEW.filename}")
         if has_head:
             with node(tmp_path / "mirror") as publisher:
                 follow(home, f"{head['name']}@{publisher.url}", "--only")
         else:
             run(home, "index", "use", "--only", f"{head['name']}@http://127.0.0.1:9")
-        # Until its restart, the node still stores upstream's pages.
-        get(f"{follower.url}/files/{offered(f'{follower.simple}demo/')[2].sha256}/{NEW.filename}")
+        with pytest.raises(urllib.error.HTTPError, match="503") as refused:
+            get(f"{follower.simple}demo/")
+        refused.value.close()
     with node(home) as follower:
         for name in ("demo", "demo", "secret"):
             with pytest.raises(urllib.error.HTTPError, match="503") as refused:

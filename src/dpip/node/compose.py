@@ -116,7 +116,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     return Node(
         settings=settings,
         application=RequestMonitor(
-            AccessControl(Dispatcher(mounts), settings), monitoring.stats, core.index.routes.refresh
+            AccessControl(Dispatcher(mounts), settings), monitoring.stats, core.index.refresh
         ),
         stored=core.stored,
         index=core.index,

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.ipfs.errors import IpfsError
+from dpip.settings import CONFIG_NAME, from_file, load
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -23,13 +24,13 @@ if TYPE_CHECKING:
     from dpip.ipfs.gateway.client import GatewayBlockstore
     from dpip.ipfs.unixfs.files import Extent
     from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.pages.pages import Pages
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.published.merged import MergedFiles
     from dpip.mirror.published.subscribed import PublishedIndex
     from dpip.peers.downloads.peer_blocks import PeerBlockstore
     from dpip.settings import Settings
 
-    Expire = Callable[[str], None]
     Urls = Callable[[Sequence[str]], Sequence[str]]
 
 log = logging.getLogger(__name__)
@@ -37,8 +38,37 @@ REFRESH_INTERVAL = 60.0
 """Seconds between searches for new heads."""
 HEAD_INTERVAL = 0.25
 """Seconds between checks for heads that a refresh or a peer has stored."""
+SETTING_INTERVAL = 0.02
+"""Minimum seconds between checks of the configuration file."""
 CACHE = 16 * 2**20
 """Bytes of remote directory and page blocks that are cached in memory."""
+
+
+class IndexSetting:
+    """Watches the setting `index`, which `dpip index` changes under a running node."""
+
+    def __init__(self, home: Path) -> None:
+        self._path = home / CONFIG_NAME
+        self._next_check = 0.0
+        self._version: tuple[int, int] | None = None
+        self._was_set = False
+
+    def read_if_changed(self) -> tuple[str, ...] | None:
+        """Return the setting if the file has changed, else None. Raises UsageError."""
+        now = time.monotonic()
+        if now < self._next_check:
+            return None
+        self._next_check = now + SETTING_INTERVAL
+        try:
+            about = self._path.stat()
+        except OSError:
+            return None
+        if self._version == (version := (about.st_ino, about.st_mtime_ns)):
+            return None
+        self._was_set = self._was_set or "index" in from_file(self._path)
+        followed = load({"home": self._path.parent}).index if self._was_set else None
+        self._version = version
+        return followed
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,26 +131,38 @@ class FollowedIndexes:
         is_published = self.indexes and url.startswith("ipfs://")
         return await self.indexes[0].leaves(url) if is_published else []
 
+    def start_search(self) -> None:
+        """Search for heads in the background; pages of an index without one wait for that."""
+        if self.indexes and not self.settings.offline:
+            search = asyncio.create_task(self.refresh())
+            for index in self.indexes:
+                index.first_search = search
+
     async def refresh(self) -> None:
         """Search for new heads once."""
+        from dpip.mirror.published.subscribed import SubscribedIndex
         from dpip.node.background.refresh_heads import refresh
 
-        search = asyncio.create_task(asyncio.to_thread(refresh, self.settings))
+        await asyncio.to_thread(refresh, self.settings)
         for index in self.indexes:
-            index.first_search = index.first_search or search
-        await search
+            # Peers announce a head only once, perhaps before this node followed the index.
+            if self.peer_blocks and isinstance(index, SubscribedIndex) and index.head() is None:
+                await asyncio.to_thread(index.refresh, self.peer_blocks)
 
-    async def compare(self, expire: Expire) -> None:
-        """Call `expire` with each project that a new head has changed since the last call."""
+    async def compare(self, pages: Pages) -> None:
+        """Expire the pages that a new head has changed since the last call."""
         for index in self.indexes:
-            new = await asyncio.to_thread(_root, index)
-            old = self.roots.get(index.label)
-            if old is not None and new is not None and old != new:
-                await self._expire_changed(old, new, expire)
-            if new is not None:
-                self.roots[index.label] = new
+            new, old = await asyncio.to_thread(_root, index), self.roots.get(index.label)
+            if new is None:
+                continue
+            if index.was_missed:
+                index.was_missed = False
+                pages.expire_all()
+            elif old is not None and old != new:
+                await self._expire_changed(old, new, pages)
+            self.roots[index.label] = new
 
-    async def _expire_changed(self, old: CID, new: CID, expire: Expire) -> None:
+    async def _expire_changed(self, old: CID, new: CID, pages: Pages) -> None:
         from dpip.ipfs.traverse import changed_entries
 
         def changed() -> set[str]:
@@ -133,7 +175,7 @@ class FollowedIndexes:
             log.warning("comparing heads: %s", error)
             return
         for name in names:
-            expire(name)
+            pages.expire(name)
 
     async def aclose(self) -> None:
         """Cancel open requests and close connections."""

@@ -10,10 +10,13 @@ file     →  the index that its project is routed to, else a followed index or 
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from dpip.errors import DpipError
 from dpip.http.urls import without_credentials
 from dpip.mirror.files.restricted_files import PrivateFiles
 from dpip.mirror.pages.available import AvailableFiles
@@ -22,7 +25,7 @@ from dpip.mirror.pages.pages import Pages
 from dpip.mirror.pages.private import PrivatePages
 from dpip.mirror.pages.sources import PRIVATE, FilesByProject, PageSources
 from dpip.mirror.pages.uploads import add_private_routes
-from dpip.node.followed_indexes import open_followed_indexes
+from dpip.node.followed_indexes import IndexSetting, open_followed_indexes
 from dpip.node.mirroring.filtered_upstream import FilteredUpstream
 from dpip.node.routes import RoutingTable
 from dpip.node.upstream import ConfiguredUpstream
@@ -39,13 +42,14 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.catalog import FileRecord
     from dpip.mirror.pages.available import PeerFiles
     from dpip.mirror.protocols import FileFetcher, PageFetcher
-    from dpip.node.followed_indexes import Urls
+    from dpip.node.followed_indexes import FollowedIndexes, Urls
     from dpip.node.stores import Stores
     from dpip.peers.access import PeerPrivatePages
     from dpip.resolve.closure.protocol import Origin
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
 
+log = logging.getLogger(__name__)
 FIRST_PAUSE = 1.0
 """Seconds between a failure of an index and the next request. Installers retry five times."""
 PRIVATE_AGE = 1.0
@@ -83,15 +87,24 @@ class Index:
         self.upstream = ConfiguredUpstream(
             settings, is_private=self.is_private, recovered=self._recovered
         )
-        self.following = open_followed_indexes(
-            settings, stored.leaves, peer_urls, remote_blocks, dial=dial
+        self._open_following = partial(
+            open_followed_indexes,
+            blocks=stored.leaves,
+            urls=peer_urls,
+            remote_blocks=remote_blocks,
+            dial=dial,
         )
+        self._index_setting = IndexSetting(settings.home)
+        self.following = self._open_following(settings)
+        self._followed_before: list[FollowedIndexes] = []
+        """They stay open, because downloads may still use them."""
         self._closed_since = self.following.closed_since()
         self.filtered = FilteredUpstream(self.upstream, settings.home, stored.catalog)
         self.private_files = PrivateFiles(stored.catalog, stored.contents, self.is_private)
         self.private_files.add(stored.private.all_hashes())
         self._routed: dict[str, ConfiguredUpstream] = {}
-        self._default, self.files = self._with_followed()
+        self._default, files = self._with_followed()
+        self.files = FilesByProject(files, self._index_of)
         self.sources = PageSources({}, self._pages)
         self.routes = RoutingTable(stored.catalog, self._reroute)
         self.pages = RoutedPages(self.routes, self.sources.pages)
@@ -105,6 +118,23 @@ class Index:
         self.sources.set_routes(add_peer_routes(table, self._peer_pages.names))
         self.private_files.add_routes(self.sources.routes)
         return self.sources.routes
+
+    def refresh(self) -> None:
+        """Apply changes by `dpip route` and `dpip index`. Cheap enough for each request."""
+        self.routes.refresh()
+        try:
+            followed = self._index_setting.read_if_changed()
+            if followed is not None and followed != self.following.settings.index:
+                self._follow(self._open_following(replace(self._settings, index=followed)))
+        except DpipError as error:
+            log.warning("the followed indexes stay as they are: %s", error.message)
+
+    def _follow(self, following: FollowedIndexes) -> None:
+        self._followed_before.append(self.following)
+        self.following, self._closed_since = following, following.closed_since()
+        self._default, self.files.default = self._with_followed()
+        self.sources.pages[DEFAULT_SOURCE].replace_upstream(self._default, self._closed_since)
+        following.start_search()
 
     def reload_rules(self) -> None:
         """Check all pages again if the rules of the mirror have changed."""
@@ -154,12 +184,12 @@ class Index:
         await self.upstream.aclose()
         for other in self._routed.values():
             await other.aclose()
-        await self.following.aclose()
+        for following in (*self._followed_before, self.following):
+            await following.aclose()
         self.routes.close()
 
     def _with_followed(self) -> tuple[PageFetcher, FileFetcher]:
-        pages, files = self.following.before(self.filtered, self.upstream, self._stored.catalog)
-        return pages, FilesByProject(files, self._index_of)
+        return self.following.before(self.filtered, self.upstream, self._stored.catalog)
 
     async def _remote_files(self, record: FileRecord) -> set[str]:
         """Return the hashes that peers and publishers have of the project of a file."""

@@ -120,13 +120,8 @@ class Node:
         start("self-check", self.readiness.log_changes, every=CHECK_INTERVAL)
         if not self.settings.offline:
             start("upstream", index.upstream.watch)
-        if index.following.indexes:
-            expire = index.sources.pages[DEFAULT_SOURCE].expire
-            start(
-                "changes of indexes", lambda: index.following.compare(expire), every=HEAD_INTERVAL
-            )
-            if not self.settings.offline:
-                start("index heads", index.following.refresh, every=REFRESH_INTERVAL)
+        index.following.start_search()
+        self._watch_followed_indexes()
         if self.kubo is not None:
             kubo = self.kubo
             start("IPFS daemon", lambda: asyncio.to_thread(kubo.start))
@@ -148,6 +143,19 @@ class Node:
         await asyncio.to_thread(self.guarding.close)
         await asyncio.to_thread(self.stored.close)
 
+    def _watch_followed_indexes(self) -> None:
+        """Start the tasks for followed indexes once there are any."""
+        start, index = self.supervisor.start, self.index
+        if not index.following.indexes or "index heads" in self.supervisor.tasks:
+            return
+        pages = index.sources.pages[DEFAULT_SOURCE]
+        start("changes of indexes", lambda: index.following.compare(pages), every=HEAD_INTERVAL)
+        start("index heads", self._refresh_heads, every=REFRESH_INTERVAL)
+
+    async def _refresh_heads(self) -> None:
+        if not self.settings.offline:
+            await self.index.following.refresh()
+
     async def _join_network(self, url: str) -> None:
         async with self.koi_node.join(url) as work:
             await self.supervisor.together(work)
@@ -156,7 +164,11 @@ class Node:
         await asyncio.to_thread(renew, self.settings, self.stored.blocks, time.time_ns())
 
     async def _reload_changes(self) -> None:
-        """Apply changes by other processes: rules of a mirror, and pages that a sync updated."""
+        """Apply changes by other processes: settings, rules, and pages that a sync updated."""
+        self.index.refresh()
+        self._watch_followed_indexes()
+        if self.kubo is not None:
+            await asyncio.to_thread(self.kubo.follow, self.index.following.settings)
         self.index.reload_rules()
         self.fleet.reload()
         self._forget_changed_pages()

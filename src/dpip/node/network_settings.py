@@ -43,7 +43,9 @@ def peer_config(
     def is_private(name: str) -> bool:
         return index.routes().source_of(name) not in {DEFAULT_SOURCE, NETWORK}
 
-    heads = IndexHeads(ipfs_content.records(settings), lambda: head_names(settings), time.time_ns)
+    heads = IndexHeads(
+        ipfs_content.records(settings), lambda: head_names(index.following.settings), time.time_ns
+    )
     routes = index.routes()
     table = {**routes.names, **{f"{stem}-*": source for stem, source in routes.prefixes.items()}}
     excluded = {f"{name} {source}" for name, source in table.items() if source != NETWORK}

@@ -12,7 +12,9 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
+import time
 from contextlib import closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -98,21 +100,25 @@ def _drop(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, lis
 
     gone = Subscription.parse(args.index)
     kept = [str(s) for s in map(Subscription.parse, config.index) if not s.is_same(gone)]
+    if len(kept) == len(config.index):
+        sys.stderr.write(f"warning: {gone.label} is not followed: see `dpip index list`\n")
     return _save(config, kept)
 
 
 def _save(config: settings.Settings, followed: list[str]) -> tuple[Any, list[str]]:
     from dpip.cli.commands.config import change
     from dpip.mirror.catalog.catalog import Catalog
-    from dpip.node.process import read_record
+    from dpip.node.followed_indexes import SETTING_INTERVAL
 
     # An empty list is written, too: without the setting, a default index would come back.
     change(config.home, "index", ",".join(followed))
     if tuple(followed) != config.index and (path := config.home / "catalog.sqlite3").exists():
         with closing(Catalog(path)) as catalog:
             catalog.expire_all_pages().result()
-    if read_record(config.home) is not None:
-        sys.stderr.write("hint: restart the node to apply this: dpip node stop; dpip node start\n")
+    if "DPIP_INDEX" in os.environ:
+        sys.stderr.write("warning: this has no effect while DPIP_INDEX is set\n")
+    # From then on, a running node checks the setting before it answers a request.
+    time.sleep(SETTING_INTERVAL)
     return followed, followed
 
 

@@ -94,6 +94,7 @@ class Pages:
         self._is_down = is_down
         self._prepare = prepare
         self._valid_since = valid_since
+        self._expired_before = 0.0
         self._cache = PageCache()
         self._running: dict[str, asyncio.Task[StoredPage]] = {}
         self._tasks: set[asyncio.Task[StoredPage]] = set()
@@ -237,6 +238,17 @@ class Pages:
             self._expired.add(name)
         self._cache.drop(name)
 
+    def expire_all(self) -> None:
+        """Ask the source for each page at its next request."""
+        self._expired_before = self._now()
+        self._cache.clear()
+        self.forget_failures()
+
+    def replace_upstream(self, upstream: PageFetcher, valid_since: float) -> None:
+        """Use another source from now on, also for running requests."""
+        self._upstream, self._valid_since = upstream, valid_since
+        self.expire_all()
+
     def clear_cache(self) -> None:
         """Remove all pages from memory, because the rules of the source have changed."""
         self._cache.clear()
@@ -279,6 +291,7 @@ class Pages:
         if record is None:
             return None
         is_expired = name in self._expired or not (record.absent or self._is_current(record.etag))
+        is_expired = is_expired or record.confirmed_at < self._expired_before
         return 0.0 if is_expired else record.confirmed_at
 
     def _is_current(self, etag: str | None) -> bool:
@@ -402,12 +415,17 @@ class Pages:
         if record is not None and not record.absent and (record.etag or record.last_modified):
             known = Validators(record.etag, record.last_modified)
         self.requests += 1
+        upstream = self._upstream
         try:
-            fetched = await self._upstream.fetch(name, known)
+            fetched = await upstream.fetch(name, known)
         except ProjectNotFound:
+            if upstream is not self._upstream:
+                return await self._fetch(name)
             self._cache.drop(name)
             self._store_record(PageRecord(name, self._now(), absent=True, source=self._source))
             raise
+        if upstream is not self._upstream:
+            return await self._fetch(name)
         return await self._record(name, record, fetched)
 
     async def _record(self, name: str, before: PageRecord | None, fetched: Fetched) -> StoredPage:
@@ -426,7 +444,8 @@ class Pages:
                     f"upstream answers 304 for {name!r}, which is not stored", retry_after=0
                 )
             page = await self._render_new(name, fetched, now, wait=False)
-        self._cache.put(page, now, 0.0 if fetched.stale else self.policy.max_age)
+        is_expired = fetched.stale or now < self._expired_before
+        self._cache.put(page, now, 0.0 if is_expired else self.policy.max_age)
         if not fetched.stale:
             return page
         # Upstream is a node that cannot reach its own index now, and may hide files meanwhile.

@@ -102,17 +102,17 @@ class FilesByProject(FilesByUrl):
     """
 
     def __init__(self, default: FileFetcher, index_of: Callable[[str], FileFetcher | None]) -> None:
-        self._default = default
+        self.default = default
         self._index_of = index_of
 
     def fetcher_for_url(self, url: str) -> FileFetcher:
         """Return the default fetcher, for URLs that belong to no project."""
         del url
-        return self._default
+        return self.default
 
     def fetcher_for(self, project: str) -> FileFetcher:
         """Return the fetcher for the files of a project."""
-        return self._index_of(project) or self._default
+        return self._index_of(project) or self.default
 
 
 class FilesByScheme(FilesByUrl):

@@ -68,9 +68,9 @@ def merge(
         elif name in left_out:
             continue
         theirs = files.setdefault(name, ours)
-        if ours.sha256 and theirs.sha256 and ours.sha256 != theirs.sha256:
+        if conflict := _conflict(ours.hashes, theirs.hashes):
             del files[name]
-            left_out[name] = f"{CONFLICT}followed index {ours.sha256}, upstream {theirs.sha256}"
+            left_out[name] = conflict
         else:
             files[name] = msgspec.structs.replace(
                 theirs,
@@ -84,6 +84,14 @@ def merge(
     if listed.status == QUARANTINED:
         page = replace(page, status=listed.status, status_reason=listed.status_reason)
     return page, left_out
+
+
+def _conflict(ours: Mapping[str, str], theirs: Mapping[str, str]) -> str | None:
+    for algorithm in sorted(ours.keys() & theirs.keys(), reverse=True):
+        listed, upstream = ours[algorithm].lower(), theirs[algorithm].lower()
+        if listed != upstream:
+            return f"{CONFLICT}followed index {listed[:128]!r}, upstream {upstream[:128]!r}"
+    return None
 
 
 @dataclass(frozen=True, slots=True)

@@ -91,6 +91,8 @@ class PublishedIndex:
         self._target = target
         self.first_search: asyncio.Future[Any] | None = None
         """The first search for a head. Without a head, requests for pages wait for it."""
+        self.was_missed = False
+        """Whether a page was requested while no head was known."""
         self._threads = ThreadPoolExecutor(2 * READ_AHEAD, thread_name_prefix="subscribed")
 
     async def aclose(self) -> None:
@@ -103,7 +105,11 @@ class PublishedIndex:
         if target is None:
             raise NoHead(f"no head is known for the index {self.label}", retry_after=0)
         with _map_errors(UpstreamInvalid):
-            return dag.split(target)[0]
+            cid, segments = dag.split(target)
+        if segments:
+            # Gateways would serve another directory than the one that is read and verified here.
+            raise UpstreamInvalid(f"the head of {self.label} points into a directory, not at a CID")
+        return cid
 
     async def directories(self) -> list[str]:
         """Return the names of all projects, including those that the root page leaves out."""
@@ -128,9 +134,12 @@ class PublishedIndex:
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a project's page from the current head."""
-        search = self.first_search
-        if search is not None and not search.done() and await self._run(self._target) is None:
-            await asyncio.wait([search], timeout=HEAD_TIMEOUT)
+        if await self._run(self._target) is None:
+            try:
+                if self.first_search is not None:
+                    await asyncio.wait([self.first_search], timeout=HEAD_TIMEOUT)
+            finally:
+                self.was_missed = self.was_missed or self._target() is None
         return await self._run(lambda: self._page(name, known), missing=ProjectNotFound)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
@@ -212,7 +221,9 @@ class PublishedIndex:
             structs.replace(file, url=f"{SCHEME}{folder}/{quote(file.filename)}")
             for file in page.files
         )
-        return Fetched(replace(page, files=absolute), validators)
+        # Heads have their own order. Compared with upstream's serial, this one could keep a stored
+        # page of either side from ever being replaced.
+        return Fetched(replace(page, files=absolute, last_serial=None), validators)
 
     def _resolve(self, url: str) -> CID:
         cid, segments = dag.split(unquote(url.removeprefix(SCHEME)))

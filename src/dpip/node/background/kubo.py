@@ -78,8 +78,8 @@ class KuboConnection:
 
     def __init__(self, settings: Settings, blocks: Blockstore) -> None:
         self._kubo = client(settings)
-        names = ipns_names(settings.index)
-        self._follower = NameFollower(self._kubo, names, records(settings))
+        self._names = ipns_names(settings.index)
+        self._follower = NameFollower(self._kubo, self._names, records(settings))
         self._stack = contextlib.ExitStack()
         self._jobs = self._stack.enter_context(jobs(settings))
         self._engine = KuboEngine(
@@ -98,6 +98,13 @@ class KuboConnection:
         """Start to process the queue, and to follow IPNS names over PubSub."""
         self._engine.start()
         self._follower.start()
+
+    def follow(self, settings: Settings) -> None:
+        """Follow other IPNS names if the settings have changed."""
+        if self._names != (names := ipns_names(settings.index)):
+            self._follower.stop()
+            self._names, self._follower = names, NameFollower(self._kubo, names, records(settings))
+            self._follower.start()
 
     def waiting(self) -> int:
         """Return the number of queued jobs."""

@@ -22,6 +22,7 @@ from dpip.node.followed_indexes import open_followed_indexes
 from dpip.node.routes import routes_of
 from dpip.node.stores import saved_index_url
 from dpip.node.upstream import ConfiguredUpstream
+from dpip.simple.names import normalize
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
 
@@ -101,7 +102,7 @@ class IndexComparison:
     differences: list[Difference] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
 
-    def add(self, project: str, listed: Iterable[File], upstream: Iterable[File]) -> None:
+    def add(self, project: str, listed: Sequence[File], upstream: Sequence[File]) -> None:
         """Compare the files of a project."""
         ours = dict.fromkeys((file.filename, file.sha256) for file in listed)
         theirs = {file.filename: file.sha256 for file in upstream}
@@ -113,12 +114,33 @@ class IndexComparison:
                 self.problems.append(f"{name}: upstream gives no SHA-256")
             elif theirs[name] != sha256:
                 self.differences.append(replace(found, detail="the hashes disagree"))
+        self._compare_metadata(project, listed, upstream)
         names = {name for name, _ in ours}
         self.projects += 1
         self.files += len(names)
         self.missing += len(theirs.keys() - names)
         if self.missing_files is not None:
             self.missing_files += sorted(theirs.keys() - names)
+
+    def _compare_metadata(
+        self, project: str, listed: Sequence[File], upstream: Sequence[File]
+    ) -> None:
+        """Find forged metadata files, which would add dependencies to a genuine wheel."""
+        theirs = _metadata_hashes(upstream)
+        expected = {(name, sha256): metadata for name, sha256, metadata in theirs}
+        for name, sha256, metadata in _metadata_hashes(listed):
+            if (wanted := expected.get((name, sha256))) not in {None, metadata}:
+                found = Difference("different", project, f"{name}.metadata", metadata, wanted, None)
+                self.differences.append(replace(found, detail="the hashes disagree"))
+
+
+def _metadata_hashes(files: Iterable[File]) -> set[tuple[str, str | None, str | None]]:
+    """Return name, SHA-256 and the metadata's SHA-256 of the files that have a metadata file."""
+    return {
+        (file.filename, file.sha256, file.core_metadata.get("sha256"))
+        for file in files
+        if file.core_metadata is not None
+    }
 
 
 async def compare(
@@ -145,7 +167,7 @@ async def compare(
 
         async def work() -> None:
             for name in waiting:
-                if routes.source_of(name) != DEFAULT_SOURCE:
+                if routes.source_of(normalize(name)) != DEFAULT_SOURCE:
                     report.problems.append(f"{name}: private or routed, so upstream was not asked")
                     continue
                 try:

@@ -71,6 +71,13 @@ class PeerBlockstore:
         """Return the size of a block, as reported by a peer."""
         return self._gateways_now(cid).size(cid)
 
+    def records(self, name: str) -> list[bytes]:
+        """Return the peers' IPNS records for a name, unverified."""
+        try:
+            return self._gateways_now(name).records(name)
+        except NotFound:
+            return []
+
     def put(self, blocks: Iterable[Block]) -> NoReturn:  # noqa: ARG002 - the protocol's name
         """Raise InvalidArgument: peers are read-only."""
         raise InvalidArgument("peers are read-only")
@@ -83,13 +90,13 @@ class PeerBlockstore:
         """Raise InvalidArgument: peers do not list their blocks."""
         raise InvalidArgument("peers do not list their blocks")
 
-    def _gateways_now(self, cid: CID) -> GatewayBlockstore:
+    def _gateways_now(self, wanted: CID | str) -> GatewayBlockstore:
         with self._lock:
-            if time.monotonic() - self._refreshed > REFRESH_INTERVAL:
+            if self._gateways is None or time.monotonic() - self._refreshed > REFRESH_INTERVAL:
                 self._refreshed = time.monotonic()
                 self._connect(tuple(self._urls()[:MAX_PEERS]))
             if self._gateways is None:
-                raise NotFound(f"no block {cid}, and there are no peers")
+                raise NotFound(f"{wanted} is not stored, and there are no peers")
             return self._gateways
 
     def _connect(self, urls: tuple[str, ...]) -> None:
