@@ -1,16 +1,23 @@
 from __future__ import annotations
 
+import math
 import secrets
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStoreConformance, put
 from tests.ipfs.s3 import S3Server, s3_server
+from tests.simple.fixture_index import wheel
 
 from dpip.ipfs.bucket import BucketArchives, connect
+from dpip.ipfs.disk import leaves
 from dpip.ipfs.disk.archive_store import ArchiveStore, RemoteStoreError
+from dpip.ipfs.disk.archives import Archives
+from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.errors import InvalidArgument
 
 pytestmark = pytest.mark.process
@@ -54,6 +61,20 @@ def test_homes_adopt_only_shared_archives_and_the_last_deletes(url: str, tmp_pat
     assert [archive.read() for archive in second] == [DATA]
     second.delete(SHA256)
     assert not connect(url).list().collect()
+
+
+def test_leaves_of_an_archive_share_requests(
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    members = {f"demo/{number}": secrets.token_bytes(20_000) for number in range(60)}
+    content, files = wheel("demo", "1.0", files=members).content, BucketArchives(tmp_path, url)
+    monkeypatch.setattr(leaves, "WINDOW_AGE", math.inf)
+    with closing(DiskBlockstore(tmp_path / "blocks")) as store:
+        archives = Archives(store, files)
+        cids = list(archives.leaf_cids(archives.add(put(files, content).sha256)))
+        monkeypatch.setattr(files, "_bucket", bucket := mock.Mock(wraps=connect(url)))
+        assert b"".join(map(leaves.ArchiveBlockstore(archives).get, cids)) == content
+    assert bucket.get.call_count < 10 < len(cids)
 
 
 def test_missing_bucket_is_an_outage(server: S3Server, tmp_path: Path) -> None:

@@ -7,6 +7,8 @@ rebuilt.
 from __future__ import annotations
 
 import logging
+import time
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from ..blockstore import Block, Location
@@ -17,11 +19,16 @@ from .archives import leaf_key
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from .archive_store import StoredArchive
     from .archives import Archives
 
 log = logging.getLogger(__name__)
 Slice = tuple[str, int, int]
 """SHA-256 of the archive, offset, length."""
+WINDOW = 2**20
+"""Bytes of a remote archive that are read at once: a wheel may have thousands of small leaves."""
+WINDOW_AGE = 5.0
+"""Seconds for which they are reused. After that, an outage is noticed before a response starts."""
 
 
 class ArchiveBlockstore:
@@ -41,7 +48,7 @@ class ArchiveBlockstore:
         except NotFound:
             for sha256, at, size in self._slices(cid):
                 try:
-                    return verify(cid, self._archives.open(sha256).read(at, size))
+                    return verify(cid, _read(self._archives.open(sha256), at, size))
                 except OSError as error:
                     # The reason names the store, so it is not for clients.
                     extra = {"cause": "unreadable archive"}
@@ -153,3 +160,15 @@ class RestrictedBlockstore(ArchiveBlockstore):
 
     def _slices(self, cid: CID) -> list[Slice]:
         return [one for one in super()._slices(cid) if not self._is_private_archive(one[0])]
+
+
+def _read(archive: StoredArchive, at: int, size: int) -> bytes:
+    number, offset = divmod(at, WINDOW)
+    if archive.path is not None or offset + size > WINDOW:
+        return archive.read(at, size)
+    return _window(archive, number, time.monotonic() // WINDOW_AGE)[offset : offset + size]
+
+
+@lru_cache(maxsize=8)
+def _window(archive: StoredArchive, number: int, _period: float) -> bytes:
+    return archive.read(number * WINDOW, WINDOW)

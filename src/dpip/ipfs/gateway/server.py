@@ -34,6 +34,8 @@ log = logging.getLogger(__name__)
 ZEROCOPY = "http.response.zerocopysend"
 MAX_CACHED_BODY = 256 * 1024
 """Maximum body size of a cached response, in bytes."""
+MAX_CACHED_KEY = 2048
+"""The same for the URL and headers of its request, which the size of the cache does not count."""
 PIECE = 1 << 20
 _VARYING = frozenset({
     b"accept", b"cache-control", b"if-none-match", b"if-range", b"range", b"service-worker",
@@ -97,7 +99,8 @@ class GatewayApplication:
         found = await asyncio.to_thread(answer, self._source, request)
         if isinstance(found.body, bytes) and len(found.body) <= MAX_CACHED_BODY:
             prepared = _prepare(request, found, self._source.clock())
-            if found.is_final and found.status < 400 and found.status != 307:
+            is_lasting = found.is_final and found.status < 400 and found.status != 307
+            if is_lasting and len(repr(key)) <= MAX_CACHED_KEY:
                 self._cache.put(key, prepared)
             await send(prepared.start)
             await send(prepared.body)
