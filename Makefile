@@ -119,6 +119,10 @@ lock: $(STAMP)
 		case $$peer in koi-net-*) python=3.12;; *) python=3.11;; esac; \
 		$(RESOLVE) --python-version $$python -r $$input --output $(INTO)/peers/$$peer.txt || exit; \
 	done
+	mkdir -p $(INTO)/peers/helia
+	cd $(INTO)/peers/helia && rm -f package-lock.json && echo '{}' > package.json && \
+		npm install --package-lock-only --omit-lockfile-registry-resolved --save-exact \
+		--legacy-peer-deps --no-audit --no-fund --loglevel=error @helia/verified-fetch@8
 
 # Say what `make lock` would change, and test with that, in an environment of its own.
 newest:

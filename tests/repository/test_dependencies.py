@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import json
 import re
 import tomllib
 from pathlib import Path
@@ -67,6 +68,9 @@ def test_the_lock_of_a_peer_holds_what_is_asked_for(asked: Path) -> None:
 def test_locks_hold_versions_and_hashes_only() -> None:
     for lock in LOCKS.rglob("*.txt"):
         assert not PIN.sub("", lock.read_text("utf-8")), f"{lock.name} holds something else"
+    packages = json.loads((LOCKS / "peers/helia/package-lock.json").read_bytes())["packages"]
+    del packages[""]
+    assert all("integrity" in one and "resolved" not in one for one in packages.values())
 
 
 @pytest.mark.parametrize("source", ["src", "koinode/src"])
