@@ -35,7 +35,7 @@ class RecordStoreConformance:
         assert records.get(KEY.name).raw == signed(3)
         assert list(records.names()) == [KEY.name]
 
-    def test_refuses_what_does_not_verify(self, records: RecordStore) -> None:
+    def test_invalid_records_are_refused(self, records: RecordStore) -> None:
         for raw in (b"", signed(1)[:-1], signed(1, lifetime=0)):
             with pytest.raises(InvalidRecord):
                 records.put(KEY.name, raw, NOW)
@@ -63,7 +63,7 @@ class TestDiskRecords(RecordStoreConformance):
             DiskRecords(tmp_path).get(KEY.name)
         assert DiskRecords(tmp_path).put(KEY.name, signed(1), NOW).sequence == 1
 
-    def test_of_what_anybody_brings_the_newest_are_kept(
+    def test_only_the_newest_guest_records_are_kept(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr("dpip.ipfs.names.records.MAX_GUESTS", 3)
@@ -83,7 +83,7 @@ class TestDiskRecords(RecordStoreConformance):
             records.put(key.name, signed[key], NOW, guest=True)
         assert set(records.names()) == {key.name for key in (own, guests[-3], *guests[:3])}
 
-    def test_a_newer_record_of_a_guest_counts(self, tmp_path: Path) -> None:
+    def test_newer_guest_record_replaces_the_older(self, tmp_path: Path) -> None:
         records = DiskRecords(tmp_path)
         records.put(KEY.name, signed(2), NOW, guest=True)
         assert records.put(KEY.name, signed(1), NOW).sequence == 2

@@ -22,7 +22,7 @@ class TestVerified(BlockstoreConformance):
     def store(self) -> Blockstore:
         return VerifiedBlockstore(MemoryBlockstore())
 
-    def test_lets_no_wrong_bytes_through(self) -> None:
+    def test_wrong_bytes_are_refused(self) -> None:
         liar = MemoryBlockstore([Block(CID.of(b"truth"), b"lie")])
         with pytest.raises(ContentMismatch):
             VerifiedBlockstore(liar).get(CID.of(b"truth"))
@@ -52,7 +52,7 @@ class TestGathering(BlockstoreConformance):
     def store(self) -> Blockstore:
         return BufferedBlockstore(MemoryBlockstore(), 1000)
 
-    def test_writes_when_told_or_when_there_is_enough(self) -> None:
+    def test_writes_on_flush_or_when_full(self) -> None:
         inner = MemoryBlockstore()
         store = BufferedBlockstore(inner, 100)
         store.put([block(b"a" * 60)])
@@ -69,7 +69,7 @@ class TestFailover(BlockstoreConformance):
     def store(self) -> Blockstore:
         return FailoverBlockstore([MemoryBlockstore(), MemoryBlockstore()])
 
-    def test_passes_over_misses_failures_and_lies(self) -> None:
+    def test_skips_missing_blocks_failures_and_wrong_data(self) -> None:
         liar = MemoryBlockstore([Block(CID.of(b"truth"), b"lie")])
         honest = MemoryBlockstore([block(b"truth")])
         assert (

@@ -159,7 +159,7 @@ def test_damaged_wheel_raises_a_dpip_error(metadata: bytes, at: int, junk: bytes
         assert read_metadata(bytes(data))[0] == metadata
 
 
-def test_a_file_that_cannot_be_opened_says_nothing_about_the_wheel(tmp_path: Path) -> None:
+def test_unreadable_file_is_not_an_invalid_wheel(tmp_path: Path) -> None:
     """Too many open files, say: installers ask again, and the page goes on offering metadata."""
     path = tmp_path / "thing-1.0-py3-none-any.whl"
     path.write_bytes(wheel())

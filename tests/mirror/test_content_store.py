@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 NAME = "demo-1.0-py3-none-any.whl"
 
 
-def test_what_the_node_fetched_is_taken_apart_where_it_lies(tmp_path: Path) -> None:
+def test_downloads_are_split_in_place(tmp_path: Path) -> None:
     whole = Whole(tmp_path / "archives")
     part = whole.scratch / "made.part"
     part.write_bytes(made.wheel())
@@ -45,7 +45,7 @@ def test_what_the_node_fetched_is_taken_apart_where_it_lies(tmp_path: Path) -> N
         assert found.recipe is not None
 
 
-def test_a_cold_archive_is_dropped_and_made_again_where_the_node_looks(
+def test_unused_archive_is_dropped_and_rebuilt_at_the_same_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     whole = Whole(tmp_path / "archives")
@@ -103,7 +103,7 @@ def several(home: Path, count: int) -> dict[str, bytes]:
     return kept
 
 
-def test_several_archives_are_taken_apart_at_once_and_told_of_in_order(tmp_path: Path) -> None:
+def test_archives_are_split_in_parallel_and_reported_in_order(tmp_path: Path) -> None:
     kept, told = several(tmp_path, 9), []
     with opened(tmp_path) as archives:
         assert (
@@ -118,7 +118,7 @@ def test_several_archives_are_taken_apart_at_once_and_told_of_in_order(tmp_path:
             assert archives.open(archive.sha256).read() == kept[archive.sha256]
 
 
-def test_an_archive_that_cannot_be_read_keeps_no_other_from_being_taken_in(
+def test_unreadable_archive_does_not_block_the_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kept = sorted(several(tmp_path, 5))
@@ -139,7 +139,7 @@ def test_an_archive_that_cannot_be_read_keeps_no_other_from_being_taken_in(
         assert sorted(one.sha256 for one in archives.listing()) == kept
 
 
-def test_stops_when_told(tmp_path: Path) -> None:
+def test_stops_on_request(tmp_path: Path) -> None:
     whole = Whole(tmp_path / "archives")
     part = whole.scratch / "made.part"
     part.write_bytes(made.wheel())
@@ -164,7 +164,7 @@ def test_errors_are_mapped(inner: errors.IpfsError, outer: type[Exception]) -> N
         raise inner
 
 
-def test_a_home_that_cannot_be_written_is_said(tmp_path: Path) -> None:
+def test_unwritable_home_is_reported(tmp_path: Path) -> None:
     (tmp_path / "blocks").write_text("a file where the folder should be")
     with pytest.raises(HomeNotWritable), opened(tmp_path):
         pass

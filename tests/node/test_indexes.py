@@ -76,7 +76,7 @@ def test_a_node_that_knows_only_the_name_installs_with_upstream_cut_off(
         assert again.returncode == 0, "what was installed once needs nobody: " + again.stderr
 
 
-def test_a_later_publication_holds_what_is_new_and_costs_no_more(
+def test_later_publication_writes_only_the_changes(
     publisher: tuple[NodeProcess, FixtureIndex], tmp_path: Path
 ) -> None:
     running, index = publisher
@@ -93,7 +93,7 @@ def test_a_later_publication_holds_what_is_new_and_costs_no_more(
     assert pip(f"{running.url}/ipns/{name}/", tmp_path / "y", "later").returncode == 0
 
 
-def test_a_refresh_beside_finds_the_head_and_there_is_only_one(
+def test_one_background_refresh_finds_the_head(
     publisher: tuple[NodeProcess, FixtureIndex], tmp_path: Path
 ) -> None:
     running, _ = publisher

@@ -153,7 +153,7 @@ def test_rebuild_detects_a_changed_encoder(
 
 
 @pytest.mark.process
-def test_archives_written_by_zlib_ng_are_taken_apart(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_archives_written_by_zlib_ng_are_split(monkeypatch: pytest.MonkeyPatch) -> None:
     package = {**made.PACKAGE, "long.txt": made.text(1, 600_000)}
     with monkeypatch.context() as patched:
         patched.setattr(zlib, "compressobj", zlib_ng.compressobj)

@@ -1,4 +1,4 @@
-"""What every archive store owes its callers. Subclass `ArchiveStoreConformance`, give `store`."""
+"""Tests for every archive store: subclass `ArchiveStoreConformance` and define `store`."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class ArchiveStoreConformance:
             assert file.seek(300) == 300
             assert file.read(5) + file.read(5) == data[300:310]
 
-    def test_gives_a_local_file_to_what_needs_one(self, store: ArchiveStore) -> None:
+    def test_archive_is_available_as_a_local_file(self, store: ArchiveStore) -> None:
         kept = put(store)
         with kept.as_file() as path:
             assert (path.name, path.read_bytes()) == (NAME, DATA)
@@ -102,7 +102,7 @@ class ArchiveStoreConformance:
         assert store.find(SHA256, name) is None
 
     @pytest.mark.parametrize("sha256", ["", "..", "zz" * 32, "AB" * 32, "ab", "a/" * 32])
-    def test_what_is_no_sha256_is_refused(self, store: ArchiveStore, sha256: str) -> None:
+    def test_invalid_sha256_is_refused(self, store: ArchiveStore, sha256: str) -> None:
         assert store.find(sha256, NAME) is None
         with pytest.raises(InvalidArgument):
             store.put(finished(store, DATA), sha256, NAME)

@@ -29,7 +29,7 @@ class TestLocalArchives(ArchiveStoreConformance):
         return LocalArchives(tmp_path)
 
 
-def test_files_lie_where_homes_have_had_them_since_version_1(tmp_path: Path) -> None:
+def test_paths_are_unchanged_since_version_1(tmp_path: Path) -> None:
     kept = put(LocalArchives(tmp_path))
     assert kept.path == tmp_path / "whole" / SHA256[:2] / SHA256 / NAME
     assert list(LocalArchives(tmp_path)) == [kept]
