@@ -46,7 +46,7 @@ def test_two_laptops_need_one_setting(lab: Lab) -> None:
         status = dpip("status", DPIP_HOME=str(second.home)).stdout
         peers = dpip("peers", DPIP_HOME=str(second.home)).stdout
     assert f"http://{first.address}:4749\n  member of the fleet; has sent 1 file" in peers
-    assert "100 % from peers or the cache, 1.0 MB saved this month\n" in status
+    assert "100 % from peers or the cache, 1 MB saved this month\n" in status
     assert b"dpip_savings_ratio 1.0" in second.get("/metrics")
     assert b"1 file, 1 MB" in second.get("/network")
     assert first.health()["savings"]["reason"] == "no peer had it"

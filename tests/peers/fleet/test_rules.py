@@ -85,7 +85,7 @@ def test_low_savings_name_the_reason_that_cost_most(reason: MissReason) -> None:
     for one in (*MissReason, reason):
         traffic.count_download(2 * 10**9, 10**9, one, 0)
     assert traffic.summary(0).text == (
-        f"50 % from peers or the cache, 5.0 GB saved this month; main reason: {reason} (2.0 GB)"
+        f"50 % from peers or the cache, 5 GB saved this month; main reason: {reason} (2 GB)"
     )
     traffic.count_response("stored", 25 * 10**8, 0)
     assert traffic.summary(0).text == "60 % from peers or the cache, 7.5 GB saved this month"

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from .subdomains import Subdomain
 
 
-VERSION = "2"
+VERSION = "3"
 """Part of the ETag: change it when the pages change."""
 _BATCH = 500
 
@@ -75,7 +75,7 @@ def _row(url_path: str, link: Link, gateway: str) -> str:
         f'<tr><td><a href="{_href(url_path + link.name)}">{_text(link.name)}</a></td>'
         f'<td><a class="ipfs-hash" translate="no" '
         f'href="{gateway}/ipfs/{cid}?filename={_href(quote_path(link.name, ""))}">{short}</a></td>'
-        f"<td>{_amount(link.tsize)}</td></tr>\n"
+        f"<td>{link.tsize:,} B</td></tr>\n"
     )
 
 
@@ -94,15 +94,6 @@ def _href(path: str) -> str:
 
 def _text(name: str) -> str:
     return html.escape(name.encode("utf-8", "surrogateescape").decode("utf-8", "replace"))
-
-
-def _amount(size: int) -> str:
-    amount, unit = float(size), "B"
-    for larger in ("kB", "MB", "GB", "TB", "PB", "EB"):
-        if amount < 1000:
-            break
-        amount, unit = amount / 1000, larger
-    return f"{amount:.0f} {unit}" if unit == "B" or amount >= 10 else f"{amount:.1f} {unit}"
 
 
 MAX_VALUES = 20_000

@@ -81,11 +81,11 @@ class Traffic:
         if not saved + counts["upstream"]:
             return SavingsSummary(None, 0, None, "no downloads this month")
         percent = 100 * saved // (saved + counts["upstream"])
-        text = f"{percent} % from peers or the cache, {_size(saved)} saved this month"
+        text = f"{percent} % from peers or the cache, {format_size(saved)} saved this month"
         if percent >= GOOD_PERCENT:
             return SavingsSummary(percent, saved, None, text)
         reason = max(MissReason, key=lambda one: counts[one.name])
-        text += f"; main reason: {reason} ({_size(counts[reason.name])})"
+        text += f"; main reason: {reason} ({format_size(counts[reason.name])})"
         return SavingsSummary(percent, saved, reason, text)
 
     def encode(self) -> str:
@@ -111,8 +111,10 @@ def _month(now: float) -> str:
     return f"{date.year}-{date.month:02}"
 
 
-def _size(size: int) -> str:
-    for unit, scale in (("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3)):
-        if size >= scale:
-            return f"{size / scale:.1f} {unit}"
-    return f"{size} B"
+def format_size(count: float) -> str:
+    """Return a number of bytes as in "3.1 GB"."""
+    for unit in ("B", "kB", "MB", "GB"):
+        if count < 999.5:
+            return f"{round(count, 1):.3g} {unit}"
+        count /= 1000
+    return f"{count:,.1f} TB"

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
+from dpip.mirror.files.traffic import format_size
 from dpip.node.monitoring.history import HOUR, TrafficSample, add_up
 
 if TYPE_CHECKING:
@@ -62,15 +63,6 @@ def axis_top(value: int) -> int:
     return next(step * power for step in (1, 2, 3, 4, 6, 8, 10) if step * power >= value)
 
 
-def size(count: float) -> str:
-    """Return a number of bytes as in "3.1 GB"."""
-    for unit in ("B", "kB", "MB", "GB"):
-        if count < 999.5:
-            return f"{round(count, 1):.3g} {unit}"
-        count /= 1000
-    return f"{count:,.1f} TB"
-
-
 def counted(count: int, noun: str) -> str:
     """Return a number with its noun, as in "1,024 files"."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
@@ -93,5 +85,5 @@ FILTERS: dict[str, Callable[..., Any]] = {
     "origin": lambda origin: _ORIGINS.get(origin, origin),
     "percent": lambda part, whole: round(100 * part / whole, 1) if whole else 0,
     "quote": shlex.quote,
-    "size": size,
+    "size": format_size,
 }
