@@ -9,9 +9,9 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
+from tests.ipfs.archive.made import wheel
 from tests.ipfs.conformance.archive_store import DATA, NAME, SHA256, ArchiveStoreConformance, put
 from tests.ipfs.s3 import S3Server, s3_server
-from tests.simple.fixture_index import wheel
 
 from dpip.ipfs.bucket import BucketArchives, connect
 from dpip.ipfs.disk import leaves
@@ -67,7 +67,7 @@ def test_leaves_of_an_archive_share_requests(
     url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     members = {f"demo/{number}": secrets.token_bytes(20_000) for number in range(60)}
-    content, files = wheel("demo", "1.0", files=members).content, BucketArchives(tmp_path, url)
+    content, files = wheel(members), BucketArchives(tmp_path, url)
     monkeypatch.setattr(leaves, "WINDOW_AGE", math.inf)
     with closing(DiskBlockstore(tmp_path / "blocks")) as store:
         archives = Archives(store, files)

@@ -35,6 +35,16 @@ def test_second_sync_requests_nothing(follower: Follower) -> None:
     assert follower.mirror.index.asked == asked
 
 
+def test_file_that_was_stored_just_before_a_kill_is_recorded(follower: Follower) -> None:
+    follower.release("a", "1.0")
+    follower.sync()
+    [stored] = follower.mirror.archives
+    follower.mirror.catalog.drop_archive(stored.sha256).result()
+    follower.release("a", "2.0")
+    assert follower.sync().files == 1
+    assert coverage(follower.mirror.catalog).complete
+
+
 def test_only_changed_projects_are_requested(follower: Follower) -> None:
     follower.release("a", "1.0", 1)
     follower.release("b", "1.0", 2)

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import hashlib
 import logging
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.ipfs.unixfs.importer import FileHasher
 from dpip.mirror.catalog.catalog import ArchiveRecord, PageRecord
 from dpip.mirror.catalog.file_records import to_records
 from dpip.mirror.check.differences import Difference
+from dpip.mirror.files.soundness import hash_archive
 from dpip.mirror.pages.sources import PRIVATE
 from dpip.simple.filenames import project_from_filename, release_of
 from dpip.simple.json_codec import decode_project
@@ -29,7 +28,6 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
-READ_SIZE = 2**20
 
 
 def rebuild_catalog(catalog: Catalog, archives: ArchiveStore, now: float) -> int:
@@ -92,7 +90,7 @@ async def compute_missing_cids(catalog: Catalog, archives: ArchiveStore) -> None
 
 async def _complete(catalog: Catalog, archives: ArchiveStore, record: ArchiveRecord) -> None:
     whole = archives.find(record.sha256, record.filename)
-    sha256, cid = ("", "") if whole is None else await asyncio.to_thread(_hash, whole)
+    sha256, cid = ("", "") if whole is None else await asyncio.to_thread(hash_archive, whole)
     if sha256 == record.sha256:
         await asyncio.wrap_future(catalog.put_archive(dataclasses.replace(record, cid=cid)))
         return
@@ -120,15 +118,6 @@ def _page_of_stored(catalog: Catalog, name: str, stored: list[StoredArchive]) ->
     project = Project(name=name, files=files)
     record = PageRecord(name=name, confirmed_at=0.0)
     catalog.put_page(record, render(project), to_records(project)).result()
-
-
-def _hash(archive: StoredArchive) -> tuple[str, str]:
-    sha256, content = hashlib.sha256(), FileHasher()
-    with archive.open() as file:
-        while data := file.read(READ_SIZE):
-            content.update(data)
-            sha256.update(data)
-    return sha256.hexdigest(), str(content.finish().cid)
 
 
 CHUNK = 500

@@ -1,15 +1,20 @@
-"""Whether a file is a complete, undamaged archive, for indexes that give no hash."""
+"""Whether a file is a complete, undamaged archive: by its hashes, or else by its format."""
 
 from __future__ import annotations
 
 import gzip
+import hashlib
 import zipfile
 import zlib
 from typing import TYPE_CHECKING
 
+from dpip.ipfs.unixfs.importer import FileHasher
+
 if TYPE_CHECKING:
     from pathlib import Path
     from typing import IO
+
+    from dpip.ipfs.disk.archive_store import StoredArchive
 
 PIECE = 2**20
 LARGEST = 2**30
@@ -17,6 +22,16 @@ LARGEST = 2**30
 GZIP, ZIP = b"\x1f\x8b", b"PK\x03\x04"
 """What the archives begin with."""
 _ERRORS = (zipfile.BadZipFile, EOFError, OSError, zlib.error, NotImplementedError, RuntimeError)
+
+
+def hash_archive(archive: StoredArchive) -> tuple[str, str]:
+    """Return the SHA-256 and the CID that a stored file has now. Raises OSError."""
+    sha256, content = hashlib.sha256(), FileHasher()
+    with archive.open() as file:
+        while data := file.read(PIECE):
+            content.update(data)
+            sha256.update(data)
+    return sha256.hexdigest(), str(content.finish().cid)
 
 
 def is_sound(path: Path) -> bool:

@@ -13,8 +13,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.mirror.catalog.catalog import PageRecord
+from dpip.mirror.catalog.catalog import ArchiveRecord, PageRecord
 from dpip.mirror.catalog.tombstones import QUARANTINED
+from dpip.mirror.files.soundness import hash_archive
 from dpip.mirror.pages.store_page import render_and_store
 from dpip.mirror.rules import reapply
 from dpip.mirror.rules.filtered_source import FilteredPages
@@ -263,9 +264,12 @@ class Sync:
         )
 
     async def _file(self, file: FileRecord) -> str:
-        if file.sha256 is not None and is_stored(self._catalog, self._archives, file):
+        if file.sha256 is not None and self._catalog.archive(file.sha256) is not None:
             return ""
         async with self._files:
+            if await self._recover(file):
+                self._incomplete.add(file.project)
+                return ""
             try:
                 whole = await self._downloader.fetch(file).wait_finished()
             except DpipError as error:
@@ -278,8 +282,17 @@ class Sync:
         self._progress(self.round)
         return ""
 
-
-def is_stored(catalog: Catalog, archives: ArchiveStore, file: FileRecord) -> bool:
-    """Return whether a file is stored, as an archive or as a recipe."""
-    sha256 = file.sha256 or ""
-    return catalog.archive(sha256) is not None or archives.find(sha256, file.filename) is not None
+    async def _recover(self, file: FileRecord) -> bool:
+        """Record a file that an interrupted sync has only stored; return whether there was one."""
+        stored = self._archives.find(file.sha256 or "", file.filename)
+        if stored is None:
+            return False
+        try:
+            sha256, cid = await asyncio.to_thread(hash_archive, stored)
+        except OSError:
+            return False
+        if sha256 != file.sha256:
+            return False
+        record = ArchiveRecord(sha256, file.filename, stored.size, cid, "disk", self._now())
+        await asyncio.wrap_future(self._catalog.put_archive(record))
+        return True
