@@ -80,7 +80,9 @@ def test_any_tar_is_rebuilt(
     with tarfile.open(fileobj=out, mode="w", format=form) as archive:
         for (name, data), when in zip(files.items(), times, strict=False):
             info = tarfile.TarInfo(name)
-            info.size, info.uid = len(data), owner
+            info.size = len(data)
+            # USTAR has only seven octal digits for it.
+            info.uid = owner % 8**7 if form == tarfile.USTAR_FORMAT else owner
             info.mtime = when if form == tarfile.PAX_FORMAT else int(when)
             archive.addfile(info, io.BytesIO(data))
     packed = gzip.compress(out.getvalue(), level, mtime=5)
