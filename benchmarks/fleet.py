@@ -31,6 +31,7 @@ COLUMNS = (
     "nodes",
     "mode",
     "copies",
+    "of these by the lying and the slow node",
     "full pages",
     "last node, s",
     "sent by nodes, MB",
@@ -87,8 +88,11 @@ def measure(count: int, mode: str, args: argparse.Namespace) -> list[str]:
         at_rest = idle(machines, args.idle if mode in {"lan", "cluster"} else 0)
         started, sent = time.monotonic(), sum(map(Machine.sent_bytes, machines))
         copies = lab.download(archives, kill=count // 10 if has_faults else 0)
+        by_faulty = sum(lab.index.by_address[one.address] for one in machines[:2])
         return [
-            *(str(count), mode, f"{copies:.2f}", f"{lab.index.full_pages / args.files:.2f}"),
+            *(str(count), mode, f"{copies:.2f}"),
+            f"{copies * by_faulty / lab.index.file_bytes:.2f}" if has_faults else "",
+            f"{lab.index.full_pages / args.files:.2f}",
             f"{time.monotonic() - started:.1f}",
             f"{(sum(map(Machine.sent_bytes, machines)) - sent) / 1e6:.0f}",
             *at_rest,
@@ -109,7 +113,7 @@ def main() -> None:
     print("|", " | ".join(COLUMNS), "|\n" + "|---" * len(COLUMNS) + "|")
     for count in args.nodes:
         for mode in args.modes:
-            if mode != "faults" or count >= 10:
+            if mode != "faults" or count >= 50:
                 print("|", " | ".join(measure(count, mode, args)), "|", flush=True)
 
 

@@ -19,6 +19,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -49,6 +50,7 @@ class CountingIndex(FixtureIndex):
     rate: float = 12.5e6
     hold_at: float = float("inf")
     file_bytes: int = 0
+    by_address: Counter[str] = field(default_factory=Counter)
     full_pages: int = 0
     etag: str = "md5"
     """Either "md5", "opaque", or "gzip" for the MD5 of the compressed page, as on PyPI."""
@@ -88,6 +90,7 @@ class _CountingHandler(IndexHandler):
             with index.line:
                 time.sleep(len(piece) / index.rate)
                 index.file_bytes += len(piece)
+                index.by_address[self.client_address[0]] += len(piece)
             yield piece
 
 

@@ -442,3 +442,26 @@ def test_a_few_addresses_cannot_keep_others_out(run: Run) -> None:
         assert sum(one.port == 4749 for one in members.known.values()) == len(honest)
 
     run(scenario)
+
+
+def test_a_slow_peer_is_replaced_without_asking_upstream(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Late(FakePeer):
+        async def __call__(self, scope: Scope, receive: object, send: Send) -> None:
+            self.stage = "complete" if scope["path"] == HELLO or len(slow.seen) > 1 else ""
+            await super().__call__(scope, receive, send)
+
+    async def scenario(local: LocalFleet) -> None:
+        local.index.switches.etag = False
+        await local.fake(slow)
+        url = await local.node()
+        late = await local.fake(Late(content=DEMO.content))
+        await local.get(url + HELLO, **{"dpip-port": str(late.port)})
+        await until(lambda: len(local.nodes[url].fleet.urls()) == 2)
+        await local.install(url)
+        assert local.index.file_bytes == 0
+
+    slow = FakePeer("complete", DEMO.content, 1)
+    monkeypatch.setattr("dpip.peers.fleet.transfer.PERIOD", 0.005)
+    run(scenario)

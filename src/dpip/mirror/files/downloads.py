@@ -70,6 +70,7 @@ KEEP_ALIVE_AFTER = 8.0
 """Seconds of a download from the fleet after which clients get single bytes."""
 KEEP_ALIVE_INTERVAL = 0.5
 KEEP_ALIVE_BYTES = 2**14
+"""The most for one file. Each waiting member requests them, so small files get fewer."""
 
 
 class _PeerFinished(Exception):
@@ -496,9 +497,10 @@ class Downloader:
         if fetching.done():
             return
         upstream = fetcher_for(self._upstream, record)
+        length = min(KEEP_ALIVE_BYTES, 256 + (record.size or self._max_size) // 2**13)
         try:
             async with asyncio.timeout(LONG_CHECK_DELAY):
-                head = await upstream.read_range(record.url, writer.received, KEEP_ALIVE_BYTES)
+                head = await upstream.read_range(record.url, writer.received, length)
         except UpstreamInvalid:
             # It does not support ranges.
             return

@@ -5,8 +5,8 @@ of a peer is believed for long:
 
 - If a peer dies, its followers choose again. The one that is now first continues at upstream from
   the byte at which it stands.
-- If little arrives, the node goes to the start of the chain. If that is slow as well, a small
-  sample from upstream shows whether the peer is to blame.
+- If little arrives, the node goes to the start of the chain. If that is slow as well, it takes
+  another peer that is further. Without one, a sample from upstream shows whether it is faster.
 - If the file's CID is known, only verified leaves are written and passed on. A lie costs one leaf.
 - Otherwise a lie shows at the end, and the last peer may only have passed it on. So the node starts
   again, and now reads only from peers that claim to have verified the content. A peer that sends
@@ -57,6 +57,7 @@ SLOWER = 3
 MAX_SKIPPED = 6
 """Slow or lying peers after which a transfer gives up."""
 MAX_CHOICES = 40
+MAX_SWITCHES = 3
 MAX_STALLS = 2
 MAX_BROKEN_OFFERS = 10
 """Offers that peers withdraw, or fail to serve, after which a transfer gives up."""
@@ -214,7 +215,7 @@ class FleetTransfer:
                     self.reason = MissReason.SLOW
                     self._skip(source.url, SLOW_PENALTY, "too slow")
                     return False
-                if rate < MIN_RATE and await self._has_better(source):
+                if rate < MIN_RATE and source.stage is Stage.FOLLOWING:
                     return False
             since, mark = time.monotonic(), max(mark, self._progress(source))
         self._broken_offers[source.url] += 1
@@ -304,27 +305,25 @@ class FleetTransfer:
         if source.stage is Stage.FOLLOWING and rate < MIN_RATE:
             self._stalls += 1
             return self._stalls > MAX_STALLS
-        if rate <= (USELESS_RATE if source.stage is Stage.COMPLETE else 0):
-            return periods >= MAX_STALLS
-        # One node after the other, so that a slow upstream does not get a request from each.
-        turn = 0 if source.stage is Stage.COMPLETE else min(len(self._before()), MAX_SAMPLE_DELAY)
-        if self._wanted.upstream is None or periods < turn:
+        if periods >= MAX_STALLS and rate <= (
+            USELESS_RATE if source.stage is Stage.COMPLETE else 0
+        ):
+            return True
+        if rate >= MIN_RATE and self._upstream_rate is not None:
+            return rate * SLOWER < self._upstream_rate
+        others = await self._ask_all(self._candidates().keys() - {source.url})
+        best = choose_source(others, ())
+        # If one peer after the other is slow, the cause is more likely this node's own network.
+        may_switch = rate < MIN_RATE and len(self._skipped) < MAX_SWITCHES
+        if may_switch and best is not None and best.available > self._progress(source):
+            return True
+        # One node after the other, so that upstream does not get a request from each.
+        turn = len({one.url for one in others}.intersection(self._before()))
+        if self._wanted.upstream is None or rate <= 0 or periods <= min(turn, MAX_SAMPLE_DELAY):
             return False
         if self._upstream_rate is None:
             self._upstream_rate = await self._sample(self._wanted.upstream)
         return rate * SLOWER < self._upstream_rate
-
-    async def _has_better(self, source: PeerHolding) -> bool:
-        if source.stage is Stage.FOLLOWING:
-            # The start of the chain.
-            return True
-        best = choose_source(await self._ask_all(self._candidates().keys() - {source.url}), ())
-        if best is None or (best.stage is Stage.FETCHING and best.available <= source.available):
-            return False
-        self._skipped.add(source.url)
-        if source.stage is Stage.COMPLETE:
-            self._members.exclude(source.url, "too slow")
-        return True
 
     async def _sample(self, upstream: FileFetcher) -> float:
         """Return upstream's rate in bytes per second."""
