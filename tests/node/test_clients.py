@@ -209,10 +209,15 @@ def test_a_lock_made_during_an_outage_has_the_files_of_all_platforms(
         other = wheel("needed", "2.0", files={platform: b""})
         other = replace(other, filename=f"needed-2.0-py3-none-{platform}.whl")
         place.index.projects["needed"].insert(position, other)
+    place.index.add("demo", wheel("demo", "1.2", requires=["needed", "winonly; os_name == 'nt'"]))
+    for platform in ("win32", "win_amd64", "win_arm64"):
+        other = wheel("winonly", "1.0", files={platform: b""})
+        place.index.add("winonly", replace(other, filename=f"winonly-1.0-py3-none-{platform}.whl"))
     place.run(program, *tool.lock)
     expected = (place.folder / tool.file).read_text()
+    assert "winonly" in expected
     place.index.add("needed", wheel("needed", "3.0"))
-    place.run(sys.executable, "-m", "dpip", "prefetch")
+    assert "downloaded: 2 files" in place.run(sys.executable, "-m", "dpip", "prefetch")
     dpip("node", "stop")
     (place.folder / tool.file).unlink()
     through_node = (sys.executable, "-m", "dpip", "run", "--", program)

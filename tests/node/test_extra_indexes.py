@@ -89,8 +89,18 @@ def test_prefetch_and_gc_include_extra_indexes(project: Place, extra: FixtureInd
     project.index.stop()
     assert "1.1+cpu" in project.run(*DPIP, "run", uv, "sync", "--frozen", cache="empty")
     project.run(*DPIP, "gc", "--cache", "--grace", "0")
-    with pytest.raises(AssertionError, match=r"cpu-py3-none-any\.whl: not stored"):
+    with pytest.raises(AssertionError, match=r"cpu-py3-none-any\.whl is not stored"):
         project.run(*DPIP, "prefetch", "--check")
+
+
+@pytest.mark.process
+def test_prefetch_uses_the_extra_index_of_pip_with_its_credentials(
+    project: Place, extra: FixtureIndex
+) -> None:
+    extra.switches.credentials = ("me", "s3cret")
+    printed = project.run(*DPIP, "prefetch", "--json", PIP_EXTRA_INDEX_URL=extra.url, **DIRECT)
+    assert json.loads(printed)["files"] == [SPECIAL.filename, "needed-2.0-py3-none-any.whl"]
+    assert project.index.count("/simple/demo") == 0
 
 
 @pytest.mark.process
@@ -118,6 +128,9 @@ def test_an_extra_index_is_for_its_owner_and_never_gets_private_names(
         ):
             with transport.send(Request(running.url + path, listed)) as response:
                 assert response.status != 200 or b"cpu" not in response.read(2**20), path
+        for path in ("/flush", f"/extra/{extra.url.encode().hex()}/login"):
+            with transport.send(Request(running.url + path)) as response:
+                assert response.status == 404
         transport.close()
         assert extra.requests == []
 

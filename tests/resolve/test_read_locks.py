@@ -152,6 +152,7 @@ lock-version = "2.1"
             LockedPackage("repository", "1", url="git@git.example:repository"),
         ),
         ("../local",),
+        (LockedPackage("winonly", "1"), LockedPackage("old", "1")),
     )
     assert "winonly 1" in names(read_locks.read("poetry.lock", text, WINDOWS))
 
@@ -176,7 +177,9 @@ version = "1"
 marker = "sys_platform == 'win32'"
 """
     lock = read_locks.read("pdm.lock", text, LINUX)
-    assert lock == Lock((LockedPackage("web", "3.0", (HASH,)),))
+    assert lock == Lock(
+        (LockedPackage("web", "3.0", (HASH,)),), (), (LockedPackage("winonly", "1"),)
+    )
 
 
 @pytest.mark.parametrize("name", ["pylock.toml", "pylock.dev.toml"])

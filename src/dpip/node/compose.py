@@ -292,6 +292,7 @@ def _package_mounts(
         **mounts,
         "upstream": extra_indexes.before(mounts["upstream"]),
         "extra": extra_indexes,
+        "flush": partial(extra_indexes.flush, core.stored.catalog),
         "guard": GuardApplication(core.guarding, core.access, downloads.provenances, core.is_owner),
         "osv": LazyApplication(core.guarding.audit),
     }

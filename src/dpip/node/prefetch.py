@@ -3,27 +3,35 @@
 `Planner` chooses the files that pip, uv, poetry and pdm would install. With a node it reads the
 pages of the index; without one it sees only what the home has, as an offline node does. The node
 downloads the files, so that its peers, routes and rules apply as always.
+
+Each extra index has a store of its own. An index is named by its URL, upstream by `UPSTREAM`; a
+file tells its index by the path at which the node serves that index.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import time
-from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass, field, replace
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
 from dpip.http.connection_settings import ConnectionSettings
-from dpip.http.transport import Request
+from dpip.http.credentials import basic
+from dpip.http.errors import HttpFailure
+from dpip.http.transport import Request, Transport
 from dpip.http.urls import without_credentials
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.files.content_store import extra_index_folder, ipfs_errors, opened
-from dpip.node.access.owner import Owner, readable_url
-from dpip.node.tools.project_indexes import index_root
+from dpip.node import control
+from dpip.node.access.owner import Owner
+from dpip.node.tools.project_indexes import MAX_INDEXES, index_root
 from dpip.node.tools.projects import build_requires, read
+from dpip.node.tools.proxy import INDEX_AUTHORIZATION
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.fetch.cache_directory import default_directory
@@ -34,7 +42,13 @@ from dpip.resolve.metadata.sdist import UnbuiltSdistReader
 from dpip.resolve.metadata.sources import wheel_metadata
 from dpip.resolve.resolver import IndexConfig, Resolver, run_session
 from dpip.resolve.search.candidates import Candidates
-from dpip.resolve.search.facts import FactRequest, ProjectPage, Requirement, UnavailableFact
+from dpip.resolve.search.facts import (
+    CandidateFile,
+    FactRequest,
+    ProjectPage,
+    Requirement,
+    UnavailableFact,
+)
 from dpip.resolve.search.request import ResolveRequest, UserRequirement
 from dpip.resolve.search.result import Solution
 from dpip.simple.archive_metadata import read_source
@@ -42,14 +56,15 @@ from dpip.simple.archive_metadata import read_source
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
-    from dpip.http.transport import Response, Transport
+    from dpip.http.transport import Response
     from dpip.ipfs.disk.archives import Archives
     from dpip.node.tools.projects import InstallTask, Needs
     from dpip.resolve.fetch.page_parser import ParsedPage
     from dpip.resolve.formats.read_locks import LockedPackage
     from dpip.resolve.markers.environment import Target
-    from dpip.resolve.search.facts import CandidateFile, Dependencies
-    from dpip.settings import Settings
+    from dpip.resolve.search.facts import Dependencies
+
+    ShowProgress = Callable[[int, int], Any]
 
 MAX_FOLDERS = 2000
 """Number of folders in which a summary looks for projects."""
@@ -60,45 +75,48 @@ MAX_ERROR = 2**16
 MAX_TRANSFERS = 8
 ATTEMPTS = 3
 """Number of requests for a file whose transfer breaks off. The node resumes its own download."""
-WRITE_TIMEOUT = 30.0
-BASE = "http://node.invalid/simple/"
+UPSTREAM = ""
+_EXTRA_PATH = re.compile(r"/extra/([0-9a-f]+)/simple")
 
 
-class StoredPackages:
-    """The packages in a home, as an offline node offers them: `Facts` for the solver."""
+def _path_of(index: str) -> str:
+    """Return the path at which a node serves an index."""
+    return "/simple/" if index == UPSTREAM else f"/extra/{index.encode().hex()}/simple/"
 
-    def __init__(self, catalog: Catalog, archives: Archives) -> None:
+
+def _index_in(text: str) -> str:
+    """Return the index whose path on a node is in a text."""
+    found = _EXTRA_PATH.search(text)
+    return bytes.fromhex(found[1]).decode() if found else UPSTREAM
+
+
+class StoredIndex:
+    """What a home has of one index."""
+
+    def __init__(self, index: str, catalog: Catalog, archives: Archives) -> None:
+        self._base = f"http://node.invalid{_path_of(index)}"
         self._catalog = catalog
         self._archives = archives
         self._page = lru_cache(MAX_PAGES)(self._read_page)
         self._projects: dict[str, ProjectPage | UnavailableFact] = {}
 
-    def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
-        """Return the files that are not stored."""
-        by_key = {_key(file.url): file for file in files}
-        stored = self._catalog.stored_keys(by_key)
-        return [file for key, file in by_key.items() if key not in stored]
+    def has(self, file: CandidateFile) -> bool:
+        """Return whether a file is stored."""
+        return bool(self._catalog.stored_keys([_key(file.url)]))
 
-    def is_listed(self, file: CandidateFile) -> bool:
-        """Return whether a stored page lists a file."""
-        return bool(self._catalog.listings(_key(file.url)))
-
-    def wait_for_pages(self, files: Iterable[CandidateFile]) -> None:
-        """Wait until the catalog lists files: a node sends a page first, and writes it later."""
-        deadline = time.monotonic() + WRITE_TIMEOUT
-        for file in files:
-            while time.monotonic() < deadline and not self.is_listed(file):
-                time.sleep(0.05)
+    def has_page(self, name: str) -> bool:
+        """Return whether the page of a project is stored."""
+        return self._page(name) is not None
 
     def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
         """Import the files that pip's cache has; return their names."""
         # Imported here, because it loads most of a node.
         from dpip.node.mirroring.installed_archives import import_cached, pip_cache
 
-        cache = pip_cache()
-        if cache is None:
+        folder = pip_cache()
+        if folder is None:
             return []
-        return list(import_cached(cache, files, self._archives.files, self._catalog))
+        return list(import_cached(folder, files, self._archives.files, self._catalog))
 
     def listed(self, name: str) -> ProjectPage | UnavailableFact:
         """Return a project with all files on its stored page."""
@@ -112,7 +130,7 @@ class StoredPackages:
             rows = {_key(row.url): row for row in page_parser.rows(page)} if page else {}
             stored = self._catalog.stored_keys(rows)
             found = page_parser.group(
-                (rows[key] for key in rows if key in stored), name, BASE, BASE
+                (rows[key] for key in rows if key in stored), name, self._base, self._base
             )
             self._projects[name] = page_parser.project(found) if stored else _not_stored(name)
         return self._projects[name]
@@ -121,7 +139,7 @@ class StoredPackages:
         stored = self._catalog.page(name)
         if stored is None:
             return None
-        return page_parser.parse(stored.json, "application/json", name, BASE, BASE)
+        return page_parser.parse(stored.json, "application/json", name, self._base, self._base)
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
@@ -141,10 +159,6 @@ class StoredPackages:
                 return wheel_metadata(path, file.filename)
             return UnbuiltSdistReader().metadata(path, file.filename)
 
-    def direct(self, url: str) -> UnavailableFact:
-        """Return that a URL is not available: nodes keep only files of indexes."""
-        return UnavailableFact("offline", f"{without_credentials(url)} is not from an index")
-
     def build_requires(self, file: CandidateFile) -> tuple[UserRequirement, ...]:
         """Return what the build of a stored source archive requires. Raises DpipError."""
         with self._opened(file) as path:
@@ -161,50 +175,56 @@ class StoredPackages:
                 yield path
 
 
-class StoredWithExtraIndex(StoredPackages):
-    """The packages of an extra index, and those of `others` for the names that it does not have."""
+@dataclass(frozen=True, slots=True)
+class StoredPackages:
+    """The packages in a home, as an offline node offers them: `Facts` for the solver.
 
-    def __init__(self, catalog: Catalog, archives: Archives, others: StoredPackages) -> None:
-        super().__init__(catalog, archives)
-        self._others = others
+    A project comes from the first of `indexes` that has it.
+    """
 
-    def is_listed(self, file: CandidateFile) -> bool:
-        """Return whether a stored page of any of the indexes lists a file."""
-        return self._lists(file) or self._others.is_listed(file)
+    indexes: dict[str, StoredIndex]
+
+    def only(self, indexes: Iterable[str]) -> StoredPackages:
+        """Return the packages of some indexes, in this order."""
+        return StoredPackages({index: self.indexes[index] for index in indexes})
+
+    def for_file(self, file: CandidateFile) -> StoredIndex:
+        """Return the index that lists a file."""
+        return self.indexes[_index_in(file.index)]
+
+    def for_project(self, name: str) -> StoredIndex:
+        """Return the first index that has a project, else the last one."""
+        *first, last = self.indexes.values()
+        return next((index for index in first if index.has_page(name)), last)
 
     def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
-        """Return the files that are not stored for the index that lists them."""
-        is_own = {file: self._lists(file) for file in files}
-        missing = super().missing(file for file in is_own if is_own[file])
-        return missing + self._others.missing(file for file in is_own if not is_own[file])
-
-    def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
-        """Import the files of upstream that pip's cache has; return their names."""
-        return self._others.import_cached([file for file in files if not self._lists(file)])
-
-    def listed(self, name: str) -> ProjectPage | UnavailableFact:
-        """Return a project with all files on its stored page."""
-        return self._others.listed(name) if self._lacks(name) else super().listed(name)
+        """Return the files that are not stored."""
+        return [file for file in files if not self.for_file(file).has(file)]
 
     def project(self, name: str) -> ProjectPage | UnavailableFact:
         """Return a project with the files that are stored."""
-        return self._others.project(name) if self._lacks(name) else super().project(name)
+        return self.for_project(name).project(name)
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
-        read = super().dependencies if self._lists(file) else self._others.dependencies
-        return read(file)
+        return self.for_file(file).dependencies(file)
 
-    def build_requires(self, file: CandidateFile) -> tuple[UserRequirement, ...]:
-        """Return what the build of a stored source archive requires. Raises DpipError."""
-        read = super().build_requires if self._lists(file) else self._others.build_requires
-        return read(file)
+    def direct(self, url: str) -> UnavailableFact:
+        """Return that a URL is not available: nodes keep only files of indexes."""
+        return UnavailableFact("offline", f"{without_credentials(url)} is not from an index")
 
-    def _lacks(self, name: str) -> bool:
-        return self._page(name) is None
 
-    def _lists(self, file: CandidateFile) -> bool:
-        return self._catalog.file(_key(file.url), file.filename) is not None
+@contextmanager
+def _stored_packages(home: Path, extra: Iterable[str]) -> Iterator[StoredPackages]:
+    """Open the stores of upstream and extra indexes. Raises HomeNotWritable and StoreDamaged."""
+    folders = {UPSTREAM: home} | {url: extra_index_folder(home, url) for url in extra}
+    with ExitStack() as stack:
+        indexes = {}
+        for index, folder in folders.items():
+            archives = stack.enter_context(opened(folder))
+            catalog = stack.enter_context(closing(Catalog(folder / "catalog.sqlite3")))
+            indexes[index] = StoredIndex(index, catalog, archives)
+        yield StoredPackages(indexes)
 
 
 def _key(url: str) -> str:
@@ -220,188 +240,230 @@ def _not_stored(name: str) -> UnavailableFact:
 class Plan:
     """The files that an install needs, and what is known to be missing."""
 
-    files: dict[str, CandidateFile] = field(default_factory=dict)
-    """By file name."""
+    files: set[CandidateFile] = field(default_factory=set)
     problems: list[str] = field(default_factory=list)
 
 
 class Planner:
-    """Chooses files: from the pages of a node through `resolver`, else from what is stored."""
+    """Chooses files: from the pages of a node if there is one, else from what is stored."""
 
-    def __init__(self, stored: StoredPackages, resolver: Resolver | None = None) -> None:
+    def __init__(self, stored: StoredPackages, node: PrefetchClient | None = None) -> None:
         self._stored = stored
-        self._resolver = resolver
+        self._node = node
         self._solved: dict[Any, Solution | str] = {}
 
-    def plan(self, needs: Needs, target: Target) -> Plan:
+    def plan(self, task: InstallTask) -> Plan:
         """Return the files for a project, with those of builds if source archives are stored."""
-        plan = self.plan_locked(needs.locked, target)
-        plan.problems[:0] = needs.problems
-        waiting, built = needs.requests, set[str]()
+        needs, plan = task.needs, Plan(problems=[*task.needs.problems])
+        for package, page in self._pages(needs.locked, needs):
+            found = page if isinstance(page, str) else _choose(package, page, task.target)
+            if isinstance(found, str):
+                plan.problems.append(f"{package.name} {package.version}".strip() + f": {found}")
+            else:
+                plan.files.add(found)
+        waiting, built = needs.requests, set[CandidateFile]()
         while True:
             for alternatives in waiting:
-                self._add_solution(alternatives, plan)
-            sources = [file for file in plan.files.values() if file.kind == "sdist"]
-            missing = {*built, *(file.filename for file in self._stored.missing(sources))}
-            sources = [file for file in sources if file.filename not in missing]
+                self._add_solution(alternatives, self._indexes(needs), plan)
+            sources = {file for file in plan.files - built if file.kind == "sdist"}
+            sources.difference_update(self._stored.missing(sources))
             if not sources:
                 return plan
-            built |= {file.filename for file in sources}
-            waiting = [self.build(file, target, plan) for file in sources]
+            built |= sources
+            waiting = [self._build(file, task.target, plan) for file in _by_name(sources)]
 
-    def plan_locked(self, packages: Sequence[LockedPackage], target: Target) -> Plan:
-        """Return the files of locked packages."""
-        plan = Plan()
-        if self._resolver is not None:
-            self._resolver.facts.prefetch(package.name for package in packages)
+    def other_wheels(self, needs: Needs) -> Iterator[CandidateFile]:
+        """Yield a wheel of each release that is locked for other environments only.
+
+        It is the first upload, whose metadata poetry gets (`simple/server/legacy_json.py`).
+        """
+        for package, page in self._pages(needs.others, needs):
+            if not isinstance(page, str) and package.version in page.versions:
+                files = page.files[page.versions.index(package.version)]
+                if wheels := [file for file in files if file.kind == "wheel"]:
+                    yield min(wheels, key=lambda file: file.upload_time or 0)
+
+    def _indexes(self, needs: Needs, locked_to: str = "") -> tuple[str, ...]:
+        """Return the indexes to ask, in order. Any that has no store stands for upstream."""
+        known = self._stored.indexes
+        if root := index_root(locked_to):
+            return (root if root in known else UPSTREAM,)
+        return (*(url for url in needs.indexes if url in known), UPSTREAM)
+
+    def _pages(
+        self, packages: Sequence[LockedPackage], needs: Needs
+    ) -> Iterator[tuple[LockedPackage, ProjectPage | str]]:
+        """Yield locked packages with their pages, or why there is none."""
+        indexes = {each: self._indexes(needs, each.index) for each in packages if not each.url}
+        if self._node is not None:
+            for package, each in indexes.items():
+                self._node.resolver(each).facts.prefetch([package.name])
         for package in packages:
-            found = self._locked(package, target)
-            if isinstance(found, str):
-                plan.problems.append(f"{package.name} {package.version}: {found}")
+            if package.url:
+                page: ProjectPage | UnavailableFact = self._stored.direct(package.url)
+            elif self._node is not None:
+                page = self._node.page(package.name, indexes[package])
             else:
-                plan.files[found.filename] = found
-        return plan
+                index = self._stored.only(indexes[package]).for_project(package.name)
+                page = index.listed(package.name)
+            yield package, page.detail if isinstance(page, UnavailableFact) else page
 
-    def build(self, file: CandidateFile, target: Target, plan: Plan) -> tuple[ResolveRequest]:
+    def _build(self, file: CandidateFile, target: Target, plan: Plan) -> tuple[ResolveRequest]:
         """Return what the build of a stored source archive requires; errors go into `plan`."""
         try:
-            requires = self._stored.build_requires(file)
+            requires = self._stored.for_file(file).build_requires(file)
         except DpipError as error:
             plan.problems.append(error.message)
             requires = ()
         return (ResolveRequest(requires, target),)
 
-    def _locked(self, package: LockedPackage, target: Target) -> CandidateFile | str:
-        """Return the file that an installer chooses for a locked package, or why there is none."""
-        if package.url:
-            return f"{without_credentials(package.url)} is not an index"
-        try:
-            page = self._listed(package.name)
-        except DpipError as error:
-            return error.message
-        if isinstance(page, UnavailableFact):
-            return page.detail
-        given = UserRequirement(
-            Requirement(package.name, f"=={package.version}"), hashes=package.hashes
-        )
-        listed = Candidates(ResolveRequest((given,), target), target, page, (given,))
-        for number in listed.universe.members(listed.matching(given.requirement)):
-            for file in listed.installable(number):
-                return file
-        where = f"; the lock file names {index}" if (index := index_root(package.index)) else ""
-        return f"the index has no such file for Python {target.python}{where}"
-
-    def _listed(self, name: str) -> ProjectPage | UnavailableFact:
-        if self._resolver is None:
-            return self._stored.listed(name)
-        facts = self._resolver.facts
-        while (page := facts.project(name)) is None:
-            facts.fetch(FactRequest(projects=(name,)))
-        return page
-
-    def _add_solution(self, alternatives: Sequence[ResolveRequest], plan: Plan) -> None:
+    def _add_solution(
+        self, alternatives: Sequence[ResolveRequest], indexes: tuple[str, ...], plan: Plan
+    ) -> None:
         """Add the files for requirements: for all together, else for each part."""
-        found = [self._solve(alternatives[0])]
+        found = [self._solve(alternatives[0], indexes)]
         if isinstance(found[0], str) and len(alternatives) > 1:
-            found = [self._solve(request) for request in alternatives[1:]]
+            found = [self._solve(request, indexes) for request in alternatives[1:]]
         for solution in found:
-            if isinstance(solution, str):
+            if not isinstance(solution, str):
+                plan.files |= {pin.file for pin in solution.pins}
+            elif solution not in plan.problems:
                 plan.problems.append(solution)
-            else:
-                plan.files |= {pin.file.filename: pin.file for pin in solution.pins}
 
-    def _solve(self, request: ResolveRequest) -> Solution | str:
+    def _solve(self, request: ResolveRequest, indexes: tuple[str, ...]) -> Solution | str:
         """Return the solution, or why there is none. Results are cached."""
         # Tasks for the same environment share their target.
-        rules = request.formats, request.releases, request.require_hashes
+        rules = request.formats, request.releases, request.require_hashes, indexes
         key = request.requirements, request.constraints, rules, id(request.target)
         if key not in self._solved:
             try:
-                if self._resolver is None:
-                    found = run_session(request, self._stored, _no_fetch, with_hints=False)
+                if self._node is None:
+                    stored = self._stored.only(indexes)
+                    found = run_session(request, stored, _no_fetch, with_hints=False)
                 else:
-                    found = self._resolver.solve(request, with_hints=False)
+                    found = self._node.resolver(indexes).solve(request, with_hints=False)
                 solved = found if isinstance(found, Solution) else found.explanation.lines[-1]
             except DpipError as error:
-                solved = error.message
+                solved = _explained(error)
             self._solved[key] = solved
         return self._solved[key]
+
+
+def _choose(package: LockedPackage, page: ProjectPage, target: Target) -> CandidateFile | str:
+    """Return the file that an installer chooses for a locked package, or why there is none."""
+    given = UserRequirement(
+        Requirement(package.name, f"=={package.version}"), hashes=package.hashes
+    )
+    listed = Candidates(ResolveRequest((given,), target), target, page, (given,))
+    for number in listed.universe.members(listed.matching(given.requirement)):
+        for file in listed.installable(number):
+            return file
+    where = f"; the lock file names {index}" if (index := index_root(package.index)) else ""
+    return f"the index has no such file for Python {target.python}{where}"
+
+
+def _explained(error: DpipError) -> str:
+    """Return an error in one line, with an extra index in place of its path on the node."""
+    if isinstance(error, HttpFailure) and (index := _index_in(str(error.context["url"]))):
+        return f"{index} does not answer, or needs credentials in .netrc"
+    return " ".join(error.message.split())
+
+
+def _by_name(files: Iterable[CandidateFile]) -> list[CandidateFile]:
+    return sorted(files, key=lambda file: file.filename)
 
 
 def _no_fetch(_needed: FactRequest) -> None:
     raise AssertionError("stored packages are always known")
 
 
-@contextmanager
-def stored_packages(home: Path, extra: Sequence[str] = ()) -> Iterator[StoredPackages]:
-    """Open the packages in a home; those of `extra` indexes have priority.
+class PrefetchClient:
+    """Requests to the home's node, as its owner.
 
-    Raises HomeNotWritable and StoreDamaged.
+    `reading` and `loading` show progress: they get the total and the finished part, of requests and
+    of bytes.
     """
-    with ExitStack() as stack:
 
-        def parts(folder: Path) -> tuple[Catalog, Archives]:
-            archives = stack.enter_context(opened(folder))
-            return stack.enter_context(closing(Catalog(folder / "catalog.sqlite3"))), archives
+    def __init__(self, home: Path, url: str, reading: ShowProgress, loading: ShowProgress) -> None:
+        self.home = home
+        self.url = url
+        self._as_owner = url.replace("://", f"://__token__:{Owner(home).token()}@")
+        self._reading = reading
+        self._loading = loading
+        self._transport = Transport([self._as_owner], ConnectionSettings())
+        self._resolvers: dict[tuple[str, ...], Resolver] = {}
 
-        stored = StoredPackages(*parts(home))
-        for url in reversed(extra):
-            stored = StoredWithExtraIndex(*parts(extra_index_folder(home, url)), stored)
-        yield stored
+    def close(self) -> None:
+        """Close all connections."""
+        for resolver in self._resolvers.values():
+            resolver.close()
+        self._transport.close()
 
+    def resolver(self, indexes: tuple[str, ...]) -> Resolver:
+        """Return a resolver that reads indexes through the node, and builds nothing."""
+        if indexes not in self._resolvers:
+            urls = tuple(self._as_owner + _path_of(index) for index in indexes)
+            config = IndexConfig(
+                urls, refresh=True, connection=ConnectionSettings(), may_build=False
+            )
+            # A cache of its own would hide from the node which pages are needed.
+            self._resolvers[indexes] = Resolver(
+                config, ResolveCache(None), Path(default_directory()), time.time(), self._reading
+            )
+        return self._resolvers[indexes]
 
-@contextmanager
-def node_resolver(
-    settings: Settings,
-    url: str,
-    progress: Callable[[int, int], Any],
-    extra: Sequence[str] = (),
-    *,
-    with_upstream: bool = True,
-) -> Iterator[Resolver]:
-    """Give a resolver that reads everything through the home's node, and builds nothing."""
-    as_owner = url.replace("://", f"://__token__:{Owner(settings.home).token()}@")
-    indexes = tuple(f"{as_owner}/extra/{index.encode().hex()}/simple/" for index in extra)
-    if with_upstream:
-        indexes += (f"{readable_url(settings, url)}/simple/",)
-    # Its own cache would hide from the node which pages are needed.
-    places = IndexConfig(indexes, refresh=True, connection=ConnectionSettings(), may_build=False)
-    directory = Path(default_directory())
-    resolver = Resolver(places, ResolveCache(None), directory, time.time(), progress)
-    try:
-        yield resolver
-    finally:
-        resolver.close()
+    def page(self, name: str, indexes: tuple[str, ...]) -> ProjectPage | UnavailableFact:
+        """Return a project from the first index that has it."""
+        facts = self.resolver(indexes).facts
+        try:
+            while (page := facts.project(name)) is None:
+                facts.fetch(FactRequest(projects=(name,)))
+        except DpipError as error:
+            return UnavailableFact("broken", _explained(error))
+        return page
 
+    def log_in(self, index: str, login: tuple[str, str]) -> None:
+        """Give the node a user name and a password for an extra index."""
+        url = self.url + _path_of(index).replace("/simple/", "/login")
+        self._try(Request(url, {INDEX_AUTHORIZATION: basic(*login)}))
 
-def download(
-    files: Sequence[CandidateFile], transport: Transport, progress: Callable[[int, int], Any]
-) -> dict[str, str]:
-    """Let the node download files; return the errors by file name.
+    def store_metadata(self, wheels: Iterable[CandidateFile]) -> None:
+        """Let the node store the metadata of wheels, as far as it can."""
+        requests = (Request(f"{file.url}.metadata") for file in wheels)
+        in_parallel([partial(self._try, request) for request in requests], MAX_TRANSFERS)
 
-    `progress` is called with the total number of bytes and those done.
-    """
-    total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
+    def flush(self) -> None:
+        """Wait until the node has written the pages that it has sent."""
+        self._try(Request(f"{self.url}/flush"))
 
-    def fetch(file: CandidateFile) -> str:
-        error = ""
-        for _ in range(ATTEMPTS):
-            done[file] = 0
-            try:
-                with transport.send(Request(file.url)) as response:
-                    if response.status != 200:
-                        return _reason(response)
-                    for chunk in response.chunks():
-                        done[file] += len(chunk)
-                        progress(total, sum(done.values()))
-            except DpipError as broken:
-                error = broken.message
-            else:
-                return ""
-        return error
+    def _try(self, request: Request) -> None:
+        """Send a request for its effect. If that is missing, a later step reports it."""
+        with suppress(DpipError), self._transport.send(request) as response:
+            response.read(MAX_ERROR)
 
-    errors = in_parallel([partial(fetch, file) for file in files], MAX_TRANSFERS)
-    return {file.filename: why for file, why in zip(files, errors, strict=True) if why}
+    def download(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, str]:
+        """Let the node download files; return the errors."""
+        total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
+
+        def fetch(file: CandidateFile) -> str:
+            error = ""
+            for _ in range(ATTEMPTS):
+                done[file] = 0
+                try:
+                    with self._transport.send(Request(file.url)) as response:
+                        if response.status != 200:
+                            return _reason(response)
+                        for chunk in response.chunks():
+                            done[file] += len(chunk)
+                            self._loading(total, sum(done.values()))
+                except DpipError as broken:
+                    error = broken.message
+                else:
+                    return ""
+            return error
+
+        errors = in_parallel([partial(fetch, file) for file in files], MAX_TRANSFERS)
+        return {file: why for file, why in zip(files, errors, strict=True) if why}
 
 
 def _reason(response: Response) -> str:
@@ -424,106 +486,67 @@ class PrefetchResult:
 
 
 def prefetch(
-    tasks: Sequence[InstallTask],
-    stored: StoredPackages,
-    resolver: Resolver,
-    progress: Callable[[int, int], Any],
-    *,
-    dry_run: bool = False,
+    tasks: Sequence[InstallTask], node: PrefetchClient, *, with_extra: bool, dry_run: bool = False
 ) -> PrefetchResult:
-    """Fetch the missing files of projects. What fails is reported, and does not stop the rest."""
-    planner, fetched, failed = Planner(stored, resolver), PrefetchResult(), dict[str, str]()
-    while True:
-        plans = [planner.plan(task.needs, task.target) for task in tasks]
-        files = {name: file for plan in plans for name, file in plan.files.items()}
-        stored.wait_for_pages(files.values())
-        missing = stored.missing(file for name, file in files.items() if name not in failed)
-        if dry_run:
-            fetched.files = missing
-        if dry_run or not missing:
-            break
-        fetched.imported += stored.import_cached(missing)
-        missing = stored.missing(missing)
-        failed |= download(missing, resolver.transport, progress)
-        for file in stored.missing(missing):
-            failed.setdefault(file.filename, "the node could not store it")
-        fetched.files += [file for file in missing if file.filename not in failed]
-    fetched.problems = [
-        [*plan.problems, *(f"{name}: {failed[name]}" for name in plan.files if name in failed)]
-        for plan in plans
-    ]
-    return fetched
+    """Fetch the missing files of projects. What fails is reported, and does not stop the rest.
 
-
-def locked_indexes(tasks: Sequence[InstallTask]) -> list[str]:
-    """Return the indexes that lock files name."""
-    urls = {package.index for task in tasks for package in task.needs.locked}
-    return sorted({root for url in urls if (root := index_root(url))})
-
-
-def from_extra_index(
-    tasks: Sequence[InstallTask],
-    home: Path,
-    url: str,
-    resolver: Resolver | None = None,
-    fetch: Callable[[list[CandidateFile]], dict[str, str]] | None = None,
-) -> list[InstallTask]:
-    """Look up the packages that are locked to an extra index; return what is left of the tasks.
-
-    `fetch` gets the missing files, and returns errors by file name.
+    Without `with_extra`, everything is looked up on upstream.
     """
-    left = []
-    with stored_packages(extra_index_folder(home, url)) as stored:
-        planner = Planner(stored, resolver)
-        for task in tasks:
-            locked = [each for each in task.needs.locked if index_root(each.index) == url]
-            plan = planner.plan_locked(locked, task.target)
-            stored.wait_for_pages(plan.files.values())
-            missing = stored.missing(plan.files.values())
-            errors = fetch(missing) if fetch else {file.filename: "not stored" for file in missing}
-            plan.problems += [f"{name}: {error}" for name, error in errors.items()]
-            builds = [
-                planner.build(file, task.target, plan)
-                for file in plan.files.values()
-                if file.kind == "sdist" and not stored.missing([file])
-            ]
-            needs = replace(
-                task.needs,
-                locked=[each for each in task.needs.locked if each not in locked],
-                requests=[*task.needs.requests, *builds],
-                problems=[*task.needs.problems, *plan.problems],
+    upstream = [*control.indexes(node.home, node.url)["urls"], f"{node.url}/simple/"]
+    extra = _extra_indexes(tasks, lambda url: with_extra and url not in map(index_root, upstream))
+    logins = {url: login for task in tasks for url, login in task.needs.logins.items()}
+    for url in logins.keys() & extra:
+        node.log_in(url, logins[url])
+    result, failed = PrefetchResult(), dict[CandidateFile, str]()
+    with _stored_packages(node.home, extra) as stored:
+        planner = Planner(stored, node)
+        # What a build needs is known only when its source archive is here.
+        while True:
+            plans = [planner.plan(task) for task in tasks]
+            node.flush()
+            files = {file.url: file for plan in plans for file in plan.files if file not in failed}
+            missing = stored.missing(_by_name(files.values()))
+            if dry_run or not missing:
+                break
+            of_upstream = [file for file in missing if _index_in(file.index) == UPSTREAM]
+            result.imported += stored.indexes[UPSTREAM].import_cached(of_upstream)
+            missing = stored.missing(missing)
+            errors = node.download(missing)
+            failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
+            result.files += [file for file in missing if file not in failed]
+        if dry_run:
+            result.files = missing
+        else:
+            # `uv add` and `poetry add` resolve for all environments.
+            node.store_metadata(
+                {file for task in tasks for file in planner.other_wheels(task.needs)}
             )
-            left.append(replace(task, needs=needs))
-    return left
+    for plan in plans:
+        lacking = _by_name(plan.files & failed.keys())
+        result.problems.append(plan.problems + [f"{f.filename}: {failed[f]}" for f in lacking])
+    return result
 
 
 def check(tasks: Sequence[InstallTask], home: Path) -> list[list[str]]:
     """Return for each project what it lacks to be installed offline."""
     if not (home / "catalog.sqlite3").exists():
         return [["nothing is stored yet"] for _ in tasks]
-    for url in locked_indexes(tasks):
-        if extra_index_folder(home, url).exists():
-            tasks = from_extra_index(tasks, home, url)
-    lacks: list[list[str]] = [[] for _ in tasks]
-    for extra, group in by_indexes(tasks, lambda url: extra_index_folder(home, url).exists()):
-        with stored_packages(home, extra) as stored:
-            planner = Planner(stored)
-            for position, task in group.items():
-                plan = planner.plan(task.needs, task.target)
-                missing = stored.missing(plan.files.values())
-                lacks[position] += plan.problems
-                lacks[position] += [f"{file.filename} is not stored" for file in missing]
-    return lacks
+    extra = _extra_indexes(tasks, lambda url: extra_index_folder(home, url).exists())
+    with _stored_packages(home, extra) as stored:
+        return [
+            plan.problems
+            + [f"{file.filename} is not stored" for file in stored.missing(_by_name(plan.files))]
+            for plan in map(Planner(stored).plan, tasks)
+        ]
 
 
-def by_indexes(
-    tasks: Sequence[InstallTask], is_extra: Callable[[str], bool]
-) -> Iterable[tuple[tuple[str, ...], dict[int, InstallTask]]]:
-    """Group tasks, with their positions, by the extra indexes that they ask before upstream."""
-    groups: dict[tuple[str, ...], dict[int, InstallTask]] = {}
-    for position, task in enumerate(tasks):
-        groups.setdefault(tuple(filter(is_extra, task.needs.indexes)), {})[position] = task
-    return groups.items()
+def _extra_indexes(tasks: Sequence[InstallTask], is_extra: Callable[[str], bool]) -> list[str]:
+    """Return the extra indexes among all that projects name."""
+    urls = {url for task in tasks for url in task.needs.indexes}
+    urls |= {each.index for task in tasks for each in (*task.needs.locked, *task.needs.others)}
+    return sorted({root for url in urls if (root := index_root(url)) and is_extra(root)})[
+        :MAX_INDEXES
+    ]
 
 
 def count_missing(folder: Path, home: Path) -> dict[str, int]:

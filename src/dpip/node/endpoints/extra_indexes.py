@@ -34,6 +34,7 @@ from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
 from dpip.node.endpoints.as_upstream import PREFIX, NotForPackages
+from dpip.node.http.mounts import send_json
 from dpip.node.tools.pip_config import connection_settings
 from dpip.node.tools.project_indexes import index_root, location_of
 from dpip.node.tools.proxy import EXTRA_INDEXES, INDEX_AUTHORIZATION, ProxiedIndexes
@@ -82,7 +83,7 @@ class ExtraIndex:
         """Open or create the cache. Raises HomeNotWritable and DiskFull."""
         folder, offline = extra_index_folder(settings.home, url), settings.offline
         archives = extra_index_archives(folder)
-        self._catalog = catalog = Catalog(folder / "catalog.sqlite3")
+        self.catalog = catalog = Catalog(folder / "catalog.sqlite3")
         self._client = client = Upstream(
             url, connection, timeout=settings.upstream_timeout, max_page_size=settings.max_page_size
         )
@@ -120,7 +121,9 @@ class ExtraIndex:
         )
         guard = guards.add(url, catalog)
         pages = GuardedPages(self._pages, guard)
-        self._simple = SimpleApplication(pages=pages, files=files, offline=offline)
+        self._simple = SimpleApplication(
+            pages=pages, files=files, offline=offline, stored_metadata=catalog.metadata
+        )
         self._files = GuardedFiles(self._simple, guard)
         self.page_responses = PageResponses(pages, max_age=0, view=self._with_links)
 
@@ -157,7 +160,7 @@ class ExtraIndex:
                 raise
         except UpstreamUnavailable:
             # Tools ask for every name, and continue with the next index only after a 404.
-            record = self._catalog.page_record(name)
+            record = self.catalog.page_record(name)
             if record is None or not record.absent:
                 raise
         raise ProjectNotFound(f"there is no project {name!r}")
@@ -173,11 +176,11 @@ class ExtraIndex:
                 await self._pages.page(name)
         filename = location.rpartition("/")[2]
         archive = filename.removesuffix(METADATA_SUFFIX)
-        for record in self._catalog.files_named(name, archive, listed=False):
+        for record in self.catalog.files_named(name, archive, listed=False):
             if unquote(location_of(record.url)) == location.removesuffix(METADATA_SUFFIX):
                 # Before a download the page is read, which shows whether the index lets us in.
                 is_allowed = refresh and name not in self._denied
-                if is_allowed or self._catalog.stored_keys([record.key]):
+                if is_allowed or self.catalog.stored_keys([record.key]):
                     return f"/files/{record.key}/{filename}"
         return None
 
@@ -186,13 +189,13 @@ class ExtraIndex:
         await self._pages.close()
         await self._downloader.close()
         await self._client.aclose()
-        await asyncio.to_thread(self._catalog.close)
+        await asyncio.to_thread(self.catalog.close)
 
     async def _with_links(self, _scope: Scope, page: StoredPage) -> StoredPage:
         """Return a page with the links that it has on the index."""
         if page.name in self._denied:
             raise NotForPackages("the index denied access")
-        urls = await asyncio.to_thread(self._catalog.file_urls, page.name)
+        urls = await asyncio.to_thread(self.catalog.file_urls, page.name)
         return await asyncio.to_thread(with_links, page, lambda name, _: urls.get(name, ""))
 
 
@@ -213,9 +216,8 @@ class ExtraIndexes:
         self._open: dict[str, ExtraIndex] = {}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serve `/extra/<URL in hex>/simple/…` and `…/files/…`, which `dpip prefetch` reads."""
-        if not self._is_owner(scope):
-            raise FileNotFound(f"there is nothing at {scope['path'][:200]!r}")
+        """Serve `/extra/<URL in hex>/simple/…`, `…/files/…` and `…/login` for `dpip prefetch`."""
+        self._require_owner(scope)
         try:
             _, _, encoded, path = scope["path"].split("/", 3)
             url = bytes.fromhex(encoded).decode()
@@ -223,7 +225,24 @@ class ExtraIndexes:
             raise BadRequest("invalid path") from None
         if path.startswith("simple/"):
             self._check_source(normalize(path.split("/")[1]), url)
-        await (await self._index(url, scope)).serve({**scope, "path": f"/{path}"}, receive, send)
+        index = await self._index(url, scope)
+        if path == "login":
+            index.log_in(header(scope, INDEX_AUTHORIZATION.encode()) or "")
+            await send_json(send, 200, {})
+        else:
+            await index.serve({**scope, "path": f"/{path}"}, receive, send)
+
+    async def flush(self, main: Catalog, scope: Scope, _receive: Receive, send: Send) -> None:
+        """Serve `/flush`: answer when other processes can read all pages that were sent."""
+        self._require_owner(scope)
+        for catalog in (main, *(index.catalog for index in self._open.values())):
+            # Writes are committed in order.
+            await asyncio.wrap_future(catalog.write(lambda _: None))
+        await send_json(send, 200, {})
+
+    def _require_owner(self, scope: Scope) -> None:
+        if not self._is_owner(scope):
+            raise FileNotFound(f"there is nothing at {scope['path'][:200]!r}")
 
     def before(self, as_upstream: Application) -> Application:
         """Return an application for `/upstream/` that tries the request's extra indexes first."""

@@ -63,7 +63,12 @@ def packages(
         return ProjectAccessControl(readers, full=full, public=public)
 
     def simple_server(pages: Page) -> SimpleApplication:
-        return SimpleApplication(pages=pages, files=files, offline=settings.offline)
+        return SimpleApplication(
+            pages=pages,
+            files=files,
+            offline=settings.offline,
+            stored_metadata=stored.catalog.metadata,
+        )
 
     simple = ProjectAccessControl(
         readers, full=simple_server(guarding.pages), public=simple_server(public_pages)

@@ -95,9 +95,8 @@ def extra_indexes(
     return list(found)[:MAX_INDEXES]
 
 
-def _configured(
-    command: Sequence[str], folder: Path, environ: Mapping[str, str]
-) -> Iterator[NamedIndex]:
+def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
+    """Yield the indexes in variables and in the configuration of pip and uv, with credentials."""
     texts = [environ.get(name, "") for name in _VARIABLES]
     sections: list[Mapping[str, Any]] = [*settings_on(_PIP_OPTIONS, environ).values.values()]
     for document in uv_documents(folder, environ).values():
@@ -105,6 +104,12 @@ def _configured(
         sections += [document, table(document, "pip")]
     texts += [str(section.get(key)) for section in sections for key in _PIP_OPTIONS]
     yield from (NamedIndex(url, for_all_names=True) for url in _URL.findall(" ".join(texts)))
+
+
+def _configured(
+    command: Sequence[str], folder: Path, environ: Mapping[str, str]
+) -> Iterator[NamedIndex]:
+    yield from user_indexes(folder, environ)
     named = _PROJECT.search("\0".join(command))
     project = Path(os.path.normpath(folder / named[1])) if named else folder
     yield from project_indexes(project)

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError, UsageError
-from dpip.http.urls import without_credentials
+from dpip.http.urls import split_credentials, without_credentials
 from dpip.node.tools.pip_config import environment_python
-from dpip.node.tools.project_indexes import MAX_INDEXES, index_root, project_indexes
+from dpip.node.tools.project_indexes import MAX_INDEXES, index_root, project_indexes, user_indexes
 from dpip.node.tools.target_environment import target_python
 from dpip.resolve.fetch.find_links import local_path
 from dpip.resolve.formats import pyproject, read_locks, requirements_txt
@@ -80,6 +80,8 @@ class Needs:
     """What an install of a project needs: locked packages, and requirements to resolve."""
 
     locked: list[LockedPackage] = field(default_factory=list)
+    others: list[LockedPackage] = field(default_factory=list)
+    """Locked for other environments only."""
     requests: list[tuple[ResolveRequest, ...]] = field(default_factory=list)
     """Each has everything in its first element. The others have one part each, such as an extra,
     because parts may exclude each other."""
@@ -88,9 +90,22 @@ class Needs:
     problems: list[str] = field(default_factory=list)
     indexes: tuple[str, ...] = ()
     """Indexes to ask before upstream, if the files do not say which one has a package."""
+    logins: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
+    """User names and passwords by index."""
 
-    def add_indexes(self, urls: Iterable[str]) -> None:
-        """Add indexes, without their credentials."""
+    def add_logins(self, urls: Iterable[str]) -> None:
+        """Add the credentials in URLs of indexes, unless they are variables."""
+        for url in urls:
+            if (
+                (root := index_root(url))
+                and "${" not in url
+                and (login := split_credentials(url)[1])
+            ):
+                self.logins[root] = login
+
+    def add_indexes(self, urls: Sequence[str]) -> None:
+        """Add indexes and their credentials."""
+        self.add_logins(urls)
         roots = filter(None, map(index_root, urls))
         self.indexes = tuple(dict.fromkeys((*self.indexes, *roots)))[:MAX_INDEXES]
 
@@ -140,6 +155,10 @@ def _tasks(project: LocalProject, target: Target) -> Iterator[InstallTask]:
         for path in project.files:
             yield from _tasks(LocalProject(project.folder, (path,)), target)
     elif needs:
+        configured = list(user_indexes(project.folder.absolute(), os.environ))
+        needs.add_logins(index.url for index in configured)
+        if not read_locks.is_lock(project.files[0].name):
+            needs.add_indexes([index.url for index in configured if index.for_all_names])
         yield InstallTask(project, target, needs)
 
 
@@ -240,11 +259,12 @@ def _read(path: Path, target: Target, needs: Needs) -> None:
         return
     text = read_text(path)
     if path.name in {PROJECT_FILE, "pdm.lock"}:
-        needs.add_indexes(index.url for index in project_indexes(path.parent))
+        needs.add_indexes([index.url for index in project_indexes(path.parent)])
     if path.name == PROJECT_FILE:
         _add_project(path.parent, target, needs)
     elif (lock := read_locks.read(path.name, text, target)) is not None:
         needs.locked += lock.packages
+        needs.others += lock.others
         # These lock files do not list the project itself, which their tools build and install.
         own = ["."] if path.name in {"poetry.lock", "pdm.lock"} else []
         for name in (*lock.folders, *own):

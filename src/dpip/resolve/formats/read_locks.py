@@ -11,6 +11,7 @@ import json
 import re
 import tomllib
 from fnmatch import fnmatch
+from itertools import filterfalse
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -57,6 +58,8 @@ class Lock(msgspec.Struct, frozen=True):
     packages: tuple[LockedPackage, ...]
     folders: tuple[str, ...] = ()
     """Relative to the lock file."""
+    others: tuple[LockedPackage, ...] = ()
+    """Packages for other environments, if the tool reads their metadata when it locks again."""
 
 
 def read(filename: str, text: str, target: Target) -> Lock | None:
@@ -69,10 +72,13 @@ def read(filename: str, text: str, target: Target) -> Lock | None:
         lock = reader(parsed, target)
     except (ValueError, msgspec.MsgspecError, RecursionError) as error:
         raise BadLockFile(f"{filename} is invalid: {str(error) or 'nested too deeply'}") from None
-    for package in lock.packages:
+    for package in (*lock.packages, *lock.others):
         if not is_valid_name(package.name):
             raise BadLockFile(f"{filename}: {package.name!r} is not the name of a package")
-    return replace(lock, packages=tuple(each for each in lock.packages if not _is_local(each)))
+    packages, others = (
+        tuple(filterfalse(_is_local, each)) for each in (lock.packages, lock.others)
+    )
+    return Lock(packages, lock.folders, others)
 
 
 def _is_local(package: LockedPackage) -> bool:
@@ -195,6 +201,9 @@ def _read_uv(parsed: Any, target: Target) -> Lock:
     return Lock(
         tuple(map(_uv_package, packages)),
         tuple(folder for each in local if (folder := each.source.folder) is not None),
+        tuple(
+            _uv_package(each) for each in lock.package if (each.name, each.version) not in needed
+        ),
     )
 
 
@@ -279,7 +288,10 @@ def _read_marked(parsed: Any, target: Target) -> Lock:
         each for each in listed if each.applies(target) and normalize(each.name) not in excluded
     ]
     folders = tuple(folder for each in needed if (folder := each.folder()) is not None)
-    return Lock(_unique(each.locked() for each in needed if each.folder() is None), folders)
+    packages = _unique(each.locked() for each in needed if each.folder() is None)
+    # Nothing is added to a pylock.toml, which has `packages` instead.
+    everything = _unique(each.locked() for each in lock.package if each.folder() is None)
+    return Lock(packages, folders, tuple(filterfalse(set(packages).__contains__, everything)))
 
 
 def _excluded_by_dependents(packages: list[_Package], target: Target) -> set[str]:

@@ -94,10 +94,14 @@ class LegacyJsonApplication:
         if found_as is None or not (files := releases[found_as]):
             raise ProjectNotFound(f"{project.name!r} has no files of version {version!r}")
         named = {row["filename"] for row in files}
-        # The metadata of a wheel is final, and cheap to get.
+        # The metadata of a wheel is final, and cheap to get. Indexes use the first upload.
         found = min(
             (file for file in project.files if file.filename in named),
-            key=lambda file: (file.filename not in available, not file.is_wheel),
+            key=lambda file: (
+                file.filename not in available,
+                not file.is_wheel,
+                file.upload_time or "",
+            ),
         )
         assert self._read_metadata is not None, "checked for each request"
         try:
@@ -111,7 +115,8 @@ class LegacyJsonApplication:
             "version": raw.get("version", version),
             "summary": raw.get("summary", ""),
             "requires_dist": raw.get("requires_dist", [] if raw and found.is_wheel else None),
-            "requires_python": raw.get("requires_python"),
+            # The index may spell this differently than the file, and poetry locks the spelling.
+            "requires_python": found.requires_python or raw.get("requires_python"),
             "yanked": yanked,
             "yanked_reason": files[0]["yanked_reason"] if yanked else None,
         }

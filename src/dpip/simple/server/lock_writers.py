@@ -45,10 +45,10 @@ def with_all_files(page: StoredPage) -> StoredPage:
 
     def marked(file: File) -> File:
         if version_in(file.filename) not in versions:
-            return msgspec.structs.replace(file, yanked=file.yanked or YANK_REASON)
+            file = msgspec.structs.replace(file, yanked=file.yanked or YANK_REASON)
         if file.core_metadata and file.filename not in available:
-            # No hash, because the metadata may be that of `other_wheel`.
-            return msgspec.structs.replace(file, core_metadata={})
+            # No hash, because the metadata may be that of another wheel.
+            file = msgspec.structs.replace(file, core_metadata={})
         return file
 
     project = decode_project(page.complete.json)
@@ -56,8 +56,11 @@ def with_all_files(page: StoredPage) -> StoredPage:
     return replace(encode_page(replace(project, files=files)), stale=True)
 
 
-def other_wheel(page: StoredPage, filename: str) -> File | None:
-    """Return a wheel of the same release on a page. Tools that lock read the metadata of any."""
-    wheels = (file for file in decode_project(page.json).files if file.is_wheel)
+def same_release(page: StoredPage, filename: str) -> list[tuple[str, str]]:
+    """Return key and name of the wheels of a file's release. Tools read the metadata of any."""
     version = version_in(filename)
-    return next((file for file in wheels if version_in(file.filename) == version), None)
+    return [
+        (file.url.rsplit("/", 2)[-2], file.filename)
+        for file in decode_project(page.json).files
+        if file.is_wheel and version_in(file.filename) == version
+    ]

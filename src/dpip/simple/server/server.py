@@ -21,10 +21,12 @@ from dpip.simple.repository import (
 )
 from dpip.simple.server.asgi import BadRequest, MethodNotAllowed, send_error, send_whole
 from dpip.simple.server.file_responses import METADATA_SUFFIX, FileResponses
-from dpip.simple.server.lock_writers import locks_all_files, other_wheel
+from dpip.simple.server.lock_writers import locks_all_files, same_release
 from dpip.simple.server.page_responses import PageResponses
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from dpip.simple.repository import FileSource, PageSource
     from dpip.simple.server.asgi import Message, Receive, Scope, Send
 
@@ -35,9 +37,20 @@ PAGE_MAX_AGE = 10
 
 
 class SimpleApplication:
-    """Serves the Simple repository API from a PageSource and a FileSource."""
+    """Serves the Simple repository API from a PageSource and a FileSource.
 
-    def __init__(self, *, pages: PageSource, files: FileSource, offline: bool = False) -> None:
+    `stored_metadata` returns the metadata of a file by its key, if that needs no download.
+    """
+
+    def __init__(
+        self,
+        *,
+        pages: PageSource,
+        files: FileSource,
+        offline: bool = False,
+        stored_metadata: Callable[[str], bytes | None] = lambda _: None,
+    ) -> None:
+        self._stored_metadata = stored_metadata
         self._source = pages
         self._offline = offline
         self._pages = PageResponses(pages, max_age=PAGE_MAX_AGE)
@@ -99,11 +112,18 @@ class SimpleApplication:
     async def _other_metadata(self, filename: str) -> tuple[str, str] | None:
         """Return the key and name of a stored metadata file that can replace a missing one."""
         wheel = filename.removesuffix(METADATA_SUFFIX)
-        if wheel != filename and (release := release_of(wheel)):
-            with contextlib.suppress(ProjectNotFound):
-                page = await self._source.only_stored(release[0])
-                if other := await asyncio.to_thread(other_wheel, page, wheel):
-                    return other.url.rsplit("/", 2)[-2], other.filename + METADATA_SUFFIX
+        if wheel == filename or not (release := release_of(wheel)):
+            return None
+        with contextlib.suppress(ProjectNotFound):
+            page = await self._source.only_stored(release[0])
+            for key, other in await asyncio.to_thread(same_release, page, wheel):
+                return key, other + METADATA_SUFFIX
+        # Of releases for other platforms, `dpip prefetch` stores only metadata.
+        with contextlib.suppress(DpipError):
+            page = await self._source.page(release[0])
+            for key, other in await asyncio.to_thread(same_release, page.complete or page, wheel):
+                if self._stored_metadata(key) is not None:
+                    return key, other + METADATA_SUFFIX
         return None
 
     async def _may_be_listed(self, key: str, filename: str) -> bool:

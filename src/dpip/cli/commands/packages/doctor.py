@@ -102,7 +102,8 @@ def _offline(missing: dict[str, int]) -> Iterator[str]:
         ready = len(missing) - len(lacking)
         yield f"{ready} of {len(missing)} projects in this folder install offline"
     for project, count in lacking.items():
-        yield f"    {project}: {count} packages are missing, see `dpip prefetch --check`"
+        packages = "1 package is" if count == 1 else f"{count} packages are"
+        yield f"    {project}: {packages} missing, see `dpip prefetch --check`"
 
 
 def _node(config: settings.Settings) -> tuple[str | None, str]:

@@ -5,7 +5,6 @@ Exit code 1 means that a project cannot be installed offline.
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,7 +17,6 @@ if TYPE_CHECKING:
 
     from dpip.node.prefetch import PrefetchResult
     from dpip.node.tools.projects import InstallTask
-    from dpip.resolve.search.facts import CandidateFile
     from dpip.settings import Settings
 
 
@@ -56,8 +54,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="Also fetch what the active environment and those in FOLDER have installed",
     )
-    add("--check", action="store_true", help="Download nothing, and say what is missing")
-    add("--dry-run", action="store_true", help="Download nothing, and say how much there is to do")
+    mode = parser.add_mutually_exclusive_group().add_argument
+    mode("--check", action="store_true", help="Download nothing, and say what is missing")
+    mode("--dry-run", action="store_true", help="Download nothing, and say how much there is to do")
     add("-q", "--quiet", action="store_true", help="Hide progress")
     add_home(parser)
     add_json(parser)
@@ -128,7 +127,6 @@ def _printable(text: str) -> str:
 def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace) -> PrefetchResult:
     from dpip.cli.output import Progress
     from dpip.node import control, prefetch
-    from dpip.node.tools.project_indexes import MAX_INDEXES, index_root
 
     node = control.ensure_running(loaded)
     if control.health(node.url).get("offline"):
@@ -138,38 +136,12 @@ def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace)
         )
     reading = Progress("resolving", quiet=args.quiet)
     loading = Progress("downloading", unit="MB", quiet=args.quiet)
-    known = set(
-        map(index_root, [*control.indexes(loaded.home, node.url)["urls"], f"{node.url}/simple/"])
-    )
-    resolver_for = partial(prefetch.node_resolver, loaded, node.url, reading.show)
-    extra_files: dict[CandidateFile, None] = {}
-
-    def is_extra(url: str) -> bool:
-        return loaded.cache_extra_indexes and url not in known
-
-    def fetch(files: list[CandidateFile]) -> dict[str, str]:
-        errors = {} if args.dry_run else prefetch.download(files, resolver.transport, loading.show)
-        extra_files.update({file: None for file in files if file.filename not in errors})
-        return errors
-
+    client = prefetch.PrefetchClient(loaded.home, node.url, reading.show, loading.show)
     try:
-        for url in [*filter(is_extra, prefetch.locked_indexes(tasks))][:MAX_INDEXES]:
-            with resolver_for([url], with_upstream=False) as resolver:
-                tasks = prefetch.from_extra_index(tasks, loaded.home, url, resolver, fetch)
-        result = prefetch.PrefetchResult([*extra_files], problems=[[] for _ in tasks])
-        for extra, group in prefetch.by_indexes(tasks, is_extra):
-            with (
-                prefetch.stored_packages(loaded.home, extra) as stored,
-                resolver_for(extra) as resolver,
-            ):
-                part = prefetch.prefetch(
-                    [*group.values()], stored, resolver, loading.show, dry_run=args.dry_run
-                )
-            result.files += part.files
-            result.imported += part.imported
-            for position, problems in zip(group, part.problems, strict=True):
-                result.problems[position] = problems
-        return result
+        return prefetch.prefetch(
+            tasks, client, with_extra=loaded.cache_extra_indexes, dry_run=args.dry_run
+        )
     finally:
+        client.close()
         reading.clear()
         loading.clear()
