@@ -36,6 +36,7 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FixtureIndex:
     Path("app.in").write_text("app\n")
     Path("all.in").write_text("-r app.in\nlib\n")
     Path("limits.txt").write_text("lib<9\n")
+    Path("empty.in").write_text("# nothing yet\n")
     return index
 
 
@@ -56,6 +57,8 @@ def resolve(index: FixtureIndex, capsys: pytest.CaptureFixture[str]) -> Resolve:
         ["app.in", "--universal"],
         ["app.in", "--universal", "--no-annotate", "--generate-hashes"],
         ["app.in", "--no-deps"],
+        ["app.in", "--emit-index-url"],
+        ["empty.in"],
     ],
 )
 def test_the_output_is_that_of_uv(index: FixtureIndex, resolve: Resolve, words: list[str]) -> None:

@@ -89,6 +89,14 @@ def test_plain_pip_and_uv_use_the_node_until_it_is_undone(user: Path, index: Pub
     assert pip("download", "demo").returncode == 0
     assert dpip("lock", "demo").returncode == 0
     assert "127.0.0.1" not in Path("pylock.toml").read_text()
+    assert pip("lock", "demo", "-o", "pylock.plain.toml").returncode == 0
+    assert Path("pylock.plain.toml").read_text() == Path("pylock.toml").read_text()
+    assert dpip("resolve", "demo", "--emit-index-url").stdout.startswith("--index-url https://")
+    assert dpip("run", str(require("pipenv")), "lock").returncode == 0
+    assert "127.0.0.1" not in Path("Pipfile").read_text()
+    index.add("acme", wheel("acme", "99"))
+    assert dpip("route", "set", "acme", "private").returncode == 0
+    assert pip("lock", "acme").returncode == 1
     Path("pyproject.toml").write_text(PROJECT)
     index.stop()
     assert pip("download", "--dest", "again", "demo").returncode == 0
@@ -161,3 +169,13 @@ def test_a_dry_run_and_invalid_options_change_nothing(user: Path) -> None:
     assert dpip("setup", "--port", "99999").returncode == 2
     assert dpip("setup", "--url", "http://[x").returncode == 2
     assert files(user / ".config") == before
+
+
+def test_no_tool_is_set_up_to_ask_a_proxy_for_the_node(user: Path) -> None:
+    words, proxy = ("setup", "--url", "http://127.0.0.1:9"), "http://proxy.invalid"
+    environ = {"http_proxy": proxy, "NO_PROXY": "", "no_proxy": ""}
+    assert "add 127.0.0.1 to NO_PROXY" in dpip(*words, **environ).stderr
+    assert not (user / ".config").exists()
+    done = dpip(*words, **environ | {"no_proxy": "127.0.0.1", "PIP_PROXY": proxy})
+    assert "not set up: pip: its setting proxy" in done.stdout
+    assert "uv does not use the node (requests to the node" in dpip("doctor", **environ).stdout

@@ -240,6 +240,15 @@ def test_pip_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
         place.run(sys.executable, "-m", "dpip", "download", "needed", "-d", "out")
 
 
+def test_uv_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
+    place.index.switches.max_age = 600
+    install = (str(programs.require("uv")), "pip", "install", "needed", "--target")
+    place.run(*install, "before")
+    assert dpip("route", "set", "needed", "private").returncode == 0
+    with pytest.raises(AssertionError, match="has a route"):
+        place.run(sys.executable, "-m", "dpip", "run", *install, "after")
+
+
 def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
     place.index.add("old", sdist("old", "1.0"))
     for name in ("setuptools", "wheel", "backend"):

@@ -62,6 +62,13 @@ def test_own_certificates_stay_trusted(tmp_path: Path) -> None:
     assert not any(path.exists() for path in trusted.values())
 
 
+def test_the_proxy_runs_if_the_home_cannot_be_written(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    node, directory = NodeAccess("http://127.0.0.1:9", "token"), tmp_path / "file" / "tools"
+    with through_node(node, ["https://index.invalid"], directory, os.environ) as changed:
+        assert ssl.create_default_context(cafile=changed["SSL_CERT_FILE"]).get_ca_certs()
+
+
 def test_dpip_itself_is_outside_of_the_proxy(tmp_path: Path) -> None:
     node = NodeAccess("http://127.0.0.1:9", "token")
     environ = {**os.environ, "HTTPS_PROXY": "http://p.invalid"}

@@ -157,3 +157,10 @@ def test_caches_of_earlier_pips_hold_bodies_inside_of_entries(tmp_path: Path) ->
 @pytest.mark.parametrize("name", ["notes.txt", "demo.whl", "demo.tar.gz"])
 def test_other_files_belong_to_no_release(name: str) -> None:
     assert release_of(name) is None
+
+
+def test_packages_are_pinned_by_name(environment: dict[str, str], tmp_path: Path) -> None:
+    done = dpip("pin", "add", "--json", "Demo", NEEDED.filename, **environment)
+    assert pinned(tmp_path / "home", json.loads(done.stdout)) == {DEMO.filename, NEEDED.filename}
+    assert dpip("pin", "add", "demo==2.0", **environment).returncode == 2
+    assert dpip("pin", "rm", "demo<2", **environment).stdout == "unpinned 1\n"

@@ -59,7 +59,8 @@ def _reasons(command: Sequence[str], seconds: float) -> Iterator[str]:
         if control.health(node.url).get("offline"):
             yield "the node works offline: it has only what is stored"
         for problem in control.readiness(home, node.url, timeout=2.0).get("problems", ()):
-            yield f"{problem['message']} {problem.get('detail', '')} {problem['hint']}"
+            text = f"{problem['message']} {problem.get('detail', '')}".rstrip()
+            yield f"{text}{'' if text.endswith('.') else ';'} {problem['hint']}"
     except NotRunning as error:
         yield f"{error.message}; the next command starts one"
 

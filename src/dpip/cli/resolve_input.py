@@ -54,7 +54,7 @@ def read(args: argparse.Namespace, where: DefaultIndex) -> CommandInputs:
     overrides = requirements_txt.Inputs()
     for path in args.override:
         _read_file(path, overrides, args)
-    if not inputs.requirements:
+    if not (inputs.requirements or args.requirements):
         raise UsageError(
             "no requirements given", hint="give a name such as flask, or a file with -r"
         )

@@ -42,14 +42,19 @@ class ConnectionSettings(NamedTuple):
         """Return the same settings with more trusted hosts."""
         return self._replace(trusted_hosts=(*self.trusted_hosts, *hosts))
 
+    def bypasses_proxy(self, url: str) -> bool:
+        """Return whether `no_proxy` names the host of a URL."""
+        _, host, port = origin(url)
+        return any(_matches(rule.strip(), host, port) for rule in self.no_proxy.lower().split(","))
+
     def proxy_for(self, url: str) -> tuple[str, dict[str, str]]:
         """Return the proxy URL for a request, or "", and the headers for the proxy.
 
         Raises Unreachable for an unsupported kind of proxy.
         """
-        scheme, host, port = origin(url)
+        scheme, host, _ = origin(url)
         proxy = self.https_proxy if scheme == "https" else self.http_proxy
-        if any(_matches(rule.strip(), host, port) for rule in self.no_proxy.lower().split(",")):
+        if self.bypasses_proxy(url):
             return "", {}
         if not proxy and sys.platform in {"darwin", "win32"}:
             from urllib.request import getproxies, proxy_bypass

@@ -222,7 +222,7 @@ class ConfiguredUpstream:
         if isinstance(failure, NoResponse) and since and time.monotonic() - since > OUTAGE:
             filename = unquote(urlsplit(url).path).rpartition("/")[2]
             raise NotStored(
-                f"{filename} is not stored, and upstream does not respond", hint=failure.message
+                f"{filename} is not stored, and upstream does not respond", hint=failure.hint
             )
 
     async def _open(self) -> Upstream:

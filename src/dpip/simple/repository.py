@@ -53,6 +53,11 @@ class UpstreamUnavailable(DpipError):
 class NoResponse(UpstreamUnavailable):
     """The upstream index does not respond at all."""
 
+    default_hint = (
+        "stored packages can still be installed; check the network, and run `dpip node stop` if"
+        " your proxy or certificates have changed"
+    )
+
 
 class AccessDenied(UpstreamUnavailable):
     """The index requires credentials, or does not accept ours."""

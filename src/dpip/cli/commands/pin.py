@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip import settings
@@ -11,6 +12,7 @@ from dpip.errors import UsageError
 
 if TYPE_CHECKING:
     import argparse
+    from pathlib import Path
 
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archives import Archives
@@ -23,7 +25,7 @@ DEFAULT_NAME = "mine"
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the commands."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
-    what = "CID, SHA-256, or file name such as flask-3.1.3-py3-none-any.whl"
+    what = "Package such as flask or flask==3.1.3 (its stored files), file name, SHA-256 or CID"
     add = actions.add_parser(
         "add", help="Pin files, or IPFS content with everything that it links to"
     )
@@ -59,13 +61,15 @@ def run(args: argparse.Namespace) -> int:
             rows = [{"cid": str(pin.cid), "name": pin.name} for pin in pins]
             print_result(rows, *(f"{row['cid']}  {row['name']}" for row in rows), as_json=args.json)
             return 0
-        roots = [_root(archives, what) for what in args.what]
+        roots = [root for what in args.what for root in _roots(home, archives, what)]
         if args.action == "add":
             if args.installed:
                 found = _installed(loaded, archives)
                 roots += found.roots
             elif not roots:
-                raise UsageError("nothing to pin", hint="give a file name or CID, or --installed")
+                raise UsageError(
+                    "nothing to pin", hint="give a package, a file name or a CID, or --installed"
+                )
             for root in roots:
                 pins.add(root, args.name)
             gone = len(roots)
@@ -80,7 +84,7 @@ def run(args: argparse.Namespace) -> int:
     return 0 if gone else 1
 
 
-def _root(archives: Archives, what: str) -> CID:
+def _roots(home: Path, archives: Archives, what: str) -> list[CID]:
     from dpip.ipfs.cid import CID
     from dpip.ipfs.errors import InvalidCid
 
@@ -89,11 +93,14 @@ def _root(archives: Archives, what: str) -> CID:
     else:
         archive = archives.named(what)
     if archive is not None:
-        return archive.root
-    try:
-        return CID.parse(what.removeprefix("/ipfs/"))
-    except InvalidCid:
-        raise UsageError(f"{what!r} is neither a CID nor a stored file") from None
+        return [archive.root]
+    with suppress(InvalidCid):
+        return [CID.parse(what.removeprefix("/ipfs/"))]
+    from dpip.node.mirroring.installed_archives import matching_archives
+
+    if roots := matching_archives(home, archives, what):
+        return roots
+    raise UsageError(f"{what!r} is neither a CID nor a stored file or package")
 
 
 def _installed(loaded: Settings, archives: Archives) -> InstalledArchives:

@@ -1,10 +1,11 @@
 """`/upstream/<host>/<path>`: what a host of the upstream index would answer.
 
 Lock files name an index and the URLs of its files. So package tools keep their index, and ask the
-node in its place, in one of two ways:
+node in its place, in one of three ways:
 
 - through the proxy of `dpip run` (`node/tools/proxy.py`). The links on pages are those of upstream.
 - at a URL below `/upstream/`, as with uv's proxy indexes. The links lead below `/upstream/`, too.
+- at `INDEX_FOR_LOCKS`, as plain `pip lock` does. Only the pages come from the node.
 
 The answers have the same sources as those under `/simple/` and `/files/`, so the same rules apply.
 Whatever is no request for packages gets the status 421: the proxy then asks the host itself.
@@ -26,7 +27,7 @@ from dpip.guard.rules import PackageBlocked
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.http.mounts import send_json
 from dpip.node.tools.pip_config import PipMissing, public_index
-from dpip.node.tools.project_indexes import location_of
+from dpip.node.tools.project_indexes import INDEX_FOR_LOCKS, location_of
 from dpip.node.tools.proxy import AS_UPSTREAM, STARTED
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
@@ -290,12 +291,13 @@ class AsUpstream:
                 hint="name the node as an index of its own, see docs/how-to/lock-files.md",
             )
         own = f"http://{header(scope, b'host')}" if through_proxy else ""
+        keeps_links = through_proxy or scope["path"].startswith(INDEX_FOR_LOCKS)
 
         def link(filename: str, served: str) -> str:
             url = urls.get(filename, "")
             if not url.startswith("http"):
                 return own + served.removeprefix("../..")
-            return url if through_proxy else PREFIX + location_of(url)
+            return url if keeps_links else PREFIX + location_of(url)
 
         return with_links(page, link)
 

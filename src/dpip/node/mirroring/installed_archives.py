@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
+from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
 
@@ -143,6 +144,31 @@ def archives_of(
             if not roots:
                 found.missing.append(f"{release[0]} {release[1]}")
     return found
+
+
+def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
+    """Return the roots of the stored archives that a file name or a requirement matches."""
+    with closing(Catalog(home / "catalog.sqlite3")) as catalog:
+        if release := release_of(text):
+            named = catalog.files_named(release[0], text, listed=False)
+            return list(_roots(contents, named, None).values())
+        try:
+            wanted = Requirement(text)
+        except InvalidRequirement:
+            return []
+        name = canonicalize_name(wanted.name)
+
+        def matches(filename: str) -> bool:
+            found = release_of(filename)
+            return (
+                found is not None
+                and found[0] == name
+                and wanted.specifier.contains(found[1], prereleases=True)
+            )
+
+        listed = [file for file in catalog.files(name) if matches(file.filename)]
+    known = {each.sha256: each.root for each in contents.listing() if matches(each.filename)}
+    return list((known | _roots(contents, listed, None)).values())
 
 
 def _listed(catalog: Catalog, release: Release) -> list[FileRecord]:

@@ -32,7 +32,12 @@ def add(text: str, section: str, values: Mapping[str, str]) -> str:
 
     A missing section is added at the beginning, which only INI files allow.
     """
-    lines = _LINE.findall(restore(text))
+    return add_more(restore(text), section, values)
+
+
+def add_more(text: str, section: str, values: Mapping[str, str]) -> str:
+    """Like `add`, but keep what was added to other sections."""
+    lines = _LINE.findall(text)
     new = [f"{key} = {value}" for key, value in values.items()]
     start = end = 0
     if section:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import signal
 import subprocess
 import tempfile
@@ -15,13 +16,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError, UsageError
+from dpip.home import disk_errors
 from dpip.http.urls import origin
 from dpip.node.tools.certificates import certificate_for, trusted
-from dpip.node.tools.pip_config import connection_settings, settings_on
+from dpip.node.tools.pip_config import connection_settings, public_index, settings_on
+from dpip.node.tools.project_indexes import index_root
 from dpip.node.tools.proxy import ProxiedIndexes, Proxy
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
     from types import FrameType
 
     from dpip.node.tools.project_indexes import NamedIndex
@@ -59,29 +62,35 @@ def through_node(
     places = [origin(index) for index in indexes]
     proxied = _by_origin(extra, places)
     places += proxied
-    certificate = certificate_for({host for _, host, _ in places}, directory)
+    hosts = {host for _, host, _ in places}
     if has_routes:
         # The proxy has the token for private packages.
         places.append(origin(node.url))
     pip = settings_on(("proxy", "cert"), environ)
     settings = connection_settings()
     settings = settings._replace(no_proxy=",".join([settings.no_proxy, *_LOOPBACK]))
-    with (
-        tempfile.TemporaryDirectory(prefix="dpip-") as folder,
-        Proxy(node, indexes, certificate, settings, proxied) as proxy,
-    ):
+    with contextlib.ExitStack() as stack:
+        with disk_errors(Path(environ.get("TMPDIR") or "/tmp")):
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dpip-")))
+            try:
+                certificate = certificate_for(hosts, directory)
+            except OSError:
+                # A node still serves if the disk of its home is full.
+                certificate = certificate_for(hosts, folder)
+        proxy = stack.enter_context(Proxy(node, indexes, certificate, settings, proxied))
         changed = proxy_variables(proxy.url, places, environ)
         if environ.get("PIP_PROXY") or pip.get("proxy"):
             # pip would prefer this to all others.
             changed["PIP_PROXY"] = proxy.url
         for name, own in _ca_bundles(environ, pip.get("cert")).items():
-            path = Path(folder, f"{name}.pem")
+            path = folder / f"{name}.pem"
             try:
                 bundle = trusted(own, certificate)
             except OSError as error:
                 message = f"cannot read the certificates in {own}: {error.strerror}"
                 raise UsageError(message, hint=f"correct or unset {name}") from None
-            path.write_bytes(bundle)
+            with disk_errors(folder):
+                path.write_bytes(bundle)
             changed[name] = str(path)
         if has_routes:
             # pip's cache may have the public page of a private name, from a run without dpip.
@@ -135,6 +144,45 @@ def proxy_variables(
     return changed | dict.fromkeys(
         ("NO_PROXY", "no_proxy"), "" if is_loopback else ",".join(_LOOPBACK)
     )
+
+
+def without_setup(tool: str, node_url: str, upstream: str) -> dict[str, str]:
+    """Return the variables with which a tool that records pip's index sees upstream there.
+
+    After `dpip setup`, pip's configuration names the node.
+    """
+    pip = settings_on(["index-url"], os.environ)
+    if index_root(pip.get("index-url") or "") != f"{node_url}/simple/":
+        return {}
+    if tool != "pipenv":
+        return {"PIP_INDEX_URL": upstream}
+    # pipenv copies all index URLs into a new Pipfile, even those that a variable overrides.
+    values = {
+        **pip.values.get("global", {}),
+        **pip.values.get("install", {}),
+        "index-url": upstream,
+    }
+    if index_root(upstream) == index_root(public_index().url):
+        del values["index-url"]
+    variables = {f"PIP_{key.upper().replace('-', '_')}": value for key, value in values.items()}
+    return variables | {"PIP_CONFIG_FILE": os.devnull}
+
+
+def clean_uv_cache(uv: str, is_private: Callable[[str], bool]) -> None:
+    """Remove from uv's cache what the public index has under private names.
+
+    uv uses a page for ten minutes without asking, and has no variable that makes it ask.
+    """
+    with contextlib.suppress(OSError):
+        found = subprocess.run([uv, "cache", "dir"], capture_output=True, text=True, check=False)
+        pages = Path(found.stdout.strip()).glob("simple-v*/pypi/*.rkyv")
+        names = {
+            page.stem
+            for page in pages
+            if is_private(page.stem) and public_index().files.encode() in page.read_bytes()
+        }
+        if names:
+            subprocess.run([uv, "cache", "clean", "--quiet", "--force", "--", *names], check=False)
 
 
 def run(command: Sequence[str], environ: Mapping[str, str]) -> int:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from dpip.http.urls import without_credentials
+from dpip.http.connection_settings import from_environment
+from dpip.http.urls import origin, without_credentials
 from dpip.node.tools.project_indexes import rows, table
 
 if TYPE_CHECKING:
@@ -76,6 +77,19 @@ def plain_poetry(document: Mapping[str, Any], node_url: str, *, has_plugin: bool
     url = str(table(document, "plugins", "pypi_mirror").get("url"))
     uses_node = has_plugin and _is_at(node_url, url)
     return PlainTool("poetry", uses_node, "" if uses_node else "use `dpip run -- poetry`")
+
+
+def proxy_problem(environ: Mapping[str, str], node_url: str, pip: PipSettings | None = None) -> str:
+    """Return why a tool would ask a proxy for a node on this machine, and the remedy; else ""."""
+    _, host, _ = origin(node_url)
+    if host not in {"localhost", "::1"} and not host.startswith("127."):
+        return ""
+    if pip is not None and pip.get("proxy"):
+        return "its setting proxy applies to the node, too: use the variable HTTPS_PROXY instead"
+    shared = from_environment({**environ, "PIP_PROXY": ""})
+    if shared.http_proxy and not shared.bypasses_proxy(node_url):
+        return f"requests to the node would go to your proxy: add {host} to NO_PROXY"
+    return ""
 
 
 def _is_at(node_url: str, url: str) -> bool:

@@ -22,6 +22,8 @@ LARGEST_LOCK = 16 * 2**20
 MAX_INDEXES = 32
 MAX_FILES = 32
 """Number of requirements and lock files that are searched for indexes."""
+INDEX_FOR_LOCKS = "/upstream/lock/simple/"
+"""Path of a node's index whose links are those of upstream, for plain `pip lock`."""
 _VARIABLES = (
     *("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "PDM_PYPI_URL", "PIPENV_PYPI_MIRROR"),
     *("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX"),
@@ -103,7 +105,9 @@ def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedInde
         yield from (_in_row(row) for row in rows(document, "index"))
         sections += [document, table(document, "pip")]
     texts += [str(section.get(key)) for section in sections for key in _PIP_OPTIONS]
-    yield from (NamedIndex(url, for_all_names=True) for url in _URL.findall(" ".join(texts)))
+    for url in _URL.findall(" ".join(texts)):
+        if not url.endswith(INDEX_FOR_LOCKS):
+            yield NamedIndex(url, for_all_names=True)
 
 
 def _configured(

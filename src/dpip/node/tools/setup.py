@@ -1,7 +1,7 @@
 """The configuration with which plain pip, uv and poetry use a node.
 
-pip gets another index URL. uv and poetry write lock files, which must not name a node: uv has proxy
-indexes for that, poetry a plugin. `config_lines.py` edits the files and restores them.
+pip gets another index URL. Lock files must not name a node: `pip lock` gets an index of its own for
+that, uv has proxy indexes, poetry a plugin. `config_lines.py` edits the files and restores them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip import output
-from dpip.node.tools.config_lines import add, add_line, is_changed, restore
+from dpip.errors import UsageError
+from dpip.node.tools.config_lines import add, add_line, add_more, is_changed, restore
 from dpip.node.tools.pip_config import (
     PYTHON,
     ask_pip,
@@ -27,8 +28,8 @@ from dpip.node.tools.pip_config import (
     public_index,
     run_pip,
 )
-from dpip.node.tools.plain_tools import PlainTool, plain_pip, plain_poetry, plain_uv
-from dpip.node.tools.project_indexes import read_toml, table, uv_documents, uv_file
+from dpip.node.tools.plain_tools import PlainTool, plain_pip, plain_poetry, plain_uv, proxy_problem
+from dpip.node.tools.project_indexes import INDEX_FOR_LOCKS, read_toml, table, uv_documents, uv_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -59,8 +60,10 @@ def changes(
 ) -> Iterator[ConfigChange]:
     """Yield what has to change for a user, the project in `folder`, or all users ("global").
 
-    `url` is that of the node.
+    `url` is that of the node. Raises UsageError if tools would send its requests to a proxy.
     """
+    if problem := proxy_problem(environ, url):
+        raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
     found = [_for_pip(scope, folder, environ, url), *_for_uv(scope, folder, environ, url)]
     if scope == "user":
         found += _for_poetry(environ, url)
@@ -78,18 +81,22 @@ def _for_pip(scope: str, folder: Path, environ: Mapping[str, str], url: str) -> 
             return ConfigChange("pip", reason="there is no .venv with pip here")
         path = pip_files(python)["site"][-1]
     else:
-        path = pip_files(environment_python(environ))[scope][-1]
+        python = environment_python(environ)
+        path = pip_files(python)[scope][-1]
     before, parser = restore(read(path)), configparser.RawConfigParser()
     try:
         parser.read_string(before)
     except configparser.Error as error:
         return ConfigChange("pip", reason=f"{path} is invalid: {str(error).splitlines()[0]}")
+    if problem := proxy_problem(environ, url, ask_pip(python, environ)):
+        return ConfigChange("pip", reason=problem)
     values = {"index-url": f"{url}/simple/"}
     if url.startswith("http:"):
         # Otherwise pip refuses other machines, and caches nothing.
         trusted = parser.get("global", "trusted-host", fallback="").split()
         values["trusted-host"] = " ".join(dict.fromkeys([*trusted, urlsplit(url).hostname or ""]))
-    return ConfigChange("pip", path, add(before, "global", values))
+    text = add_more(add(before, "global", values), "lock", {"index-url": url + INDEX_FOR_LOCKS})
+    return ConfigChange("pip", path, text)
 
 
 def index_without_node(environ: Mapping[str, str]) -> str:
@@ -234,8 +241,16 @@ def has_mirror_plugin(program: Path) -> bool:
 
 def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
     """Yield for each installed tool whether it uses a node in a folder without dpip."""
-    python = project_python(folder, environ) or environment_python(environ)
-    yield plain_pip(ask_pip(python, environ), node_url)
+    pip = ask_pip(project_python(folder, environ) or environment_python(environ), environ)
+    for found in (plain_pip(pip, node_url), *_other_tools(folder, environ, node_url)):
+        problem = proxy_problem(environ, node_url, pip if found.tool == "pip" else None)
+        if found.uses_node and problem:
+            yield PlainTool(found.tool, uses_node=False, reason=problem)
+        else:
+            yield found
+
+
+def _other_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
     for tool in ("uv", "poetry", "pdm", "pipenv", "hatch"):
         program = shutil.which(tool, path=environ.get("PATH"))
         if program is None:

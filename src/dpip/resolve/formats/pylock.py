@@ -45,7 +45,7 @@ def _package(pin: Pin) -> Iterator[str]:
         yield from _direct(pin)
         return
     if pin.file.index:
-        yield f"index = {_value(pin.file.index)}"
+        yield f"index = {_value(pin.file.index.rstrip('/') + '/')}"
     files = sorted(pin.files, key=lambda file: file.filename)
     sdist = next((file for file in files if file.kind == "sdist"), None)
     if sdist is not None:

@@ -112,7 +112,7 @@ def warnings(
             messages.append(f"{pin.name} {pin.version} was yanked{reason}")
         messages += [
             f"{pin.name} {pin.version} has an invalid requirement, so pip rejects it: {repaired}"
-            for repaired in pin.record.repaired
+            for repaired in pin.record.repaired[:1]
         ]
     if not provider.finder.request.ignore_requires_python:
         messages += _refused_by_pip(provider.finder.request.target.python, found)

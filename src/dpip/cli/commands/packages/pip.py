@@ -137,7 +137,7 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
     from dpip import settings
     from dpip.node import control
     from dpip.node.access.owner import Owner
-    from dpip.node.tools.environment import through_node
+    from dpip.node.tools.environment import through_node, without_setup
     from dpip.node.tools.project_indexes import extra_indexes
     from dpip.node.tools.proxy import NodeAccess
 
@@ -186,9 +186,12 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
         ) as environ,
         _guarded(command, loaded, url),
     ):
-        if next((word for word in command if word in REMOTE), "") == "lock" and _pip_is_set_up(url):
-            # pip would write the URLs of the node into the lock file.
-            environ.setdefault("PIP_INDEX_URL", found["urls"][0])
+        tool = Path(command[0]).stem
+        is_lock = next((word for word in command if word in REMOTE), "") == "lock"
+        if is_lock or tool in {"pipenv", "pip-compile"}:
+            environ.update(without_setup(tool, url, found["urls"][0]) | environ)
+        if found["has_routes"] and tool in {"uv", "uvx"}:
+            _clean_uv_cache(command[0], loaded.home)
         if is_install:
             threading.Thread(target=_look_ahead, args=(command, node, known), daemon=True).start()
         yield environ
@@ -217,13 +220,13 @@ def _look_ahead(command: Sequence[str], node: NodeAccess, indexes: Sequence[str]
         look_ahead(command, node, indexes)
 
 
-def _pip_is_set_up(node_url: str) -> bool:
-    """Return whether pip's configuration names the node as its index, as after `dpip setup`."""
-    from dpip.node.tools.pip_config import settings_on
-    from dpip.node.tools.project_indexes import index_root
+def _clean_uv_cache(program: str, home: Path) -> None:
+    from dpip.node.routes import routes_at
+    from dpip.node.tools.environment import clean_uv_cache
+    from dpip.simple.routing import DEFAULT_SOURCE
 
-    configured = settings_on(["index-url"], os.environ).get("index-url")
-    return index_root(configured or "") == f"{node_url}/simple/"
+    routes, uv = routes_at(home), Path(program).with_stem("uv")
+    clean_uv_cache(str(uv), lambda name: routes.source_of(name) != DEFAULT_SOURCE)
 
 
 @contextlib.contextmanager

@@ -21,7 +21,7 @@ from dpip.resolve.fetch.cache_directory import is_fresh, state
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from dpip.cli.resolve_input import CommandInputs, DefaultIndex
     from dpip.resolve.fetch.cache import CachedAnswer, ResolveCache
@@ -54,6 +54,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--format", None, "Output format (default: from FILE's extension)", choices=FORMATS)
     flag("--generate-hashes", "Include the hashes of all files")
     flag("--no-annotate", "Omit the comments that say what requires a package")
+    flag("--emit-index-url", "Include the index URLs, without credentials, in a requirements file")
     many("--no-emit-package", "NAME", "Omit a package from the output, but not its dependencies")
     flag("--only-deps", "Omit the required packages themselves, but not their dependencies")
     add("-d --dest --download", "DIR", "Also download all files to DIR", dest="download")
@@ -385,6 +386,8 @@ def _tell(
         files = (file for pin in outcome.pins for file in pin.files)
         outcome = with_origins(outcome, find_origins(engine, kept.node, files))
     body = rendered(outcome, request, args)
+    if args.emit_index_url and args.format == "requirements":
+        body = _index_options(engine.config.indexes, None if args.node else kept.node) + body
     warnings = [*outcome.warnings, *(_without_hashes(outcome) if args.generate_hashes else ())]
     talk = "".join(f"warning: {line}\n" for line in warnings)
     answer = CachedAnswer(answered.fresh_until, answered.reads, body, talk)
@@ -424,6 +427,22 @@ def rendered(solution: Solution, request: ResolveRequest, args: argparse.Namespa
         annotate=not args.no_annotate,
         constraints=request.constraints,
     )
+
+
+def _index_options(indexes: Sequence[str], own_node: str | None) -> str:
+    """Return the lines that name indexes. The last index is the main one, or the home's node."""
+    from dpip import settings
+    from dpip.http.urls import without_credentials
+    from dpip.node import control
+
+    if not indexes:
+        return ""
+    *extra, main = map(without_credentials, indexes)
+    if own_node is not None:
+        found = control.indexes(settings.load().home, own_node)
+        # With upstream as its index, pip would ask there for private names.
+        main = main if found["has_routes"] else found["urls"][0]
+    return "\n".join([f"--index-url {main}", *(f"--extra-index-url {url}" for url in extra), "\n"])
 
 
 def _without_hashes(solution: Solution) -> Iterator[str]:
