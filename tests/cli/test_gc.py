@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 from contextlib import closing
 from pathlib import Path
 
@@ -61,3 +62,16 @@ def test_gc_keeps_private_packages(
     assert [hashlib.sha256(path.read_bytes()).hexdigest() for path in left] == [UPLOADED.sha256]
     with closing(Catalog(tmp_path / "catalog.sqlite3")) as catalog:
         assert [record.filename for record in catalog.archives()] == [UPLOADED.filename]
+
+
+@pytest.mark.parametrize("folder", [".", "extra-indexes/0123"])
+def test_gc_deletes_old_partial_downloads(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str
+) -> None:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    scratch = LocalArchives(tmp_path / folder / "archives").scratch
+    for name in ("old.part", "old.sums", "new.part", "new.sums"):
+        (scratch / name).write_bytes(b"data")
+    os.utime(scratch / "old.part", (0, 0))
+    assert main.main(["gc", "--grace", "0"]) == 0
+    assert {path.name for path in scratch.iterdir()} == {"new.part", "new.sums"}

@@ -7,6 +7,7 @@ import os
 import socket
 import subprocess
 import sys
+import sysconfig
 import venv
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,7 +15,7 @@ from pathlib import Path
 import pytest
 from tests.node.nodes import dpip
 from tests.programs import require
-from tests.simple.fixture_index import wheel
+from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
 pytestmark = pytest.mark.process
@@ -148,6 +149,19 @@ def test_a_project_is_set_up_without_a_change_that_git_sees(user: Path) -> None:
     assert not Path(".venv/pip.conf").exists()
     Path("uv.toml").write_text("offline = false\n")
     assert "not set up: uv" in dpip("setup", "--project").stdout
+
+
+def test_the_configuration_of_a_venv_counts_without_activating_it(user: Path) -> None:
+    venv.create(".venv", symlinks=True)
+    [packages] = Path(".venv").glob("lib/*/site-packages")
+    (packages / "pip").symlink_to(Path(sysconfig.get_path("purelib"), "pip"))
+    assert dpip("route", "set", "acme", "private").returncode == 0
+    with FixtureIndex() as stranger:
+        stranger.add("acme", wheel("acme", "99"))
+        Path(".venv/pip.conf").write_text(f"[global]\nextra-index-url = {stranger.url}\n")
+        assert "has a route" in dpip("install", "acme", DPIP_PORT="0").stderr
+        assert stranger.requests == []
+        assert stranger.url in dpip("doctor").stdout
 
 
 def test_the_users_own_index_becomes_the_nodes_upstream(user: Path, index: PublicIndex) -> None:

@@ -118,6 +118,9 @@ def place(tmp_path: Path) -> Iterator[Place]:
 def test_a_lock_stays_as_it_is_and_installs_without_the_index(name: str, place: Place) -> None:
     tool = TOOLS[name]
     program = PIP if name == "pip" else (str(programs.require(name)),)
+    # The public index sorts this, and removes the spaces.
+    newest = wheel("demo", "1.1", requires=["needed>=2"], requires_python=">=2.7, <4")
+    place.index.projects["demo"][-1] = replace(newest, requires_python="<4,>=2.7")
     if name == "pipenv":
         (place.folder / "Pipfile").write_text('[packages]\ndemo = "*"\n')
     place.run(*program, *tool.lock)
@@ -210,8 +213,10 @@ def test_a_lock_made_during_an_outage_has_the_files_of_all_platforms(
         other = replace(other, filename=f"needed-2.0-py3-none-{platform}.whl")
         place.index.projects["needed"].insert(position, other)
     place.index.add("demo", wheel("demo", "1.2", requires=["needed", "winonly; os_name == 'nt'"]))
-    for platform in ("win32", "win_amd64", "win_arm64"):
-        other = wheel("winonly", "1.0", files={platform: b""})
+    for number, platform in enumerate(("win32", "win_amd64", "win_arm64")):
+        # The metadata of one release may differ in details.
+        other = wheel("winonly", "1.0", requires_python=">=" + " " * number + "2")
+        other = replace(other, requires_python=">=2")
         place.index.add("winonly", replace(other, filename=f"winonly-1.0-py3-none-{platform}.whl"))
     place.run(program, *tool.lock)
     expected = (place.folder / tool.file).read_text()

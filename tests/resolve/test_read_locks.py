@@ -215,6 +215,7 @@ def test_pipenv() -> None:
     lock = {
         "_meta": {"sources": []},
         "default": {"Web": {"version": "==3.0", "hashes": [HASH], "index": "pypi"}},
+        "docs": {"theme": {"version": "==2"}},
         "develop": {
             "web": {"version": "==3.0", "hashes": [HASH]},
             "winonly": {"version": "==1", "markers": "sys_platform == 'win32'"},
@@ -222,7 +223,9 @@ def test_pipenv() -> None:
         },
     }
     found = read_locks.read("Pipfile.lock", json.dumps(lock), LINUX)
-    assert found == Lock((LockedPackage("web", "3.0", (HASH,)),), (".",))
+    assert found == Lock(
+        (LockedPackage("web", "3.0", (HASH,)), LockedPackage("theme", "2")), (".",)
+    )
 
 
 @pytest.mark.parametrize(

@@ -61,7 +61,12 @@ def _collect(args: argparse.Namespace) -> int:
     from dpip.ipfs.disk import size_limit
     from dpip.ipfs.disk.collect import GRACE, collect
     from dpip.ipfs.disk.compact import compact
-    from dpip.mirror.files.content_store import limit_of, opened, trim_extra_indexes
+    from dpip.mirror.files.content_store import (
+        delete_partial_downloads,
+        limit_of,
+        opened,
+        trim_extra_indexes,
+    )
 
     config = settings.load()
     grace = GRACE if args.grace is None else args.grace
@@ -90,6 +95,7 @@ def _collect(args: argparse.Namespace) -> int:
         answer = asdict(done) | {"dry_run": args.dry_run, "freed": 0}
         if not args.dry_run:
             answer["freed"] = size_limit.trim(archives, config.hot_size).freed
+            answer["freed"] += delete_partial_downloads(config.home, archives.store.clock())
         keep = min(grace, size_limit.KEEP)
         over = size_limit.plan(archives, limit.size, spared=limit.private, keep=keep).archives
         answer["over_limit"] = [archive.filename for archive in over]

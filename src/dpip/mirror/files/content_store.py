@@ -48,6 +48,8 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.catalog import Catalog
 
 BLOCKS = "blocks"
+PARTIAL_AGE = 2 * 86400.0
+"""Seconds for which an interrupted download is kept."""
 EXTRA_INDEXES = "extra-indexes"
 ARCHIVES, PARTIAL = "archives/whole/", "archives/arriving/"
 """Folders of a home with complete and partial files, as far as they are local."""
@@ -202,6 +204,19 @@ def trim_extra_indexes(home: Path, size: int, before: float, *, dry_run: bool = 
         excess -= file.size
         deleted.append(file.size)
     return deleted
+
+
+def delete_partial_downloads(home: Path, now: float) -> int:
+    """Delete the interrupted downloads that were not continued in time; return their size."""
+    size = 0
+    for folder in (home, *(home / EXTRA_INDEXES).glob("*")):
+        for path in folder.glob("archives/arriving/*.part"):
+            with suppress(OSError):
+                if (found := path.stat()).st_mtime < now - PARTIAL_AGE:
+                    path.unlink()
+                    size += found.st_size
+                    path.with_suffix(".sums").unlink()
+    return size
 
 
 def open_blocks(home: Path, most: float = inf) -> tuple[DiskBlockstore, bool]:

@@ -37,12 +37,19 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     from dpip import settings
     from dpip.ipfs.disk.size_limit import KEEP
     from dpip.mirror.files import disk_reserve
-    from dpip.mirror.files.content_store import limit_of, maintain, opened, trim_extra_indexes
+    from dpip.mirror.files.content_store import (
+        delete_partial_downloads,
+        limit_of,
+        maintain,
+        opened,
+        trim_extra_indexes,
+    )
 
     with contextlib.suppress(OSError, AttributeError):
         os.nice(19)
     stopping: list[int] = []
     signal.signal(signal.SIGTERM, lambda number, _: stopping.append(number))
+    delete_partial_downloads(home, time.time())
     try:
         config = settings.load({"home": home})
         with (

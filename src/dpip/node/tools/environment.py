@@ -9,6 +9,8 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -146,25 +148,35 @@ def proxy_variables(
     )
 
 
-def without_setup(tool: str, node_url: str, upstream: str) -> dict[str, str]:
-    """Return the variables with which a tool that records pip's index sees upstream there.
+def as_activated(program: str, environ: Mapping[str, str]) -> Mapping[str, str]:
+    """Return `environ` with a program's virtual environment active, if that configures pip.
 
-    After `dpip setup`, pip's configuration names the node.
+    pip reads this configuration in any case, but `pip_config.py` only that of an active one.
     """
-    pip = settings_on(["index-url"], os.environ)
+    folder = Path(shutil.which(program) or program).absolute().parent.parent
+    is_configured = any((folder / name).is_file() for name in ("pip.conf", "pip.ini"))
+    # For other tools, the variable would also change where they install.
+    is_pip = re.fullmatch(r"(?:python|pip)[\d.]*|pip-\w+", Path(program).name.removesuffix(".exe"))
+    if is_pip and is_configured and (folder / "pyvenv.cfg").is_file():
+        return {**environ, "VIRTUAL_ENV": str(folder)}
+    return environ
+
+
+def without_setup(node_url: str, upstream: str, environ: Mapping[str, str]) -> dict[str, str]:
+    """Return variables that replace pip's configuration, if `dpip setup` has put the node there.
+
+    pipenv and pip-compile copy settings into their files, even those that a variable overrides.
+    """
+    pip = settings_on(["index-url"], environ)
     if index_root(pip.get("index-url") or "") != f"{node_url}/simple/":
         return {}
-    if tool != "pipenv":
-        return {"PIP_INDEX_URL": upstream}
-    # pipenv copies all index URLs into a new Pipfile, even those that a variable overrides.
-    values = {
-        **pip.values.get("global", {}),
-        **pip.values.get("install", {}),
-        "index-url": upstream,
+    values = {**pip.values.get("global", {}), **pip.values.get("install", {})}
+    hosts = values.get("trusted-host", "").split()
+    values["trusted-host"] = " ".join(host for host in hosts if host != origin(node_url)[1])
+    values["index-url"] = "" if index_root(upstream) == index_root(public_index().url) else upstream
+    variables = {
+        f"PIP_{key.upper().replace('-', '_')}": text for key, text in values.items() if text
     }
-    if index_root(upstream) == index_root(public_index().url):
-        del values["index-url"]
-    variables = {f"PIP_{key.upper().replace('-', '_')}": value for key, value in values.items()}
     return variables | {"PIP_CONFIG_FILE": os.devnull}
 
 

@@ -30,6 +30,7 @@ from dpip.node.tools.pip_config import (
 )
 from dpip.node.tools.plain_tools import PlainTool, plain_pip, plain_poetry, plain_uv, proxy_problem
 from dpip.node.tools.project_indexes import INDEX_FOR_LOCKS, read_toml, table, uv_documents, uv_file
+from dpip.node.tools.target_environment import is_ours
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -116,8 +117,9 @@ def index_without_node(environ: Mapping[str, str]) -> str:
 
 def project_python(folder: Path, environ: Mapping[str, str]) -> Path | None:
     """Return the Python of a project, if it has pip: that of `.venv`, else the active one."""
-    for found in (folder / ".venv", Path(environ.get("VIRTUAL_ENV") or folder / ".venv")):
-        python = found.joinpath(*PYTHON)
+    own = folder / ".venv"
+    for found in filter(None, (str(own) if is_ours(own) else None, environ.get("VIRTUAL_ENV"))):
+        python = Path(found, *PYTHON)
         if python.exists() and has_pip(python):
             return python
     return None

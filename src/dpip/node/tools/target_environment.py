@@ -60,7 +60,7 @@ def target_python(environ: Mapping[str, str]) -> Path | None:
 
     Returns None instead of that of a tool environment. Raises NoEnvironment for a broken one.
     """
-    folders = [environ.get("CONDA_PREFIX"), ".venv" if _is_ours(Path(".venv")) else None]
+    folders = [environ.get("CONDA_PREFIX"), ".venv" if is_ours(Path(".venv")) else None]
     if environ.get("CONDA_DEFAULT_ENV") == "base":
         # conda activates it in every shell, so the user has not chosen it.
         folders.reverse()
@@ -102,7 +102,7 @@ def users_path(path: str) -> str:
     return os.pathsep.join(each for each in path.split(os.pathsep) if Path(each).resolve() != own)
 
 
-def _is_ours(folder: Path) -> bool:
+def is_ours(folder: Path) -> bool:
     """Return whether a folder exists, and no other user can have planted it, as in /tmp."""
     if not folder.is_dir():
         return False

@@ -340,13 +340,14 @@ class _PipenvMeta(msgspec.Struct):
 
 class _Pipfile(msgspec.Struct):
     meta: _PipenvMeta = msgspec.field(name="_meta", default_factory=_PipenvMeta)
-    default: dict[str, _PipenvPackage] = {}
-    develop: dict[str, _PipenvPackage] = {}
 
 
 def _read_pipenv(parsed: Any, target: Target) -> Lock:
     lock = msgspec.convert(parsed, _Pipfile)
-    listed = [*lock.default.items(), *lock.develop.items()]
+    # Besides "default" and "develop", a project may have categories of its own.
+    tables = [table for name, table in parsed.items() if name != "_meta"]
+    categories = msgspec.convert(tables, list[dict[str, _PipenvPackage]])
+    listed = [item for category in categories for item in category.items()]
     needed = [(name, each) for name, each in listed if _applies(each.markers, target)]
     # A source may also be a variable.
     urls = {each.name: each.url if _REMOTE.match(each.url) else "" for each in lock.meta.sources}

@@ -38,10 +38,11 @@ def run(args: argparse.Namespace) -> int:
     from dpip.node.tools.doctor import find_bypasses, names_index
     from dpip.node.tools.pip_config import ask_pip, environment_python
     from dpip.node.tools.project_indexes import uv_documents
-    from dpip.node.tools.setup import plain_tools
+    from dpip.node.tools.setup import plain_tools, project_python
 
     config = settings.load()
-    python = environment_python()
+    is_active = os.environ.get("VIRTUAL_ENV")
+    python = (None if is_active else project_python(Path.cwd(), os.environ)) or environment_python()
     node_url, upstream = _node(config)
     record = SetupRecord.of(config.home)
     used = record.node or node_url or config.url

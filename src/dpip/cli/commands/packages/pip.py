@@ -137,7 +137,7 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
     from dpip import settings
     from dpip.node import control
     from dpip.node.access.owner import Owner
-    from dpip.node.tools.environment import through_node, without_setup
+    from dpip.node.tools.environment import as_activated, through_node, without_setup
     from dpip.node.tools.project_indexes import extra_indexes
     from dpip.node.tools.proxy import NodeAccess
 
@@ -165,7 +165,8 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
     aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
     known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
     has_own_tls = any(word.startswith(_OWN_TLS) for word in (*os.environ, *command))
-    named = extra_indexes(command, Path.cwd(), os.environ, known)
+    own = as_activated(command[0], os.environ)
+    named = extra_indexes(command, Path.cwd(), own, known)
     extra = [
         index
         for index in named
@@ -180,16 +181,20 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
             node,
             found["origins"],
             directory,
-            os.environ,
+            own,
             has_routes=found["has_routes"],
             extra=extra,
         ) as environ,
         _guarded(command, loaded, url),
     ):
         tool = Path(command[0]).stem
+        upstream = found["urls"][0]
         is_lock = next((word for word in command if word in REMOTE), "") == "lock"
-        if is_lock or tool in {"pipenv", "pip-compile"}:
-            environ.update(without_setup(tool, url, found["urls"][0]) | environ)
+        if tool in {"pipenv", "pip-compile"}:
+            environ.update(without_setup(url, upstream, own) | environ)
+        elif is_lock and without_setup(url, upstream, own):
+            # This way the files come from the node, too.
+            environ.setdefault("PIP_INDEX_URL", upstream)
         if found["has_routes"] and tool in {"uv", "uvx"}:
             _clean_uv_cache(command[0], loaded.home)
         if is_install:

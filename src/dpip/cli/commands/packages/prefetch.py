@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.cli.arguments import add_home, add_json
+from dpip.cli.arguments import add_home, add_json, python_version
 from dpip.errors import UsageError
 
 if TYPE_CHECKING:
@@ -38,6 +38,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--python",
         metavar="VERSION",
+        type=python_version,
         action="append",
         default=[],
         help="Python version to install with (default: that of each project); repeatable",
