@@ -268,3 +268,8 @@ def test_only_readers_hear_which_other_index_has_a_package(
                 hidden, public = json.loads(gzip.decompress(response.read()))
             assert hidden is None
             assert public == [f"{index.origin}/packages/{wheels[1].filename}", index.url]
+
+
+def test_an_empty_pylock_has_the_required_key(index: FixtureIndex, resolve: Resolve) -> None:
+    with index:
+        assert tomllib.loads(resolve("-r", "empty.in", "--format", "pylock"))["packages"] == []

@@ -28,6 +28,8 @@ def render(solution: Solution, *, requires_python: str = "") -> str:
     if requires_python:
         lines.append(f"requires-python = {_value(requires_python)}")
     lines.append(f"created-by = {_value(CREATED_BY)}")
+    if not solution.pins:
+        lines.append("packages = []")
     for pin in solution.pins:
         lines += ["", "[[packages]]", *_package(pin)]
     return "\n".join(lines) + "\n"
