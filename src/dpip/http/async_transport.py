@@ -18,6 +18,7 @@ import sys
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
+from weakref import WeakValueDictionary
 
 from dpip import __version__
 from dpip.http.connection_settings import ConnectionSettings, from_environment
@@ -33,7 +34,10 @@ if TYPE_CHECKING:
     from aiohttp import AddrInfoType
 
 USER_AGENT = f"dpip/{__version__} python/{sys.version_info.major}.{sys.version_info.minor}"
-CONNECTIONS = 32
+CONNECTIONS = 64
+"""Connections to one host."""
+FILE_REQUESTS = 50
+"""Requests for files to one host. The other connections keep pages from waiting for downloads."""
 _WITH_IPV4 = (ipaddress.IPv6Network("::ffff:0:0/96"), ipaddress.IPv6Network("64:ff9b::/96"))
 """IPv6 networks whose last 32 bits are the IPv4 address of the real destination."""
 _refusals: ContextVar[list[str] | None] = ContextVar("refused", default=None)
@@ -56,7 +60,12 @@ class AsyncTransport:
         self._timeout = timeout
         self._hosts = HostLookup()
         self._is_inside = is_public(self._index.hostname or "") is False
-        self._sessions: dict[bool, aiohttp.ClientSession] = {}
+        self._session: aiohttp.ClientSession | None = None
+        self._file_slots: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+
+    def file_slot(self, url: str) -> asyncio.Semaphore:
+        """Return the semaphore to hold while a file is requested and read."""
+        return self._file_slots.setdefault(urlsplit(url).netloc, asyncio.Semaphore(FILE_REQUESTS))
 
     async def request(
         self,
@@ -91,8 +100,9 @@ class AsyncTransport:
 
     async def aclose(self) -> None:
         """Close all connections."""
-        while self._sessions:
-            await self._sessions.popitem()[1].close()
+        session, self._session = self._session, None
+        if session is not None:
+            await session.close()
 
     def _load(self) -> None:
         import aiohttp
@@ -145,8 +155,8 @@ class AsyncTransport:
             refused: list[str] = []
             _refusals.set(None if proxy else refused)
             try:
-                return await self._session(raw=raw).request(
-                    method, without_credentials(url), **options
+                return await self._open_session().request(
+                    method, without_credentials(url), auto_decompress=not raw, **options
                 )
             except aiohttp.ClientConnectorError:
                 if not refused:
@@ -174,15 +184,14 @@ class AsyncTransport:
             raise PermissionError(f"{address} is not a public address")
         return socket.socket(family=family, type=kind, proto=protocol)
 
-    def _session(self, *, raw: bool) -> aiohttp.ClientSession:
-        """Return the session for pages or for files. Separate pools keep pages from waiting."""
-        if raw not in self._sessions:
+    def _open_session(self) -> aiohttp.ClientSession:
+        if self._session is None:
             import aiohttp
 
             hosts: Any = self._hosts
-            self._sessions[raw] = aiohttp.ClientSession(
+            self._session = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(
-                    resolver=hosts, limit_per_host=CONNECTIONS, socket_factory=self._open_socket
+                    resolver=hosts, limit=3 * CONNECTIONS, limit_per_host=CONNECTIONS, socket_factory=self._open_socket
                 ),
                 timeout=aiohttp.ClientTimeout(
                     total=None, sock_connect=self._timeout, sock_read=self._timeout
@@ -191,7 +200,7 @@ class AsyncTransport:
                 cookie_jar=aiohttp.DummyCookieJar(),
                 read_bufsize=2**18,
             )
-        return self._sessions[raw]
+        return self._session
 
 
 def is_public(host: str) -> bool | None:

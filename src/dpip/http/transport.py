@@ -8,9 +8,11 @@ a new connection. That is safe because all requests are idempotent.
 from __future__ import annotations
 
 import http.client
+import io
 import threading
 import time
 import zlib
+from functools import partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
@@ -272,23 +274,36 @@ class Response:
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the decompressed body as it arrives."""
-        encoding = self.headers.get("content-encoding", "identity").strip().lower()
-        if encoding in {"", "identity"}:
-            return iter(self._read, b"")
-        if encoding not in {"gzip", "x-gzip", "deflate", "xz"}:
-            raise BadAnswer(f"{self.url}: unknown Content-Encoding {encoding!r}")
-        return (_unpacked if encoding == "xz" else _inflated)(self.url, self._read)
+        return self._decompressed(self._read)
 
     def read(self, limit: int | None = None) -> bytes:
         """Return the whole decoded body; raises BadAnswer beyond `limit` bytes."""
-        parts: list[bytes] = []
-        size = 0
-        for chunk in self.chunks():
-            size += len(chunk)
-            if limit is not None and size > limit:
+        return self._joined(self.chunks(), limit)
+
+    def receive(self, limit: int) -> bytes:
+        """Return the body as it was sent, for `decode`, and free the connection."""
+        with self:
+            return self._joined(iter(self._read, b""), limit)
+
+    def decode(self, received: bytes, limit: int) -> bytes:
+        """Decompress the result of `receive`; raises BadAnswer beyond `limit` bytes."""
+        return self._joined(self._decompressed(partial(io.BytesIO(received).read, CHUNK)), limit)
+
+    def _decompressed(self, read: Callable[[], bytes]) -> Iterator[bytes]:
+        encoding = self.headers.get("content-encoding", "identity").strip().lower()
+        if encoding in {"", "identity"}:
+            return iter(read, b"")
+        if encoding not in {"gzip", "x-gzip", "deflate", "xz"}:
+            raise BadAnswer(f"{self.url}: unknown Content-Encoding {encoding!r}")
+        return (_unpacked if encoding == "xz" else _inflated)(self.url, read)
+
+    def _joined(self, chunks: Iterable[bytes], limit: int | None) -> bytes:
+        body = io.BytesIO()
+        for chunk in chunks:
+            body.write(chunk)
+            if limit is not None and body.tell() > limit:
                 raise BadAnswer(f"{self.url}: the answer is larger than {limit:,} bytes")
-            parts.append(chunk)
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        return body.getvalue()
 
     def _read(self) -> bytes:
         """Return the next raw bytes, b"" at the end."""

@@ -246,7 +246,8 @@ class Guarding:
         # An install that is running gets the processor first.
         seen = 0
         for _ in range(MAX_DELAY):
-            if seen == (seen := self.guard.activity.requests.total()):
+            activity = self.guard.activity
+            if seen == (seen := activity.requests.total() + len(activity.downloads)):
                 break
             await asyncio.sleep(1)
         await self.review()

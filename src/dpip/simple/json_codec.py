@@ -6,6 +6,8 @@ Files with unsafe names are ignored.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
 from dpip.simple.model import (
@@ -20,6 +22,9 @@ from dpip.simple.model import (
 )
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.urls import are_absolute_urls, join_url
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
 
 MAX_SERIAL_DIGITS = 18
 """Maximum number of digits in a serial, which then fits in a signed 64-bit integer."""
@@ -121,12 +126,12 @@ def decode_project(raw: bytes, *, base_url: str = "") -> Project:
     )
 
 
-def decode_files(raw: bytes) -> list[File]:
+def decode_files(raw: bytes) -> Iterator[File]:
     """Decode only the files of a page, with their URLs as written. Raises UpstreamInvalid."""
     rows = _decode(raw).files
     if rows is msgspec.UNSET:
         raise UpstreamInvalid("the project page has no field `files`")
-    return [_to_file(row) for row in _usable(rows)]
+    return map(_to_file, _usable(rows))
 
 
 def _decode(raw: bytes) -> _Project:
@@ -200,8 +205,18 @@ def absolute(base_url: str, url: str) -> str:
         ) from None
 
 
-def encode_project(project: Project) -> bytes:
-    """Encode a project page. The API version depends on whether all sizes are known (PEP 700)."""
+def encode_project(project: Project, served_at: Sequence[str] | None = None) -> bytes:
+    """Encode a project page. The API version depends on whether all sizes are known (PEP 700).
+
+    `served_at` are the URLs of the files on a node. There, all readable wheels have a metadata file
+    (PEP 658), because the node can read it from the wheel.
+    """
+    rows = list(map(_sent, project.files))
+    if served_at is not None:
+        for row, file, url in zip(rows, project.files, served_at, strict=True):
+            row.url = url
+            if row.core_metadata is False and not file.unreadable:
+                row.core_metadata = file.filename[-4:] == ".whl"
     status: dict[str, str] = {"status": project.status}
     if project.status_reason is not None:
         status["reason"] = project.status_reason
@@ -210,7 +225,7 @@ def encode_project(project: Project) -> bytes:
         "name": project.name,
         "project-status": status,
         "versions": list(project.versions),
-        "files": [_sent(file) for file in project.files],
+        "files": rows,
     }
     if project.namespaces is not None:
         page["namespaces"] = project.namespaces or None

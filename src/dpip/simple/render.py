@@ -58,17 +58,6 @@ def served_url(file: File) -> str:
     return f"../../files/{place}"
 
 
-def served_project(project: Project) -> Project:
-    """Return the page that a node serves for an upstream page.
-
-    All readable wheels get a metadata file (PEP 658), because the node can read it from the wheel.
-    Quarantined projects have no files.
-    """
-    if project.status == "quarantined":
-        return replace(project, files=())
-    return replace(project, files=tuple(map(_file, project.files, _served_urls(project.files))))
-
-
 def _served_urls(files: Sequence[File]) -> list[str]:
     """Return `served_url` of each file. All are checked at once, which is several times faster."""
     keys = [file.hashes.get("sha256", "") for file in files]
@@ -82,31 +71,29 @@ def _consist_of(texts: Sequence[str], characters: bytes) -> bool:
     return not "".join(texts).encode().translate(None, characters)
 
 
-def _file(file: File, url: str) -> File:
-    metadata = file.core_metadata
-    if metadata is None and file.is_wheel and not file.unreadable:
-        metadata = {}
-    return msgspec.structs.replace(file, url=url, core_metadata=metadata)
-
-
 def render(project: Project) -> StoredPage:
     """Render an upstream page. Call it in a thread if there are thousands of files."""
-    return encode_page(served_project(project))
+    if project.status == "quarantined":
+        project = replace(project, files=())
+    json = json_codec.encode_project(project, _served_urls(project.files))
+    return StoredPage(project.name, json, _etag(json), project.last_serial)
 
 
 def encode_page(served: Project) -> StoredPage:
     """Encode a page whose URLs are those of the node."""
     json = json_codec.encode_project(served)
-    etag = f'"{hashlib.blake2b(json, digest_size=12).hexdigest()}"'
-    return StoredPage(served.name, json, etag, served.last_serial)
+    return StoredPage(served.name, json, _etag(json), served.last_serial)
 
 
 def with_content(page: StoredPage, content: Mapping[str, object]) -> StoredPage:
     """Return a page with other JSON content, and an ETag for that."""
     json = msgspec.json.encode(content)
-    # This runs for each request, and most processors have instructions for SHA-256.
-    etag = f'"{hashlib.sha256(json).hexdigest()[:24]}"'
-    return StoredPage(page.name, json, etag, page.last_serial, page.stale)
+    return StoredPage(page.name, json, _etag(json), page.last_serial, page.stale)
+
+
+def _etag(json: bytes) -> str:
+    # Most processors have instructions for SHA-256.
+    return f'"{hashlib.sha256(json).hexdigest()[:24]}"'
 
 
 def with_links(page: StoredPage, link: Callable[[str, str], str]) -> StoredPage:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
+from string import ascii_letters, digits
 from typing import TYPE_CHECKING
 from urllib.parse import urljoin
 
@@ -18,7 +19,7 @@ _BELOW = re.compile(
     r"(?:[A-Za-z0-9_~%+!@][A-Za-z0-9._~%+!@-]*/)*[A-Za-z0-9_~%+!@][A-Za-z0-9._~%+!@-]*"
 )
 _ABSOLUTE = re.compile(r"https?://[A-Za-z0-9.-]+(?::\d+)?/[A-Za-z0-9._~%+!/@-]*")
-_ALL_ABSOLUTE = re.compile(rf"(?:{_ABSOLUTE.pattern}\n)*+")
+_IN_PLAIN_URLS = f"{ascii_letters}{digits}._~%+!/@:-".encode()
 
 
 def join_url(base: str, url: str) -> str:
@@ -33,9 +34,15 @@ def join_url(base: str, url: str) -> str:
 
 
 def are_absolute_urls(urls: Sequence[str]) -> bool:
-    """Return whether `join_url` would change none of these URLs."""
-    lines = "".join([f"{url}\n" for url in urls])
-    return lines.count("\n") == len(urls) and _ALL_ABSOLUTE.fullmatch(lines) is not None
+    """Return True only if `join_url` would change none of these URLs, which are on one host."""
+    if not urls or not _ABSOLUTE.fullmatch(urls[0]):
+        return False
+    origin = "/".join(urls[0].split("/", 3)[:3])
+    lines = "\n".join(["", *urls]).encode("ascii", "replace")
+    return (
+        lines.translate(None, _IN_PLAIN_URLS) == b"\n" * len(urls)
+        and lines.count(f"\n{origin}/".encode()) == len(urls)
+    )
 
 
 @lru_cache(maxsize=4096)

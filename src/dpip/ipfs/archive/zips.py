@@ -17,6 +17,7 @@ releases.
 
 from __future__ import annotations
 
+import re
 import struct
 import zlib
 from collections.abc import Generator
@@ -58,6 +59,8 @@ _WIDE_DESCRIPTORS = (20, 24)
 TAIL = 32 * 1024
 """Number of bytes that are read first. Enough for directory and METADATA in 90 % of wheels."""
 MAX_DIRECTORY, MAX_MEMBERS = 2**25, 2**17
+_CENTRAL_FIELDS = struct.Struct("<6xBx2H4x3I4H6xI")
+_PRINTABLE_ASCII = re.compile(rb"[ -~]+")
 
 
 class CentralEntry(NamedTuple):
@@ -101,8 +104,7 @@ class CentralDirectory:
     tail: ArchiveTail
 
 
-@dataclass(frozen=True, slots=True)
-class ZipMember:
+class ZipMember(NamedTuple):
     """Position of a member. Offsets and sizes are bytes of the archive."""
 
     name: str
@@ -218,14 +220,13 @@ def _entries(records: bytes, start: int, count: int, *, strict: bool) -> list[Ce
     """Parse the central directory, which is `records` at offset `start`."""
     found, at = [], 0
     for _ in range(count):
-        fixed = records[at : at + CENTRAL]
-        if len(fixed) < CENTRAL or fixed[:4] != CENTRAL_MAGIC:
+        if at + CENTRAL > len(records) or not records.startswith(CENTRAL_MAGIC, at):
             raise InvalidArchive("zip central directory is damaged")
-        version, flags, method, crc, packed, size, *lengths, disk, offset = struct.unpack(
-            "<6xBx2H4x3I4H6xI", fixed
+        version, flags, method, crc, packed, size, name_size, extra_size, comment, disk, offset = (
+            _CENTRAL_FIELDS.unpack_from(records, at)
         )
-        name_at, extra_at = at + CENTRAL, at + CENTRAL + lengths[0]
-        comment_at = extra_at + lengths[1]
+        name_at, extra_at = at + CENTRAL, at + CENTRAL + name_size
+        comment_at = extra_at + extra_size
         raw, field = records[name_at:extra_at], records[extra_at:comment_at]
         name = decode_name(raw)
         if flags & UNREADABLE or disk or version > MAX_VERSION:
@@ -234,20 +235,20 @@ def _entries(records: bytes, start: int, count: int, *, strict: bool) -> list[Ce
             )
         if strict:
             _check_name(raw, flags)
-            if lengths[2] or (name.endswith("/") and size):
+            if comment or (size and name.endswith("/")):
                 raise InvalidArchive(
                     f"zip member {name!r} has a comment, or is a directory with content"
                 )
-        if strict or _FULL in {packed, size, offset}:
+        if (strict and field) or _FULL in (packed, size, offset):
             wide = iter(_extra(field, raw))
             size, packed, offset = (
                 next(wide, -1) if number == _FULL else number for number in (size, packed, offset)
             )
             if -1 in {size, packed, offset}:
                 raise InvalidArchive(f"zip member {name!r} has no zip64 sizes")
-        central = slice(start + at, start + comment_at + lengths[2])
+        central = slice(start + at, start + comment_at + comment)
         found.append(CentralEntry(name, flags, method, crc, packed, size, offset, central))
-        at = comment_at + lengths[2]
+        at = comment_at + comment
     if at != len(records):
         raise InvalidArchive("zip central directory has data after its last member")
     if strict and len({entry.name for entry in found}) != count:
@@ -268,12 +269,14 @@ def _placed(entries: list[CentralEntry], stop: int) -> tuple[CentralEntry, ...]:
             raise InvalidArchive(
                 f"zip members overlap, are unordered or leave a gap: {entry.name!r}"
             )
-        entries[number] = entry._replace(end=end)
+        entries[number] = CentralEntry(*entry[:-1], end)
     return tuple(entries)
 
 
 def _check_name(raw: bytes, flags: int) -> None:
     """Raise InvalidArchive for names that programs read differently or not at all."""
+    if _PRINTABLE_ASCII.fullmatch(raw):
+        return
     try:
         raw.decode("utf-8" if flags & UTF8 else "ascii")
     except UnicodeDecodeError:
@@ -285,7 +288,7 @@ def _check_name(raw: bytes, flags: int) -> None:
 def _extra(field: bytes, name: bytes) -> tuple[int, ...]:
     """Return the numbers in the zip64 extra field."""
     found: tuple[int, ...] = ()
-    kinds, at = set[int](), 0
+    kinds, at = set(), 0
     while at < len(field):
         kind, size = struct.unpack_from("<2H", field.ljust(at + 4), at)
         value = field[at + 4 : at + 4 + size]
@@ -357,7 +360,7 @@ def _member(entry: CentralEntry, head: bytes, *, strict: bool) -> ZipMember:
         raise InvalidArchive(f"zip member {entry.name!r} is not where the directory says")
     if strict:
         raw = head[LOCAL : LOCAL + name]
-        if wide := _extra(head[LOCAL + name : stream], raw):
+        if extra and (wide := _extra(head[LOCAL + name : stream], raw)):
             # Programs that read sequentially use the size in the extra field.
             size = wide[0] if size == _FULL else size
             packed = wide[1] if len(wide) > 1 else wide[0] if method == STORED else -1

@@ -9,6 +9,7 @@ received a byte of it, it is downloaded again at once; otherwise it gets a new e
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import shutil
 from dataclasses import dataclass
@@ -66,6 +67,7 @@ MAX_RETRY_DELAY = 600.0
 MAX_STORE_WAIT = 3.0
 """Seconds for which clients wait until a verified file is in the store."""
 MAX_INVALID_FILES = 1000
+MAX_FOLLOW_UP_DELAY = 5.0
 KEEP_ALIVE_AFTER = 8.0
 """Seconds of a download from the fleet after which clients get single bytes."""
 KEEP_ALIVE_INTERVAL = 0.5
@@ -140,6 +142,7 @@ class Downloader:
         self._invalid: dict[str, _InvalidFile] = {}
         self._running: dict[str, PartialDownload] = {}
         self._tasks: set[asyncio.Task[None]] = set()
+        self._none_running = asyncio.Event()
         self._rate: float | None = None
         self.transfers = 0
         """Downloads started since the node started, for the metrics."""
@@ -173,6 +176,7 @@ class Downloader:
         download = self._running.get(record.key)
         if download is None:
             download = self._running[record.key] = PartialDownload(record.key)
+            self._none_running.clear()
             self._traffic.start_download(record.key)
             self._run_in_background(
                 asyncio.create_task(self._run(record, download), name=f"fetch {record.filename}")
@@ -200,7 +204,7 @@ class Downloader:
         try:
             download.finish(await self._adopt_or_transfer(record, download))
             if self._on_stored is not None:
-                self._run_in_background(asyncio.create_task(self._on_stored(record)))
+                self._run_in_background(asyncio.create_task(self._follow_up(record)))
         except DpipError as error:
             # Messages may contain a hash or a time, so equal errors are grouped by slug.
             extra = {"cause": f"fetching {record.filename}: {error.slug}"}
@@ -213,9 +217,19 @@ class Downloader:
             raise
         finally:
             del self._running[record.key]
+            if not self._running:
+                self._none_running.set()
             self._from_fleet.pop(record.key, None)
             if self._fleet is not None:
                 self._fleet.release(record.key)
+
+    async def _follow_up(self, record: FileRecord) -> None:
+        """Call `on_stored`. Running downloads go first, unless a page lacks the file's hash."""
+        assert self._on_stored is not None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(MAX_FOLLOW_UP_DELAY if record.sha256 else 0):
+                await self._none_running.wait()
+        await self._on_stored(record)
 
     async def _adopt_or_transfer(
         self, record: FileRecord, download: PartialDownload

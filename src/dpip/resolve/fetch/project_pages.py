@@ -9,9 +9,8 @@ confusion). Names that a routing table routes elsewhere are never requested. Fil
 
 from __future__ import annotations
 
-import re
 import threading
-from hashlib import blake2b
+from hashlib import sha256
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
@@ -42,7 +41,7 @@ _HEADERS = {
 }
 """Headers of a request for a project page."""
 _PARSING = threading.Semaphore(1)
-"""Pages are parsed one at a time: threads would not be faster, and would use more memory."""
+"""Pages are decompressed and parsed one at a time: threads would only use more memory."""
 NOT_FOUND = b""
 """Digest and record of a page that does not exist, which is cached too."""
 PRIVATE = "it is private or routed elsewhere, and needs the node (`dpip node start`)"
@@ -137,7 +136,7 @@ class IndexClient:
 
     def _fact(self, name: str, record: bytes) -> ProjectPage | UnavailableFact:
         page = page_parser.decode(record) if record != NOT_FOUND else None
-        if page is not None and _LOCAL.search(record):
+        if page is not None and b"file:" in record.lower():
             page = _without_local(page)
         if self._find_links is not None:
             page = self._find_links.add_to(page, name)
@@ -198,9 +197,6 @@ class IndexClient:
             self._reads[bare, name] = PageRead(bare, name, cached.digest, cached.fresh_until)
 
 
-_LOCAL = re.compile(rb"file:", re.IGNORECASE)
-
-
 def _without_local(page: page_parser.ParsedPage) -> page_parser.ParsedPage:
     """Remove `file:` URLs: an index must not refer to files on this machine."""
     kept = [
@@ -222,15 +218,15 @@ def _validators(cached: CachedPage | None) -> dict[str, str]:
 def _read(
     response: Response, index: str, name: str, until: float, cached: CachedPage | None
 ) -> CachedPage:
-    body = response.read(page_parser.MAX_PAGE)
-    digest = blake2b(body, digest_size=16).digest()
-    headers = response.headers
-    if cached is not None and cached.digest == digest:
-        record = cached.record
-    else:
-        kind = headers.get("content-type", "")
-        base, listed = without_credentials(response.url), without_credentials(index)
-        with _PARSING:
+    received, headers = response.receive(page_parser.MAX_PAGE), response.headers
+    with _PARSING:
+        body = response.decode(received, page_parser.MAX_PAGE)
+        digest = sha256(body).digest()[:16]
+        if cached is not None and cached.digest == digest:
+            record = cached.record
+        else:
+            kind = headers.get("content-type", "")
+            base, listed = without_credentials(response.url), without_credentials(index)
             record = page_parser.encode(page_parser.parse(body, kind, name, base, listed))
     return CachedPage(headers.get("etag"), headers.get("last-modified"), until, digest, record)
 

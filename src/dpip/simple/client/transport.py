@@ -39,10 +39,12 @@ async def ask(
     Raises NoResponse for everything that keeps an answer from arriving, and UpstreamInvalid for a
     redirect that is not followed. What the caller raises between goes through untouched.
     """
-    with mapped_errors(url, NoResponse):
-        response = await transport.request(url, headers, data=data, raw=raw, head=head)
-    async with response:
-        yield response
+    async with contextlib.AsyncExitStack() as stack:
+        with mapped_errors(url, NoResponse):
+            if raw:
+                await stack.enter_async_context(transport.file_slot(url))
+            response = await transport.request(url, headers, data=data, raw=raw, head=head)
+        yield await stack.enter_async_context(response)
 
 
 async def body(response: aiohttp.ClientResponse, url: str) -> AsyncIterator[bytes]:
