@@ -113,18 +113,20 @@ class Bench:
             "DPIP_INDEX_URL": index,
             "PYTHONPATH": str(folder),
             "UV_NO_CONFIG": "1",
-            "UV_PYTHON": sys.executable,
+            "UV_PYTHON_DOWNLOADS": "never",
         }
 
     def run(self, tool: str, requirements: Path, node: StartedNode | None = None) -> Usage:
         index = ("--index-url", f"{node.url}/simple/" if node else self.index)
         project = PROJECTS.get(requirements.stem)
         python = ("--python-version", project.python) if project else ()
+        # Otherwise uv spends seconds on looking for that version of Python.
+        uv = ("--python", sys.executable, *index)
         source = ("--node", node.url) if node else index
         command = {
             "dpip resolve": (DPIP, "resolve", *python, *source, "-o", "pins", "-r"),
-            "uv pip compile": (UV, "pip", "compile", *python, *index, "-o", "pins"),
-            "uv pip install": (UV, "pip", "install", "--target", "site", *index, "-r"),
+            "uv pip compile": (UV, "pip", "compile", *python, *uv, "-o", "pins"),
+            "uv pip install": (UV, "pip", "install", "--target", "site", *uv, "-r"),
             "pip download": ("venv/bin/python", "-m", "pip", "download", "-r"),
             "pip install": ("venv/bin/python", "-m", "pip", "install", "-r"),
             "dpip download": (DPIP, "download", "-r"),
