@@ -312,3 +312,29 @@ def test_unchanged_page_is_recognized_without_validators(index: FixtureIndex) ->
     assert "if-none-match" not in index.requests[-1].headers
     index.add("demo", wheel("demo", "2.0"))
     assert ask(index, lambda upstream: upstream.fetch("demo", known)).project is not None
+
+
+def test_pages_do_not_wait_for_downloads(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.http.async_transport.CONNECTIONS", 2)
+    monkeypatch.setattr("dpip.http.async_transport.FILE_REQUESTS", 1)
+    index.add("large", large := wheel("large", "1.0", size=4_000_000))
+
+    async def question(upstream: Upstream) -> str:
+        started = asyncio.Event()
+
+        async def download() -> None:
+            async with upstream.open_file(f"{index.origin}/packages/{large.filename}"):
+                started.set()
+                await asyncio.Future()
+
+        async with asyncio.timeout(30), asyncio.TaskGroup() as group:
+            downloads = [group.create_task(download()) for _ in range(3)]
+            await started.wait()
+            project = await upstream.project("demo")
+            for task in downloads:
+                task.cancel()
+        return project.name
+
+    assert ask(index, question, timeout=60) == "demo"

@@ -156,7 +156,7 @@ class AsyncTransport:
             _refusals.set(None if proxy else refused)
             try:
                 return await self._open_session().request(
-                    method, without_credentials(url), auto_decompress=not raw, **options
+                    method, without_credentials(url), **options
                 )
             except aiohttp.ClientConnectorError:
                 if not refused:
@@ -191,7 +191,10 @@ class AsyncTransport:
             hosts: Any = self._hosts
             self._session = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(
-                    resolver=hosts, limit=3 * CONNECTIONS, limit_per_host=CONNECTIONS, socket_factory=self._open_socket
+                    resolver=hosts,
+                    limit=3 * CONNECTIONS,
+                    limit_per_host=CONNECTIONS,
+                    socket_factory=self._open_socket,
                 ),
                 timeout=aiohttp.ClientTimeout(
                     total=None, sock_connect=self._timeout, sock_read=self._timeout
