@@ -98,6 +98,21 @@ def test_wheel_breaks_a_build_cycle(
     assert "hen==1.0" in capsys.readouterr().out
 
 
+def test_builds_share_an_environment_only_if_they_need_the_same_wheels(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    report = f"{BACKEND}\nopen(%r, 'w').write(os.environ['PYTHONPATH'])\n"
+    more = "def get_requires_for_build_wheel(settings): return ['other']"
+    index.add("other", wheel("other", "1.0"))
+    for name, hook in {"a": "", "b": "", "c": more}.items():
+        index.add(name, source(name, ["helper"], report % str(tmp_path / name) + hook))
+    assert resolve(index, "a", "b", "c") == 0
+    a, b, c = (Path((tmp_path / name).read_text()) for name in "abc")
+    assert a == b != c
+    assert not a.exists()
+    assert not c.exists()
+
+
 def test_unsatisfiable_build_requirements(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -43,6 +43,24 @@ def test_first_candidate_prefetches_no_others() -> None:
     assert world.asked == ["a", "a-19-py3-none-any.whl"]
 
 
+def test_versions_that_constraints_exclude_are_not_prefetched() -> None:
+    world = World()
+    world.release("b", "1")
+    world.release("b", "2")
+    session = Session(
+        ResolveRequest(given("b", "a"), LINUX, constraints=given("b==1")), known := InMemoryFacts()
+    )
+    first = session.run()
+    known.projects["b"] = world.facts.projects["b"]
+    second = session.run()
+    assert isinstance(first, NeedMore)
+    assert isinstance(second, NeedMore)
+    [file] = second.needed.metadata
+    assert file.filename == "b-1-py3-none-any.whl"
+    assert first.needed.follow_up is not None
+    assert first.needed.follow_up.next_file("b") == file
+
+
 def test_rejected_version_requests_no_pages() -> None:
     world = World()
     world.release("a", "2", ["core==2", "useless"])

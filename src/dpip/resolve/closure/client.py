@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 TIMEOUT = 30.0
 """Seconds to wait for a node: three times the longest recorded resolve without one."""
 HEAD_START = 0.1
-"""Seconds until the index is asked as well. Importing the solver adds about as much."""
+"""Seconds until the index is asked as well. The solver is imported meanwhile."""
 RACE_INTERVAL = 0.05
 """Seconds between checks whether the node has won."""
 
@@ -160,8 +160,9 @@ def resolve(
     An invalid version, specifier or marker in them is found only when the solver parses it.
     `own_index` returns the index that the user would ask without the node, for the race.
     """
+    late = monotonic() + HEAD_START
     pending = _request_closure(resolver, node, request)
-    if own_index is not None and not pending.done.wait(HEAD_START):
+    if own_index is not None and not pending.done.wait(late - monotonic()):
         solution = _race(resolver, node, request, pending, own_index)
         if solution is not None:
             return NodeResult(solution, state="")

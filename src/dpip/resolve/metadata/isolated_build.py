@@ -3,6 +3,9 @@
 A build sees only the standard library and the `[build-system]` requirements, which dpip resolves
 and unpacks into a temporary directory. The hooks run in a child process without site-packages
 (`-I -S`), so installed packages cannot affect the build, and a backend may crash or exit.
+
+Builds of one run that need the same wheels share a directory: unpacking and compiling setuptools
+takes longer than most hooks.
 """
 
 from __future__ import annotations
@@ -10,12 +13,14 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
 import threading
+import weakref
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, NoReturn
 
@@ -138,26 +143,19 @@ class IsolatedBuilder:
             return target / str(build.call("build_wheel", str(target), settings, None).get("value"))
 
     def _prepared(self, source: Path, system: BuildSystem, directory: Path, where: str) -> _Build:
-        python, tree = self._options.python, directory / "tree"
+        python = self._options.python
         command = (python,) if python else (sys.executable, "-I", "-S")
-        build = _Build(command, source, system, tree, where, self.processes)
-        (tree / wheel_install.SITE).mkdir(parents=True)
+        wheels = () if python else self._wheels(system.requires, where)
+        tree = self.processes.environment(wheels, where)
+        build = _Build(command, source, system, tree, directory, where, self.processes)
         if python:
             return build
-        self._install(build, system.requires)
-        more = (
-            build.call("get_requires_for_build_wheel", self._options.settings or None).get("value")
-            or []
-        )
-        self._install(build, [str(requirement) for requirement in more])
-        return build
+        more = build.call("get_requires_for_build_wheel", self._options.settings or None)
+        wheels += self._wheels([str(each) for each in more.get("value") or []], where)
+        return replace(build, tree=self.processes.environment(wheels, where))
 
-    def _install(self, build: _Build, requires: Sequence[str]) -> None:
-        for wheel in self._provide(requires, build.where) if requires else ():
-            try:
-                wheel_install.install(str(wheel), str(build.tree), build.command[0])
-            except wheel_install.BadWheel as error:
-                raise BuildFailed(f"{build.where}: {error}") from None
+    def _wheels(self, requires: Sequence[str], where: str) -> tuple[Path, ...]:
+        return tuple(self._provide(requires, where)) if requires else ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,12 +167,13 @@ class _Build:
     source: Path
     system: BuildSystem
     tree: Path
+    scratch: Path
     where: str
     processes: BuildProcesses
 
     def call(self, hook: str, *arguments: Any) -> dict[str, Any]:
         """Run a hook. Return {"value": …}, or {"missing": True} if the backend does not have it."""
-        site, result = str(self.tree / wheel_install.SITE), self.tree / "result.json"
+        site, result = str(self.tree / wheel_install.SITE), self.scratch / "result.json"
         result.unlink(missing_ok=True)
         task = {
             "source": str(self.source),
@@ -261,6 +260,27 @@ class BuildProcesses:
         self._directories = 0
         self._stopped = False
         self._changed = threading.Condition()
+        self._installing = threading.Lock()
+        self._environments: dict[tuple[Path, ...], Path] = {}
+        self._removals: list[Callable[[], object]] = []
+
+    def environment(self, wheels: Sequence[Path], where: str) -> Path:
+        """Return a directory in which these wheels are installed. Raises BuildFailed."""
+        key = tuple(dict.fromkeys(wheels))
+        with self._installing:
+            if self._stopped:
+                raise BuildFailed("the run has ended")
+            if key not in self._environments:
+                tree = Path(tempfile.mkdtemp(prefix="dpip-build-"))
+                self._removals.append(weakref.finalize(self, shutil.rmtree, tree, True))
+                (tree / wheel_install.SITE).mkdir(parents=True)
+                try:
+                    for wheel in key:
+                        wheel_install.install(str(wheel), str(tree), sys.executable)
+                except wheel_install.BadWheel as error:
+                    raise BuildFailed(f"{where}: {error}") from None
+                self._environments[key] = tree
+            return self._environments[key]
 
     @contextmanager
     def temporary_directory(self, prefix: str, parent: Path | None = None) -> Iterator[Path]:
@@ -298,3 +318,6 @@ class BuildProcesses:
             for child in self._running:
                 child.kill()
             self._changed.wait_for(lambda: not self._directories, CLEANUP_TIMEOUT)
+        with self._installing:
+            for remove in self._removals:
+                remove()

@@ -74,7 +74,7 @@ class _Prediction:
                 self.projects[requirement.name] = None
                 self.new.append(requirement)
                 continue
-            matching = candidates.matching(requirement)
+            matching = self.finder.allowed(candidates, requirement)
             for key in package_keys(requirement):
                 if key in level:
                     level[key] = level[key] & matching or level[key]
@@ -165,7 +165,7 @@ class FollowUpPredictor:
         candidates = self._finder.candidates(name)
         if requirement is None or candidates is None:
             return None
-        for number in candidates.in_preference_order(candidates.matching(requirement)):
+        for number in candidates.in_preference_order(self._finder.allowed(candidates, requirement)):
             files = candidates.files(number)
             if not isinstance(files, Unusable):
                 return files[0] if self._is_worth_prefetching(name, files[0]) else None

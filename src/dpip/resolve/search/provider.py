@@ -91,6 +91,14 @@ class CandidateFinder:
             found = self._candidates.setdefault(name, fresh)
         return found
 
+    def allowed(self, candidates: Candidates, requirement: Requirement) -> Versions:
+        """Return the versions that match a requirement and the user's constraints."""
+        versions = candidates.matching(requirement)
+        for given in self.constraints.get(requirement.name, ()):
+            if self.environment.matches(given.requirement.marker):
+                versions &= candidates.matching(given.requirement)
+        return versions
+
     def _page(self, name: str) -> ProjectPage | MissingProject | None:
         direct = self.direct_references.get(name)
         if direct is not None:
@@ -272,11 +280,10 @@ class IndexProvider:
         bounds = [each.requirement for each in requirements]
         for name in dict.fromkeys(each.name for each in bounds):
             candidates = self._candidates(name)
-            limits = [given.requirement for given in self.finder.constraints.get(name, ())]
             allowed = candidates.universe.released
-            for each in (*bounds, *limits):
+            for each in bounds:
                 if each.name == name and self.finder.environment.matches(each.marker):
-                    allowed &= candidates.matching(each)
+                    allowed &= self.finder.allowed(candidates, each)
             for versions, reason in candidates.exclude_by_page(allowed):
                 solver.forbid({self._numbers[PackageKey(name)]: versions}, reason)
 
