@@ -11,6 +11,7 @@ commands, such as `dpip install flask`, are passed to the environment's own pip.
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 
@@ -85,10 +86,11 @@ _EXAMPLES = {
 
 def entry() -> NoReturn:
     """Run the command line of this process and exit with its code."""
-    code = main(sys.argv[1:])
     if sys.argv[1:2] == ["resolve"]:
-        _exit_at_once(code)
-    sys.exit(code)
+        # It makes many objects and little garbage.
+        gc.set_threshold(100_000)
+        _exit_at_once(main(sys.argv[1:]))
+    sys.exit(main(sys.argv[1:]))
 
 
 def _exit_at_once(code: int) -> NoReturn:

@@ -1,4 +1,7 @@
-"""The routing table of a home, for the running node and for other processes."""
+"""The routing table of a home, for the running node and for other processes.
+
+`dpip resolve` and `dpip install` read it, so databases are imported only if the home has them.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +12,6 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.catalog.database import from_sqlite
-from dpip.mirror.pages.private import PrivatePackages
-from dpip.mirror.pages.uploads import add_private_routes
-from dpip.peers.access import PeerPrivateNames, add_peer_routes
-from dpip.peers.state import PeerDatabase
 from dpip.settings import MIRROR_NAME, RULINGS_NAME
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 
@@ -22,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
 
+    from dpip.mirror.catalog.catalog import Catalog
     from dpip.settings import Settings
 
 
@@ -118,6 +116,8 @@ class RoutingTable:
                 return
             rows = dict(self._connection.execute("SELECT pattern, source FROM routes").fetchall())
         except sqlite3.Error as error:
+            from dpip.mirror.catalog.database import from_sqlite
+
             raise from_sqlite(error, self._catalog.path) from None
         if rows != self._rows or unconditionally:
             self._routes = self._use(rows)
@@ -136,6 +136,8 @@ def routes_at(home: Path) -> Routes:
     path = home / "catalog.sqlite3"
     if not path.is_file() and not (home / "private.sqlite3").is_file():
         return Routes()
+    from dpip.mirror.catalog.catalog import Catalog
+
     with closing(Catalog(path)) as catalog:
         return routes_of(home, catalog)
 
@@ -160,15 +162,15 @@ def is_guarded(settings: Settings) -> bool:
 
 def routes_of(home: Path, catalog: Catalog) -> Routes:
     """Return all routes: configured ones, uploaded packages, and private packages of peers."""
+    from dpip.mirror.pages.private import PrivatePackages
+    from dpip.mirror.pages.uploads import add_private_routes
+
     with closing(PrivatePackages(home / "private.sqlite3")) as private:
         table = add_private_routes(catalog.routes(), private.projects())
-    return Routes.from_patterns(
-        add_peer_routes(table, _private_names_of_peers(home / "koi" / "ledger.sqlite3"))
-    )
+    if (path := home / "koi" / "ledger.sqlite3").is_file():
+        from dpip.peers.access import PeerPrivateNames, add_peer_routes
+        from dpip.peers.state import PeerDatabase
 
-
-def _private_names_of_peers(path: Path) -> frozenset[str]:
-    if not path.is_file():
-        return frozenset()
-    with closing(PeerDatabase(path)) as ledger:
-        return PeerPrivateNames(ledger).names
+        with closing(PeerDatabase(path)) as ledger:
+            table = add_peer_routes(table, PeerPrivateNames(ledger).names)
+    return Routes.from_patterns(table)

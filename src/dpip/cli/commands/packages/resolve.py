@@ -263,11 +263,13 @@ class Cached(NamedTuple):
 
 def _resolve(args: argparse.Namespace, kept: Cached) -> int:
     _load_msgspec()
+    from dpip.allocator import use_one_heap
     from dpip.cli import resolve_input
     from dpip.cli.output import Progress
     from dpip.resolve import saved_answers
     from dpip.resolve.resolver import Resolver
 
+    use_one_heap()
     where = kept.where
     words = resolve_input.read(args, where)
     progress = Progress("resolving", quiet=args.quiet)
