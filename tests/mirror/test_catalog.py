@@ -1,14 +1,19 @@
 from __future__ import annotations
 
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from tests.mirror.fakes import busy_writer
 
-from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, FileRecord, PageRecord
+from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, FileRecord, PageRecord, to_records
+from dpip.mirror.catalog.tombstones import Reason
 from dpip.mirror.catalog.writer import NotStorable
-from dpip.simple.model import Project
+from dpip.simple.model import File, Project
 from dpip.simple.render import render
 
 
@@ -84,21 +89,62 @@ def test_a_page_is_visible_while_it_waits_for_the_writer(tmp_path: Path) -> None
     catalog.close()
 
 
+def project_with(count: int) -> Project:
+    hashes = ({"sha256": f"{n:064}"} for n in range(count))
+    return Project("a", tuple(File(f"a-{n}.tar.gz", "elsewhere", h) for n, h in enumerate(hashes)))
+
+
 def test_one_file_of_a_waiting_page_is_found_without_reading_all(tmp_path: Path) -> None:
-    catalog = Catalog(tmp_path / "catalog")
-    files = [FileRecord(f"{n:064}", f"a-{n}.tar.gz", "a", "elsewhere") for n in range(250)]
-    asked: list[str | None] = []
-
-    def read(filename: str | None) -> list[FileRecord]:
-        asked.append(filename)
-        return [file for file in files if filename in {None, file.filename}]
-
-    with busy_writer(catalog):
-        catalog.put_page(PageRecord("a", 1.0), render(Project("a")), read)
+    catalog, project = Catalog(tmp_path / "catalog"), project_with(250)
+    files = list(to_records(project))
+    with busy_writer(catalog), patch(f"{Catalog.__module__}.to_records", wraps=to_records) as read:
+        catalog.put_page(PageRecord("a", 1.0), render(project), project)
         catalog.put_page_record(PageRecord("a", 2.0))
         assert catalog.file(files[7].key, "a-7.tar.gz") == files[7]
-        assert asked == ["a-7.tar.gz"]
+        read.assert_called_once_with(project, "a-7.tar.gz")
     catalog.close()
-    again = Catalog(tmp_path / "catalog")
-    assert sorted(again.files("a")) == files
-    again.close()
+    with closing(Catalog(tmp_path / "catalog")) as again:
+        assert again.files("a") == files
+
+
+LARGE = project_with(5000)
+ARCHIVE = ArchiveRecord(f"{7:064}", "a-7.tar.gz", 1, None, "upstream", 1.0)
+
+
+@pytest.fixture
+def installing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Catalog]:
+    """A catalog with an archive whose large page is still queued."""
+    monkeypatch.setattr("dpip.mirror.catalog.catalog.LONG_DELAY", 600)
+    monkeypatch.setattr("dpip.mirror.catalog.writer.MAX_DELAY", 600)
+    with closing(Catalog(tmp_path / "catalog")) as catalog:
+        reasons = {"a-3.tar.gz": (Reason.YANKED, "broken")}
+        catalog.put_page(PageRecord("a", 1.0, etag="1"), render(LARGE), LARGE, reasons, delay=1)
+        catalog.put_archive(ARCHIVE).result(60)
+        assert catalog.read("SELECT 1 FROM files") == []
+        yield catalog
+
+
+def test_the_page_of_a_stored_archive_is_on_disk_for_the_next_process(installing: Catalog) -> None:
+    with closing(Catalog(installing.path)) as other:
+        assert other.page_record("a") == PageRecord("a", 1.0, etag="1")
+        assert other.validator("a") == render(LARGE).etag
+        assert other.files("a") == list(to_records(LARGE))
+        assert other.read("SELECT filename, reason FROM tombstones") == [("a-3.tar.gz", "yanked")]
+        assert other.read("SELECT name FROM journal") == []
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_the_journal_does_not_bring_back_an_old_page(installing: Catalog, is_deleted: bool) -> None:
+    if is_deleted:
+        installing.put_page_record(PageRecord("a", 2.0, absent=True)).result(60)
+    else:
+        installing.put_page(PageRecord("a", 2.0), render(Project("a")), []).result(60)
+    with closing(Catalog(installing.path)) as other:
+        assert (other.confirmed_at("a"), other.files("a")) == (2.0, [])
+
+
+def test_a_damaged_journal_entry_is_dropped(installing: Catalog) -> None:
+    with closing(sqlite3.connect(installing.path)) as database, database:
+        database.execute("UPDATE journal SET entry=substr(entry, 1, 100)")
+    with closing(Catalog(installing.path)) as other:
+        assert (other.page("a"), other.read("SELECT name FROM journal")) == (None, [])

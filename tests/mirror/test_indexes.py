@@ -25,8 +25,7 @@ from dpip.ipfs.names.keys import PrivateKey
 from dpip.ipfs.names.records import DiskRecords
 from dpip.ipfs.traverse import walk
 from dpip.ipfs.unixfs.directory import Directory
-from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, PageRecord
-from dpip.mirror.catalog.file_records import to_records
+from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, PageRecord, to_records
 from dpip.mirror.files.content_store import opened
 from dpip.mirror.published import indexes, publish
 from dpip.mirror.published.indexes import (

@@ -246,7 +246,7 @@ def test_project_list_falls_back_to_stored_names(mirror: Mirror) -> None:
     async def story() -> None:
         await asyncio.gather(pages.page("a"), pages.page("b"))
         assert await names() == ["a", "b", "c"]
-        await asyncio.wrap_future(mirror.catalog.write(lambda _: None))
+        await asyncio.wrap_future(mirror.catalog.flush())
         mirror.index.down = True
         assert await names() == ["a", "b"]
 

@@ -120,7 +120,7 @@ class Mirrors(Ring):
         with contextlib.suppress(ProjectNotFound, UpstreamUnavailable):
             await self.parts[number].pages.refresh(name)
         # News are made from what the catalog has stored.
-        await asyncio.wrap_future(self.parts[number].catalog.write(lambda _: None))
+        await asyncio.wrap_future(self.parts[number].catalog.flush())
 
     def hears(self, number: int, sender: int, kobj: KnowledgeObject) -> None:
         """Send a single event from one mirror to another."""

@@ -175,8 +175,11 @@ class Guarding:
                 await asyncio.to_thread(self.news.publish, node)
 
     async def review(self) -> None:
-        """Bring the history and the alarms up to date."""
+        """Bring the history and the alarms up to date, also about pages that are still queued."""
         async with self._reviewing:
+            if self.guard.catalog.has_queued_pages:
+                with contextlib.suppress(DpipError):
+                    await asyncio.wrap_future(self.guard.catalog.flush())
             activity, touched = self.guard.activity, self.touched
             if activity.requests or activity.downloads or touched or self.watch.is_behind:
                 self.guard.activity, self.touched = ClientActivity(), set()
@@ -247,7 +250,8 @@ class Guarding:
         seen = 0
         for _ in range(MAX_DELAY):
             activity = self.guard.activity
-            if seen == (seen := activity.requests.total() + len(activity.downloads)):
+            before, seen = seen, activity.requests.total() + len(activity.downloads)
+            if seen == before and not self.guard.catalog.has_queued_pages:
                 break
             await asyncio.sleep(1)
         await self.review()
@@ -401,7 +405,5 @@ class GuardApplication:
         return await asyncio.to_thread(guarding.watch.explain, subject)
 
     async def _review(self) -> None:
-        """Update the alarms, including those about pages that wait to be written."""
         with contextlib.suppress(DpipError):
-            await asyncio.wrap_future(self._guarding.guard.catalog.write(lambda _: None))
             await self._guarding.review()

@@ -7,25 +7,31 @@ exactly as they are sent, and decompressed once, when they enter the memory cach
 
 from __future__ import annotations
 
+import contextlib
 import gzip
 import hashlib
 import json
 import sqlite3
 import zlib
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import chain
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import msgspec
+
+from dpip.errors import DpipError
 from dpip.mirror.catalog import schema, tombstones
 from dpip.mirror.catalog.arrivals import record_arrivals
 from dpip.mirror.catalog.database import handle_sqlite_error
-from dpip.mirror.catalog.queued_pages import QueuedPage, QueuedPages
+from dpip.mirror.catalog.queued_pages import LONG_DELAY, JournalEntry, QueuedPage, QueuedPages
 from dpip.mirror.catalog.read_pool import ReadPool
-from dpip.mirror.catalog.tombstones import QUARANTINED, Reason
+from dpip.mirror.catalog.tombstones import QUARANTINED, Reason, RemovalReasons
 from dpip.mirror.catalog.writer import Writer
 from dpip.simple.filenames import project_from_filename
-from dpip.simple.render import RENDERER_VERSION, add_gzip
+from dpip.simple.model import Project
+from dpip.simple.render import RENDERER_VERSION, add_gzip, file_key, render
 from dpip.simple.repository import StoredPage
 from dpip.simple.routing import DEFAULT_SOURCE
 
@@ -34,8 +40,6 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from pathlib import Path
 
-    from dpip.mirror.catalog.queued_pages import ReadFiles
-    from dpip.mirror.catalog.tombstones import RemovalReasons
     from dpip.mirror.catalog.writer import Write
 
 
@@ -94,6 +98,24 @@ _FILE = "key, filename, project, url, sha256, size, metadata_sha256, sidecar, pr
 _ARCHIVE = "sha256, filename, size, cid, origin, stored_at"
 
 
+def to_records(project: Project, filename: str | None = None) -> Iterator[FileRecord]:
+    """Yield the catalog rows of a page, or those with one name. File URLs must be absolute."""
+    for file in project.files:
+        if filename is not None and file.filename != filename:
+            continue
+        yield FileRecord(
+            file_key(file),
+            file.filename,
+            project.name,
+            file.url,
+            file.sha256,
+            file.size,
+            UNREADABLE if file.unreadable else (file.core_metadata or {}).get("sha256"),
+            file.core_metadata is not None,
+            file.provenance,
+        )
+
+
 class Catalog:
     """The catalog of a home. Close it after use.
 
@@ -106,8 +128,11 @@ class Catalog:
         self._readers = ReadPool(path)
         self._writing = writing
         self._writer = Writer(writing, path)
-
         self._queued = QueuedPages()
+        # If the home is full or read-only, the journal stays for the next attempt.
+        with contextlib.suppress(DpipError):
+            for (name,) in self._all("SELECT name FROM journal"):
+                self._writer.submit(partial(_replay, name=name)).exception()
 
     def close(self) -> None:
         """Commit queued writes and close the database."""
@@ -172,7 +197,7 @@ class Catalog:
         self,
         record: PageRecord,
         page: StoredPage,
-        files: Iterable[FileRecord] | ReadFiles,
+        files: Iterable[FileRecord] | Project,
         reasons: RemovalReasons | None = None,
         *,
         delay: float = 0.0,
@@ -180,32 +205,11 @@ class Catalog:
         """Replace a page and its files in one transaction, and write tombstones for removed files.
 
         Files that the page no longer lists stay in the catalog: lock files may refer to them.
+        `files` may be the project that `page` was rendered from.
         `delay` is that of `Writer.submit`.
         """
-        queued = QueuedPage(record, page, files)
-
-        def write(connection: sqlite3.Connection) -> None:
-            add_gzip(page)
-            _write_record(connection, record)
-            connection.execute(
-                "REPLACE INTO pages (name, etag, serial, html_gzip, json_gzip)"
-                " VALUES (?,?,?,x'',?)",
-                (page.name, page.etag, page.last_serial, page.json_gzip),
-            )
-            record_arrivals(connection, record.name, queued.files.values(), record.confirmed_at)
-            before = _write_files(connection, record.name, queued.files)
-            hidden = record.status == QUARANTINED
-            tombstones.update_tombstones(
-                connection,
-                record.name,
-                before,
-                {filename: key for key, filename in queued.files},
-                reasons or {},
-                now=record.confirmed_at,
-                default=Reason.QUARANTINED if hidden else Reason.DELETED,
-            )
-            connection.execute(_CHANGED, (record.name,))
-
+        queued = _queued_page(record, page, files, reasons or {})
+        write = partial(_write_page, queued=queued, reasons=reasons or {})
         return self._submit_page(queued, write, delay)
 
     def put_page_record(
@@ -220,12 +224,13 @@ class Catalog:
         queued = QueuedPage(record, None, ())
         before = self._queued.get(record.name)
         if before is not None and not record.absent:
-            queued = QueuedPage(record, before.page, before.source)
+            queued = QueuedPage(record, before.page, before.source, before.journal_entry)
 
         def write(connection: sqlite3.Connection) -> None:
             _write_record(connection, record)
             if record.absent:
                 connection.execute("DELETE FROM pages WHERE name=?", (record.name,))
+                connection.execute("DELETE FROM journal WHERE name=?", (record.name,))
                 before = _write_files(connection, record.name, {})
                 reasons: RemovalReasons = dict.fromkeys(before, (reason, detail))
                 tombstones.update_tombstones(
@@ -237,11 +242,22 @@ class Catalog:
 
     def _submit_page(self, queued: QueuedPage, write: Write, delay: float) -> Future[None]:
         self._queued.add(queued)
+        if delay and self._queued.is_long:
+            delay = LONG_DELAY
         done = self._writer.submit(write, delay=0.0 if self.is_behind else delay)
         done.add_done_callback(
             lambda done: self._queued.remove(queued, failed=done.exception() is not None)
         )
         return done
+
+    def flush(self) -> Future[None]:
+        """Write all queued pages now."""
+        return self._writer.submit(lambda _: None)
+
+    @property
+    def has_queued_pages(self) -> bool:
+        """Whether pages are waiting to be written."""
+        return bool(self._queued)
 
     @property
     def is_behind(self) -> bool:
@@ -320,13 +336,13 @@ class Catalog:
         if queued is not None and queued.replaces_page:
             return list(queued.files.values())
         rows = self._all(f"SELECT {_FILE} FROM files WHERE project=? AND listed=1", project)
-        return [FileRecord(*row) for row in rows]
+        return [FileRecord(*row) for row in sorted(rows)]
 
     def file_urls(self, project: str) -> dict[str, str]:
         """Return the URLs of the files on a project's page by name, much faster than `files`."""
         queued = self._queued.get(project)
         if queued is not None and queued.replaces_page:
-            return {file.filename: file.url for file in queued.files.values()}
+            return queued.file_urls()
         ((text,),) = self._all(
             "SELECT json_group_object(filename, url) FROM files WHERE project=? AND listed=1",
             project,
@@ -424,8 +440,23 @@ class Catalog:
             connection.executemany(_CHANGED, {row[0]: row for row in rows.fetchall()}.values())
 
         # A stored file is of no use offline without its page, so the page is committed with it.
-        page = self._queued.get(project_from_filename(record.filename) or "")
-        return self._writer.submit(write, first=page is None or page.page is None)
+        name = project_from_filename(record.filename) or ""
+        queued = self._queued.get(name)
+        if queued is None or queued.page is None:
+            return self._writer.submit(write, first=True)
+        entry = queued.journal_entry
+        if entry is None or not self._queued.is_long:
+            return self._writer.submit(write)
+
+        def write_with_journal(connection: sqlite3.Connection) -> None:
+            # If the page has been written meanwhile, nothing would delete its entry.
+            if entry.is_needed:
+                row = (name, msgspec.msgpack.encode((entry.record, entry.project, entry.reasons)))
+                connection.execute("REPLACE INTO journal VALUES (?,?)", row)
+            write(connection)
+            entry.is_needed = False
+
+        return self._writer.submit(write_with_journal, first=True)
 
     def drop_archive(self, sha256: str) -> Future[None]:
         """Delete the record of an archive that is missing on disk or damaged."""
@@ -488,9 +519,9 @@ class Catalog:
 
     # Tables of other modules
 
-    def write(self, work: Write) -> Future[None]:
+    def write(self, work: Write, *, first: bool = False) -> Future[None]:
         """Queue a write to a table of another module; see `Writer.submit`."""
-        return self._writer.submit(work)
+        return self._writer.submit(work, first=first)
 
     def read(self, query: str, *values: Any) -> list[tuple[Any, ...]]:
         """Return the rows of a query on a table of another module."""
@@ -532,12 +563,66 @@ _UPSERT_FILE = _UPSERT.format(rows=_ROW)
 _UPSERT_FILES = _UPSERT.format(rows=",".join([_ROW] * _ROWS_AT_ONCE))
 
 
+def _queued_page(
+    record: PageRecord,
+    page: StoredPage,
+    files: Iterable[FileRecord] | Project,
+    reasons: RemovalReasons,
+) -> QueuedPage:
+    if not isinstance(files, Project):
+        return QueuedPage(record, page, files)
+    entry = JournalEntry(record, files, reasons)
+    return QueuedPage(record, page, partial(to_records, files), entry)
+
+
+def _replay(connection: sqlite3.Connection, name: str) -> None:
+    """Write a page from the journal, unless another process has done that."""
+    rows = connection.execute("SELECT entry FROM journal WHERE name=?", (name,)).fetchall()
+    connection.execute("DELETE FROM journal WHERE name=?", (name,))
+    for (entry,) in rows:
+        # A damaged entry is dropped: upstream still has the page.
+        with contextlib.suppress(msgspec.DecodeError):
+            record, project, reasons = msgspec.msgpack.decode(
+                entry, type=tuple[PageRecord, Project, RemovalReasons]
+            )
+            queued = QueuedPage(record, render(project), to_records(project))
+            _write_page(connection, queued, reasons)
+
+
+def _write_page(
+    connection: sqlite3.Connection, queued: QueuedPage, reasons: RemovalReasons
+) -> None:
+    record, page = queued.record, queued.page
+    assert page is not None
+    add_gzip(page)
+    _write_record(connection, record)
+    connection.execute(
+        "REPLACE INTO pages (name, etag, serial, html_gzip, json_gzip) VALUES (?,?,?,x'',?)",
+        (page.name, page.etag, page.last_serial, page.json_gzip),
+    )
+    record_arrivals(connection, record.name, queued.files.values(), record.confirmed_at)
+    before = _write_files(connection, record.name, queued.files)
+    tombstones.update_tombstones(
+        connection,
+        record.name,
+        before,
+        {filename: key for key, filename in queued.files},
+        reasons,
+        now=record.confirmed_at,
+        default=Reason.QUARANTINED if record.status == QUARANTINED else Reason.DELETED,
+    )
+    connection.execute(_CHANGED, (record.name,))
+    connection.execute("DELETE FROM journal WHERE name=?", (record.name,))
+    if queued.journal_entry is not None:
+        queued.journal_entry.is_needed = False
+
+
 def _write_files(
     connection: sqlite3.Connection, project: str, files: Mapping[tuple[str, str], FileRecord]
 ) -> dict[str, str]:
     """Write what has changed in the list of a project's files; return {name: key} of the old one.
 
-    Rows go in by the order of the table, which is several times faster.
+    Rows go in by the order of their keys, which is several times faster.
     """
     listed = connection.execute(
         f"SELECT {_FILE} FROM files WHERE project=? AND listed=1", (project,)

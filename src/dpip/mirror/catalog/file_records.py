@@ -1,4 +1,4 @@
-"""Convert an index page to catalog rows, adding hashes that the index does not give.
+"""Prepare an index page for the catalog, adding hashes that the index does not give.
 
 A file without a SHA-256 is first served under a key derived from its URL. The first download
 determines its hash; from then on the page has it, and all clients get the same bytes. The same
@@ -12,13 +12,11 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dpip.mirror.catalog.catalog import UNREADABLE, FileRecord
+from dpip.mirror.catalog.catalog import UNREADABLE
 from dpip.simple.filenames import are_safe_filenames, is_safe_filename
 from dpip.simple.render import file_key
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.simple.model import File, Project
 
@@ -36,24 +34,6 @@ def prepare_page(project: Project, catalog: Catalog) -> Project:
         for file in safe
     ]
     return dataclasses.replace(project, files=tuple(files))
-
-
-def to_records(project: Project, filename: str | None = None) -> Iterator[FileRecord]:
-    """Yield the catalog rows of a page, or those with one name. File URLs must be absolute."""
-    for file in project.files:
-        if filename is not None and file.filename != filename:
-            continue
-        yield FileRecord(
-            file_key(file),
-            file.filename,
-            project.name,
-            file.url,
-            file.sha256,
-            file.size,
-            UNREADABLE if file.unreadable else (file.core_metadata or {}).get("sha256"),
-            file.core_metadata is not None,
-            file.provenance,
-        )
 
 
 def _with_metadata(file: File, known: dict[tuple[str, str], str]) -> File:

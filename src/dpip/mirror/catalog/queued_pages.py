@@ -3,11 +3,17 @@
 Storing a page with thousands of files takes much longer than sending it. So requests do not wait:
 until a page is committed, the catalog returns it from here, with its files. If the node is killed
 in between, the page is requested from upstream again as soon as one of its files is asked for.
+
+A stored archive must be usable offline, even after a kill, so its page has to be on disk as well.
+A short queue is committed together with the archive. A long one would take seconds from the running
+install, so the page only goes into the table `journal`, as one value, and the queue waits until the
+install has ended. Every process that opens the catalog first writes the pages in the journal.
 """
 
 from __future__ import annotations
 
 import threading
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.simple.filenames import project_from_filename
@@ -16,6 +22,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from dpip.mirror.catalog.catalog import FileRecord, PageRecord
+    from dpip.mirror.catalog.tombstones import RemovalReasons
+    from dpip.simple.model import Project
     from dpip.simple.repository import StoredPage
 
     ReadFiles = Callable[[str | None], Iterable[FileRecord]]
@@ -27,6 +35,20 @@ MAX_UNSAVED = 20_000
 """Files remembered of pages that could not be stored."""
 MAX_WAITING = 64 * 2**20
 """Size of the waiting pages, in bytes, from which requests do wait for the writer."""
+LONG_QUEUE = 2**20
+"""Size of the waiting pages, in bytes, from which the journal is used."""
+LONG_DELAY = 2.0
+"""Seconds without new pages or archives until a long queue is written."""
+
+
+@dataclass(slots=True)
+class JournalEntry:
+    """What a page can be written from. `is_needed` until the entry or the page is on disk."""
+
+    record: PageRecord
+    project: Project
+    reasons: RemovalReasons
+    is_needed: bool = True
 
 
 class QueuedPage:
@@ -36,10 +58,15 @@ class QueuedPage:
     """
 
     def __init__(
-        self, record: PageRecord, page: StoredPage | None, files: Iterable[FileRecord] | ReadFiles
+        self,
+        record: PageRecord,
+        page: StoredPage | None,
+        files: Iterable[FileRecord] | ReadFiles,
+        journal_entry: JournalEntry | None = None,
     ) -> None:
         self.record = record
         self.page = page
+        self.journal_entry = journal_entry
         self.source = files if callable(files) else tuple(files)
         self._files: dict[tuple[str, str], FileRecord] | None = None
         self._named: dict[str, list[FileRecord]] = {}
@@ -55,6 +82,11 @@ class QueuedPage:
         if self._files is None:
             self._files = {(file.key, file.filename): file for file in self._read(None)}
         return self._files
+
+    def file_urls(self) -> dict[str, str]:
+        """Return the URLs of the files by name."""
+        files = self.journal_entry.project.files if self.journal_entry else self.files.values()
+        return {file.filename: file.url for file in files}
 
     def named(self, filename: str) -> list[FileRecord]:
         """Return the files with this name."""
@@ -83,11 +115,22 @@ class QueuedPages:
         self._changing = threading.Lock()
         self._unsaved: dict[tuple[str, str], FileRecord] = {}
 
+    def __len__(self) -> int:
+        return len(self._pages)
+
     @property
     def is_full(self) -> bool:
         """Whether requests should wait until pages are written."""
+        return self._size() > MAX_WAITING
+
+    @property
+    def is_long(self) -> bool:
+        """Whether writing the pages would slow down an install."""
+        return self._size() > LONG_QUEUE
+
+    def _size(self) -> int:
         waiting = (queued.page for queued in tuple(self._pages.values()))
-        return sum(len(page.json) for page in waiting if page is not None) > MAX_WAITING
+        return sum(len(page.json) for page in waiting if page is not None)
 
     def get(self, name: str) -> QueuedPage | None:
         """Return the queued state of a project."""

@@ -15,14 +15,16 @@ from dpip.ipfs.database import DatabaseFormat, columns
 from dpip.mirror.catalog import totals
 from dpip.mirror.catalog.database import open_database
 
-VERSION = 8
+VERSION = 9
 TABLES = (
     "projects", "pages", "files", "archives", "metadata", "changes", "routes",
-    "tombstones", "followed", "marks", "provenance", "arrivals",
+    "tombstones", "followed", "marks", "provenance", "arrivals", "journal",
 )  # fmt: skip
 
 # `html_gzip` is empty since version 7, because HTML is made from the JSON. Without the column, the
 # table would have to be written anew.
+# Keys of `files` are random. With row IDs, the rows of a page stay together, and are written in
+# two thirds of the time. Catalogs that were created before version 9 have none.
 _DDL = """
 CREATE TABLE IF NOT EXISTS projects (
   name TEXT PRIMARY KEY, absent INTEGER NOT NULL, confirmed_at REAL NOT NULL,
@@ -37,7 +39,7 @@ CREATE TABLE IF NOT EXISTS files (
   key TEXT NOT NULL, filename TEXT NOT NULL, project TEXT NOT NULL, sha256 TEXT, size INTEGER,
   url TEXT NOT NULL, metadata_sha256 TEXT, sidecar INTEGER NOT NULL, listed INTEGER NOT NULL,
   provenance TEXT, PRIMARY KEY (key, filename)
-) WITHOUT ROWID;
+);
 CREATE INDEX IF NOT EXISTS files_by_project ON files (project);
 CREATE TABLE IF NOT EXISTS archives (
   sha256 TEXT PRIMARY KEY, filename TEXT NOT NULL, size INTEGER NOT NULL, cid TEXT,
@@ -65,6 +67,7 @@ CREATE TABLE IF NOT EXISTS followed (
   due_at REAL, failures INTEGER NOT NULL, problem TEXT NOT NULL
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS followed_due ON followed (due_at) WHERE due_at IS NOT NULL;
+CREATE TABLE IF NOT EXISTS journal (name TEXT PRIMARY KEY, entry BLOB NOT NULL);
 CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 """
 
@@ -80,6 +83,8 @@ _LATER = {
 def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
     """Open or create the catalog; also return the new path of a damaged one that was replaced."""
     connection, aside = open_database(path, FORMAT, synchronous="NORMAL")
+    # Savepoints would otherwise copy all changed pages to a temporary file.
+    connection.execute("PRAGMA temp_store=MEMORY")
     totals.enable_triggers(connection)
     return connection, aside
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 LONGEST = 0.05
 """Seconds after which a transaction is committed, even if more writes are waiting."""
-MAX_DELAY = 5.0
+MAX_DELAY = 10.0
 """Maximum number of seconds by which delayed writes are postponed."""
 
 
@@ -48,6 +48,7 @@ class Writer:
         self._first: deque[Queued] = deque()
         self._due = self._latest = 0.0
         """When to start with `_ordered`, and until when delayed writes can postpone that."""
+        self._delay = 0.0
         self._closed = False
         self._thread = threading.Thread(target=self._run, name="catalog-writer", daemon=True)
         self._thread.start()
@@ -68,7 +69,8 @@ class Writer:
                     self._latest = now
                 elif not self._ordered:
                     self._latest = now + MAX_DELAY
-                self._due = min(now + delay, self._latest)
+                self._delay = delay
+            self._due = min(now + self._delay, self._latest)
             (self._first if first else self._ordered).append((write, done))
             self._changed.notify()
         return done

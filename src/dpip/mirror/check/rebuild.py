@@ -9,8 +9,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.mirror.catalog.catalog import ArchiveRecord, PageRecord
-from dpip.mirror.catalog.file_records import to_records
+from dpip.mirror.catalog.catalog import ArchiveRecord, PageRecord, to_records
 from dpip.mirror.check.differences import Difference
 from dpip.mirror.files.soundness import hash_archive
 from dpip.mirror.pages.sources import PRIVATE

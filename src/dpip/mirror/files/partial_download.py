@@ -209,6 +209,8 @@ class Editions:
 
 MAX_BUFFERED = 4 * 2**20
 READ_SIZE = 2**20
+SMALL_BATCH = 2**20
+"""Size up to which a second thread costs more than it saves."""
 _SUM = struct.Struct("<II")
 
 
@@ -241,7 +243,8 @@ class PartWriter:
 
     async def resume(self) -> int:
         """Verify and hash the data of an earlier download; return the number of usable bytes."""
-        size = await asyncio.to_thread(self._check)
+        is_new = not (self._file.tell() or self._checksums.tell())
+        size = 0 if is_new else await asyncio.to_thread(self._check)
         for offset in range(0, size, READ_SIZE):
             data = os.pread(self._file.fileno(), READ_SIZE, offset)
             await asyncio.to_thread(self._hash, data)
@@ -312,10 +315,17 @@ class PartWriter:
             self._flush = asyncio.create_task(self._write_and_hash(data))
 
     async def _write_and_hash(self, data: bytes) -> None:
-        await asyncio.gather(
-            asyncio.to_thread(self._append, data), asyncio.to_thread(self._hash, data)
-        )
+        if len(data) <= SMALL_BATCH:
+            await asyncio.to_thread(self._append_and_hash, data)
+        else:
+            await asyncio.gather(
+                asyncio.to_thread(self._append, data), asyncio.to_thread(self._hash, data)
+            )
         self._advanced(len(data))
+
+    def _append_and_hash(self, data: bytes) -> None:
+        self._append(data)
+        self._hash(data)
 
     def _hash(self, data: bytes) -> None:
         # Leaves are hashed in threads of their own: start them first.

@@ -79,7 +79,7 @@ class ProvenanceStore:
         def write(connection: sqlite3.Connection) -> None:
             connection.execute("REPLACE INTO provenance VALUES (?,?,?)", row)
 
-        await asyncio.wrap_future(self._catalog.write(write))
+        await asyncio.wrap_future(self._catalog.write(write, first=True))
         return body
 
     async def prefetch(self, record: FileRecord) -> None:

@@ -11,7 +11,7 @@ import asyncio
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from dpip.mirror.catalog.file_records import to_records
+from dpip.mirror.catalog.catalog import to_records
 from dpip.mirror.pages.page_cache import PageCache
 from dpip.simple.json_codec import decode_project
 from dpip.simple.model import versions_of

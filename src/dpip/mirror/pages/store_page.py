@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import logging
-from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.mirror.catalog.catalog import PageRecord
-from dpip.mirror.catalog.file_records import prepare_page, to_records
+from dpip.mirror.catalog.catalog import PageRecord, to_records
+from dpip.mirror.catalog.file_records import prepare_page
 from dpip.mirror.catalog.tombstones import QUARANTINED, removal_reasons
 from dpip.simple.json_codec import decode_project
 from dpip.simple.model import keep_yanked
@@ -68,13 +67,12 @@ async def render_and_store(
     )
     reasons = removal_reasons(project, fetched.left_out)
     listed = dataclasses.replace(project, files=()) if project.status == QUARANTINED else project
-    files = partial(to_records, listed)
     if on_files is not None:
-        on_files(list(files()))
+        on_files(list(to_records(listed)))
     # Files of private pages must be known as private before anybody can download them, also after
     # the node was killed.
     is_urgent = wait or on_files is not None
-    stored = catalog.put_page(record, page, files, reasons, delay=0 if is_urgent else WRITE_DELAY)
+    stored = catalog.put_page(record, page, listed, reasons, delay=0 if is_urgent else WRITE_DELAY)
     if wait:
         await asyncio.wrap_future(stored)
         return page

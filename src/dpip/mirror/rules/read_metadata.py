@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from dpip.mirror.catalog.file_records import to_records
+from dpip.mirror.catalog.catalog import to_records
 from dpip.mirror.files.archive_metadata import NotAnSdist, NotAWheel
 from dpip.mirror.rules.filters import NO_RELEASES
 from dpip.mirror.rules.metadata_rules import field_values

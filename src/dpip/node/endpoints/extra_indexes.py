@@ -237,7 +237,7 @@ class ExtraIndexes:
         self._require_owner(scope)
         for catalog in (main, *(index.catalog for index in self._open.values())):
             # Writes are committed in order.
-            await asyncio.wrap_future(catalog.write(lambda _: None))
+            await asyncio.wrap_future(catalog.flush())
         await send_json(send, 200, {})
 
     def _require_owner(self, scope: Scope) -> None:

@@ -15,8 +15,7 @@ import msgspec
 
 from dpip.errors import DpipError, HomeNotWritable, UsageError
 from dpip.ipfs.errors import IpfsError
-from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.catalog.file_records import to_records
+from dpip.mirror.catalog.catalog import Catalog, to_records
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.check.differences import (
     Difference,
