@@ -38,7 +38,7 @@ COLUMNS = (
     "idle: all, B/s",
     "idle: each, % CPU",
     "idle: each, MB",
-    "after downloads: each, MB",
+    "idle after downloads: each, MB",
     "load",
 )
 SETTLE = 20.0
@@ -88,6 +88,7 @@ def measure(count: int, mode: str, args: argparse.Namespace) -> list[str]:
         at_rest = idle(machines, args.idle if mode in {"lan", "cluster"} else 0)
         started, sent = time.monotonic(), sum(map(Machine.sent_bytes, machines))
         copies = lab.download(archives, kill=count // 10 if has_faults else 0)
+        load = os.getloadavg()[0]
         by_faulty = sum(lab.index.by_address[one.address] for one in machines[:2])
         return [
             *(str(count), mode, f"{copies:.2f}"),
@@ -96,8 +97,8 @@ def measure(count: int, mode: str, args: argparse.Namespace) -> list[str]:
             f"{time.monotonic() - started:.1f}",
             f"{(sum(map(Machine.sent_bytes, machines)) - sent) / 1e6:.0f}",
             *at_rest,
-            "" if has_faults else f"{statistics.median(map(private_memory, machines)):.1f}",
-            f"{os.getloadavg()[0]:.0f}",
+            idle(machines, 1)[2] if any(at_rest) else "",
+            f"{load:.0f}",
         ]
 
 
