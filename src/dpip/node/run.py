@@ -9,23 +9,20 @@ import logging
 import os
 import signal
 import sys
-from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from dpip.allocator import use_one_heap
 from dpip.node import process
 from dpip.node.monitoring.logs import LOG_NAME, logging_to
 from dpip.node.stores import locked_home
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
 TRIM_INTERVAL = 15.0
 """Seconds after which free memory is returned to the system."""
-M_ARENA_MAX = -8
 
 
 def run(settings: Settings) -> int:
@@ -62,7 +59,7 @@ async def _serve(settings: Settings) -> None:
     from dpip.node.compose import build
     from dpip.node.http.server import serve
 
-    trim = _set_up_allocator()
+    trim = use_one_heap()
     node = build(settings)
     # Large pages cause full collections, which need not search modules and the node itself.
     gc.freeze()
@@ -90,22 +87,6 @@ async def _serve(settings: Settings) -> None:
         finally:
             await node.aclose()
             log.info("stopped")
-
-
-def _set_up_allocator() -> Callable[[], object] | None:
-    """Return a function that gives free memory back to the system; None without glibc.
-
-    glibc keeps the buffers of past downloads in a heap for each thread, and can shrink only the
-    first one on request. So all threads use that one.
-    """
-    try:
-        import ctypes
-
-        libc = ctypes.CDLL("libc.so.6")
-        libc.mallopt(M_ARENA_MAX, 1)
-        return partial(libc.malloc_trim, 0)
-    except (AttributeError, ImportError, OSError):
-        return None
 
 
 def _stop_on_signals(stop: asyncio.Event) -> None:
