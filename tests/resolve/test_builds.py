@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import tarfile
+import threading
 import time
 import zipfile
 from collections.abc import Callable, Iterator
@@ -23,7 +24,7 @@ from dpip.resolve.errors import BadMetadata
 from dpip.resolve.metadata import cached_records
 from dpip.resolve.metadata import sdist as sources
 from dpip.resolve.metadata.core_metadata import parse
-from dpip.resolve.metadata.isolated_build import error_in
+from dpip.resolve.metadata.isolated_build import BuildProcesses, error_in
 from dpip.simple import archive_metadata
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(60)]
@@ -111,6 +112,26 @@ def test_builds_share_an_environment_only_if_they_need_the_same_wheels(
     assert a == b != c
     assert not a.exists()
     assert not c.exists()
+
+
+def test_stopping_does_not_wait_until_build_requirements_are_unpacked(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    processes, started, stopped = BuildProcesses(), threading.Event(), threading.Event()
+    in_time = []
+
+    def install(*_: str) -> None:
+        started.set()
+        in_time.append(stopped.wait(PATIENCE / 3))
+
+    monkeypatch.setattr("dpip.resolve.metadata.isolated_build.wheel_install.install", install)
+    thread = threading.Thread(target=processes.environment, args=([Path("large.whl")], "a"))
+    thread.start()
+    assert started.wait(PATIENCE)
+    processes.stop()
+    stopped.set()
+    thread.join()
+    assert in_time == [True]
 
 
 def test_unsatisfiable_build_requirements(

@@ -318,6 +318,6 @@ class BuildProcesses:
             for child in self._running:
                 child.kill()
             self._changed.wait_for(lambda: not self._directories, CLEANUP_TIMEOUT)
-        with self._installing:
-            for remove in self._removals:
-                remove()
+        # Without the lock: unpacking a large wheel must not delay Ctrl-C.
+        for remove in self._removals:
+            remove()
