@@ -148,3 +148,39 @@ def test_a_damaged_journal_entry_is_dropped(installing: Catalog) -> None:
         database.execute("UPDATE journal SET entry=substr(entry, 1, 100)")
     with closing(Catalog(installing.path)) as other:
         assert (other.page("a"), other.read("SELECT name FROM journal")) == (None, [])
+
+
+def test_a_page_does_not_overtake_an_older_one_through_the_journal(installing: Catalog) -> None:
+    newer = project_with(5001)
+    installing.put_page(PageRecord("a", 2.0), render(newer), newer, delay=1)
+    installing.put_archive(ARCHIVE).result(60)
+    assert installing.read("SELECT confirmed_at FROM projects") == [(2.0,)]
+
+
+def test_a_journal_entry_that_cannot_be_stored_is_dropped(installing: Catalog) -> None:
+    project = Project("b", (File("b-1.tar.gz", "elsewhere", size=2**63),))
+    installing.put_page(PageRecord("b", 1.0), render(project), project, delay=1)
+    installing.put_archive(replace(ARCHIVE, filename="b-1.tar.gz")).result(60)
+    with closing(Catalog(installing.path)) as other:
+        assert (other.page("b"), other.read("SELECT name FROM journal")) == (None, [])
+
+
+def test_a_journal_entry_is_written_again_after_a_failed_commit(
+    installing: Catalog, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.mirror.catalog.writer.LONGEST", 600)
+    project, archive = Project("b"), replace(ARCHIVE, filename="b-1.tar.gz")
+    installing.put_page(PageRecord("b", 1.0), render(project), project, delay=1)
+
+    def fill_disk(connection: sqlite3.Connection) -> None:
+        connection.execute("ROLLBACK")
+        raise sqlite3.OperationalError("database or disk is full")
+
+    def in_one_transaction(_: sqlite3.Connection) -> None:
+        installing.put_archive(archive)
+        installing.write(fill_disk, first=True)
+
+    assert installing.write(in_one_transaction, first=True).exception(60)
+    installing.put_archive(archive).result(60)
+    with closing(Catalog(installing.path)) as other:
+        assert other.page("b") is not None

@@ -269,10 +269,12 @@ class Guard:
             rows = self.catalog.read(_LISTINGS, key) or self._unhashed_listings(key)
             for project, listed, known, reason, detail in rows:
                 names[project, listed], sha256 = (reason, detail), known or sha256
+        record = None
+        with contextlib.suppress(DpipError):
+            if not names and (record := self.catalog.file(key, filename)) is None:
+                # Stored files are served under any name, and their page may still be queued.
+                names = dict.fromkeys(self.catalog.listings(key), (None, ""))
         if not names:
-            record = None
-            with contextlib.suppress(DpipError):
-                record = self.catalog.file(key, filename)
             project = record.project if record else project_from_filename(filename) or ""
             # Clients choose the file name, and must not learn from it which names are private.
             names[project if record or self.is_public(project) else "", filename] = (None, "")

@@ -354,6 +354,8 @@ class BlockedContent:
         catalog, policy = self._guard.catalog, self._guard.policy
         if self._feeds != policy.advisories.version:
             self._feeds, self._change, self._malicious = policy.advisories.version, 0, set()
+        if self._feeds and (queued := catalog.queued_names):
+            self._malicious |= policy.advisories.malicious_among(queued)
         while self._feeds and (changed := catalog.changed_since(self._change, 5000)):
             self._malicious |= policy.advisories.malicious_among([name for _, name in changed])
             self._change = changed[-1][0]

@@ -177,7 +177,7 @@ class Guarding:
     async def review(self) -> None:
         """Bring the history and the alarms up to date, also about pages that are still queued."""
         async with self._reviewing:
-            if self.guard.catalog.has_queued_pages:
+            if self.guard.catalog.queued_names:
                 with contextlib.suppress(DpipError):
                     await asyncio.wrap_future(self.guard.catalog.flush())
             activity, touched = self.guard.activity, self.touched
@@ -251,7 +251,7 @@ class Guarding:
         for _ in range(MAX_DELAY):
             activity = self.guard.activity
             before, seen = seen, activity.requests.total() + len(activity.downloads)
-            if seen == before and not self.guard.catalog.has_queued_pages:
+            if seen == before and not self.guard.catalog.queued_names:
                 break
             await asyncio.sleep(1)
         await self.review()

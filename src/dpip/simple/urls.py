@@ -39,9 +39,8 @@ def are_absolute_urls(urls: Sequence[str]) -> bool:
         return False
     origin = "/".join(urls[0].split("/", 3)[:3])
     lines = "\n".join(["", *urls]).encode("ascii", "replace")
-    return lines.translate(None, _IN_PLAIN_URLS) == b"\n" * len(urls) and lines.count(
-        f"\n{origin}/".encode()
-    ) == len(urls)
+    are_plain = lines.translate(None, _IN_PLAIN_URLS) == b"\n" * len(urls)
+    return are_plain and lines.count(f"\n{origin}/".encode()) == len(urls)
 
 
 @lru_cache(maxsize=4096)

@@ -366,6 +366,18 @@ def test_forged_metadata_is_refused(run: Run) -> None:
     run(scenario)
 
 
+def test_a_member_lists_a_file_whose_page_is_still_queued(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.mirror.catalog.queued_pages.LONG_QUEUE", 0)
+
+    async def scenario(local: LocalFleet) -> None:
+        await local.install(url := await local.node())
+        assert await local.get(url + SIBLINGS, **PROOF) == DEMO.sha256[:16].encode()
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("offline", [True, False])
 def test_without_upstream_a_node_serves_what_the_fleet_has(run: Run, offline: bool) -> None:
     async def scenario(local: LocalFleet) -> None:

@@ -28,7 +28,7 @@ from dpip.mirror.catalog.database import handle_sqlite_error
 from dpip.mirror.catalog.queued_pages import LONG_DELAY, JournalEntry, QueuedPage, QueuedPages
 from dpip.mirror.catalog.read_pool import ReadPool
 from dpip.mirror.catalog.tombstones import QUARANTINED, Reason, RemovalReasons
-from dpip.mirror.catalog.writer import Writer
+from dpip.mirror.catalog.writer import NotStorable, Writer
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import Project
 from dpip.simple.render import RENDERER_VERSION, add_gzip, file_key, render
@@ -129,10 +129,13 @@ class Catalog:
         self._writing = writing
         self._writer = Writer(writing, path)
         self._queued = QueuedPages()
-        # If the home is full or read-only, the journal stays for the next attempt.
+        # If the home is full, read-only or locked, the journal stays for the next attempt.
         with contextlib.suppress(DpipError):
             for (name,) in self._all("SELECT name FROM journal"):
-                self._writer.submit(partial(_replay, name=name)).exception()
+                try:
+                    self._writer.submit(partial(_replay, name=name)).result()
+                except NotStorable:
+                    self._execute("DELETE FROM journal WHERE name=?", (name,)).result()
 
     def close(self) -> None:
         """Commit queued writes and close the database."""
@@ -209,6 +212,9 @@ class Catalog:
         `delay` is that of `Writer.submit`.
         """
         queued = _queued_page(record, page, files, reasons or {})
+        before = self._queued.get(record.name)
+        if before is not None and not before.may_be_overtaken_by(page):
+            queued.journal_entry = None
         write = partial(_write_page, queued=queued, reasons=reasons or {})
         return self._submit_page(queued, write, delay)
 
@@ -255,9 +261,9 @@ class Catalog:
         return self._writer.submit(lambda _: None)
 
     @property
-    def has_queued_pages(self) -> bool:
-        """Whether pages are waiting to be written."""
-        return bool(self._queued)
+    def queued_names(self) -> list[str]:
+        """The projects whose pages are waiting to be written."""
+        return self._queued.names()
 
     @property
     def is_behind(self) -> bool:
@@ -314,9 +320,10 @@ class Catalog:
         return queued + self._all("SELECT project, filename FROM files WHERE key=?", key)
 
     def files_with_prefix(self, prefix: str) -> list[FileRecord]:
-        """Return the files of written pages whose key starts with a long prefix."""
+        """Return the files whose key starts with a long prefix."""
+        queued = [file for file in self._queued.files() if file.key.startswith(prefix)]
         query = f"SELECT {_FILE} FROM files WHERE key BETWEEN ? AND ? LIMIT 8"
-        return [FileRecord(*row) for row in self._all(query, prefix, prefix + "g")]
+        return queued[:8] + [FileRecord(*row) for row in self._all(query, prefix, prefix + "g")]
 
     def file_keys(self, first: str, last: str) -> set[str]:
         """Return the keys and SHA-256 hashes of files of the projects from `first` to `last`."""
@@ -454,9 +461,14 @@ class Catalog:
                 row = (name, msgspec.msgpack.encode((entry.record, entry.project, entry.reasons)))
                 connection.execute("REPLACE INTO journal VALUES (?,?)", row)
             write(connection)
-            entry.is_needed = False
 
-        return self._writer.submit(write_with_journal, first=True)
+        def on_done(done: Future[None]) -> None:
+            if done.exception() is None:
+                entry.is_needed = False
+
+        done = self._writer.submit(write_with_journal, first=True)
+        done.add_done_callback(on_done)
+        return done
 
     def drop_archive(self, sha256: str) -> Future[None]:
         """Delete the record of an archive that is missing on disk or damaged."""

@@ -83,6 +83,15 @@ class QueuedPage:
             self._files = {(file.key, file.filename): file for file in self._read(None)}
         return self._files
 
+    def may_be_overtaken_by(self, page: StoredPage) -> bool:
+        """Return whether a later page may go into the journal before this one is written.
+
+        Writing this one deletes the entry, and undoes what other processes have written from it.
+        """
+        if self.page is None:
+            return not self.record.absent
+        return self.journal_entry is not None and self.page.etag == page.etag
+
     def file_urls(self) -> dict[str, str]:
         """Return the URLs of the files by name."""
         files = self.journal_entry.project.files if self.journal_entry else self.files.values()
@@ -115,8 +124,9 @@ class QueuedPages:
         self._changing = threading.Lock()
         self._unsaved: dict[tuple[str, str], FileRecord] = {}
 
-    def __len__(self) -> int:
-        return len(self._pages)
+    def names(self) -> list[str]:
+        """Return the names of the queued projects."""
+        return list(self._pages)
 
     @property
     def is_full(self) -> bool:

@@ -72,7 +72,9 @@ async def render_and_store(
     # Files of private pages must be known as private before anybody can download them, also after
     # the node was killed.
     is_urgent = wait or on_files is not None
-    stored = catalog.put_page(record, page, listed, reasons, delay=0 if is_urgent else WRITE_DELAY)
+    # The gateway finds quarantined files by their tombstones.
+    delay = 0 if is_urgent or project.status == QUARANTINED else WRITE_DELAY
+    stored = catalog.put_page(record, page, listed, reasons, delay=delay)
     if wait:
         await asyncio.wrap_future(stored)
         return page

@@ -114,7 +114,7 @@ class FleetAccess:
     async def siblings(self, prefix: str, is_known: Callable[[str], bool]) -> list[str]:
         """Return the hashes of the shared archives of a project; see `SharedArchives`."""
         catalog = self._stored.catalog
-        for record in catalog.files_with_prefix(prefix):
+        for record in await asyncio.to_thread(catalog.files_with_prefix, prefix):
             if is_known(record.key) and self.may_ask_for(record):
                 names = await self.listed_files(record.project)
                 stored = await asyncio.to_thread(catalog.stored_keys, names)

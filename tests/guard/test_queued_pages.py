@@ -1,0 +1,70 @@
+"""The guard right after an install, while the page of a stored file is still queued."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.guard.records import ask, command, path_of, record
+from tests.node.nodes import NodeProcess, node
+from tests.peers.processes import filenames, until
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+
+from dpip.mirror.catalog.queued_pages import LONG_QUEUE
+
+pytestmark = pytest.mark.process
+BAD = wheel("demo", "1.0")
+BY_CID = f"/ipfs/f01551220{BAD.sha256}"
+LONG_DELAYS = """
+import asyncio
+from dpip.mirror.catalog import catalog, writer
+from dpip.node import guarding, lifecycle
+catalog.LONG_DELAY = writer.MAX_DELAY = guarding.MAX_DELAY = 600
+lifecycle.Node._save_totals = lambda _: asyncio.sleep(0)
+"""
+
+
+@pytest.fixture
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as fixture:
+        fixture.switches.serial = None
+        fixture.add("demo", BAD)
+        fixture.add("large", Archive("large-1.tar.gz", b"", yanked="x" * LONG_QUEUE))
+        yield fixture
+
+
+@pytest.fixture
+def running(tmp_path: Path, index: FixtureIndex) -> Iterator[NodeProcess]:
+    """A node that has served `BAD`, and does not write a long queue by itself."""
+    (tmp_path / "sitecustomize.py").write_text(LONG_DELAYS)
+    (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-1", "other", "1.0")))
+    with node(
+        tmp_path / "home",
+        PYTHONPATH=str(tmp_path),
+        DPIP_INDEX_URL=index.url,
+        DPIP_PAGE_MAX_AGE="0",
+        DPIP_OSV_FEEDS=str(tmp_path / "feed"),
+    ) as process:
+        assert filenames(process.url, "large")
+        assert filenames(process.url, "demo")
+        assert ask(process.url + path_of(BAD))[0] == 200
+        yield process
+
+
+def test_a_blocked_file_is_not_served_under_another_name(running: NodeProcess) -> None:
+    command(running.home, "block", "demo", "--why", "steals tokens")
+    assert ask(f"{running.url}/files/{BAD.sha256}/harmless-2-py3-none-any.whl")[0] == 403
+
+
+def test_the_gateway_applies_a_new_osv_record(running: NodeProcess, tmp_path: Path) -> None:
+    (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-2", "demo", "1.0")))
+    until(lambda: ask(running.url + path_of(BAD))[0] == 403)
+    assert ask(running.url + BY_CID)[0] == 410
+
+
+def test_the_gateway_applies_a_quarantine(running: NodeProcess, index: FixtureIndex) -> None:
+    index.status["demo"] = ("quarantined", "malware")
+    until(lambda: not filenames(running.url, "demo"))
+    until(lambda: ask(running.url + BY_CID)[0] == 410)
