@@ -120,3 +120,11 @@ def test_worker_pool_runs_all_jobs_in_few_threads() -> None:
         time.sleep(0.01)
     workers.close()
     assert sorted(done) == list(range(200))
+
+
+def test_threads_that_start_to_build_together_share_their_processes(tmp_path: Path) -> None:
+    resolver = Resolver(IndexConfig(()), ResolveCache(None), tmp_path, 0.0)
+    # Each of them runs this, unless `cached_property` has a lock, as in Python 3.11.
+    create = vars(Resolver)["processes"].func
+    assert create(resolver) is create(resolver) is resolver.processes
+    resolver.close()

@@ -249,7 +249,9 @@ class Resolver:
         """The running builds."""
         from dpip.resolve.metadata.isolated_build import BuildProcesses
 
-        return BuildProcesses()
+        # Since Python 3.12, several threads may get here, and `stop` must reach all their builds.
+        first: BuildProcesses = self.__dict__.setdefault("processes", BuildProcesses())
+        return first
 
 
 HINT_SECONDS = 2.0, 10.0
