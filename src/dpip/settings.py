@@ -27,8 +27,8 @@ GUARD_NAME = "guard"
 RULINGS_NAME = f"{GUARD_NAME}/rulings.sqlite3"
 """Blocks and exceptions, see `dpip.guard.store`."""
 SECRETS = frozenset({"fleet_secret", "kubo_authorization"})
-MIN_SECRET_LENGTH = 32
 """Settings that hold a password or a token. URLs may contain one too."""
+MIN_SECRET_LENGTH = 32
 
 
 def default_home() -> Path:

@@ -14,6 +14,7 @@ from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 from dpip.cli import command_cache as warm
 from dpip.cli import main
 from dpip.node.tools import pip_config
+from dpip.settings import SECRETS
 
 pytestmark = pytest.mark.process
 
@@ -200,6 +201,18 @@ def test_secrets_are_not_cached(
     with index:
         assert asks(index, "app", "--index-url", index.url)
         assert asks(index, "app", "--index-url", index.url)
+    for path in (tmp_path / "cache").rglob("*"):
+        assert not path.is_file() or b"s3cret" not in path.read_bytes()
+
+
+@pytest.mark.parametrize("setting", sorted(SECRETS))
+def test_secret_settings_are_not_cached(
+    index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str
+) -> None:
+    monkeypatch.setenv(f"DPIP_{setting.upper()}", "s3cret" * 6)
+    with index:
+        assert asks(index, "app", "--index-url", index.url)
+        assert not asks(index, "app", "--index-url", index.url)
     for path in (tmp_path / "cache").rglob("*"):
         assert not path.is_file() or b"s3cret" not in path.read_bytes()
 

@@ -36,6 +36,8 @@ _NAMED = frozenset(
     {"HOME", "USERPROFILE", "VIRTUAL_ENV", "CONDA_PREFIX", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"}
     | {"CONDA_DEFAULT_ENV"}
 )
+_SECRETS = frozenset({"DPIP_FLEET_SECRET", "DPIP_KUBO_AUTHORIZATION"})
+"""The variables of `settings.SECRETS`, which is too slow to import. They change no result."""
 
 
 def print_cached(words: "Sequence[str]") -> bool:
@@ -122,7 +124,7 @@ def _line(words: "Sequence[str]") -> str | None:
     variables = [
         f"{name}={value}"
         for name, value in sorted(os.environ.items())
-        if name.startswith(("DPIP_", "PIP_")) or name in _NAMED
+        if (name.startswith(("DPIP_", "PIP_")) and name not in _SECRETS) or name in _NAMED
     ]
     inputs = [*variables, *words]
     if any("@" in each or _FIELD in each for each in inputs):

@@ -223,6 +223,7 @@ class Index:
             policy,
             available=AvailableFiles(self._stored.catalog, time.time, peers),
             is_down=lambda: upstream.failure is not None,
+            has_changed=upstream.has_changed,
             prepare=upstream.prepare,
             valid_since=self._closed_since if source == DEFAULT_SOURCE else 0.0,
         )

@@ -111,6 +111,13 @@ class ConfiguredUpstream:
         with self._noting(Probe(name, lambda upstream: upstream.fetch(name))):
             return await (await self.upstream()).fetch(name, known, insist=insist, peers=peers)
 
+    def has_changed(self, name: str) -> bool:
+        """Return whether upstream has announced a new page that has not arrived yet."""
+        asked = self._asked
+        if asked is None or not asked.done() or _failed(asked):
+            return False
+        return name in asked.result().changed
+
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the root list."""
         async for entry in (await self.upstream()).projects():

@@ -7,7 +7,7 @@ import contextlib
 import functools
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +22,7 @@ from dpip.mirror.files import downloads
 from dpip.mirror.published.publish import ProjectChange, Publisher
 from dpip.mirror.published.tree import PublishedFile, put_file
 from dpip.node import ipfs_content
+from dpip.node.access.fleet_access import FleetAccess
 from dpip.node.background import fleet
 from dpip.node.compose import build
 from dpip.node.http.server import serve
@@ -394,6 +395,81 @@ def test_without_upstream_a_node_serves_what_the_fleet_has(run: Run, offline: bo
         assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
         await local.install(url)
         assert local.nodes[url].totals.savings.traffic.total["peers"] == SIZE
+
+    run(scenario)
+
+
+def test_a_stalling_member_cannot_hide_a_release(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        peer = await local.fake(FakePeer(""))
+        pages = local.nodes[await local.node(page_max_age=0)].index.pages
+        await pages.page("demo")
+        local.index.add("demo", newer := wheel("demo", "2.0"))
+        peer.stage = "fetching"
+        peer.seen.clear()
+        update = asyncio.create_task(pages.page("demo"))
+        await until(lambda: peer.seen)
+        assert newer.sha256.encode() in (await pages.confirmed("demo")).json
+        await update
+
+    monkeypatch.setattr("dpip.mirror.pages.pages.CONFIRMATION_TIMEOUT", 0.01)
+    monkeypatch.setattr("dpip.mirror.pages.pages.CHANGE_TIMEOUT", 100.0)
+    run(scenario)
+
+
+class Boastful(FakePeer):
+    """Lists the files in `content` as stored, and sends none."""
+
+    async def __call__(self, scope: Scope, receive: object, send: Send) -> None:
+        self.stage = "" if scope["path"].startswith(CONTENT) else "complete"
+        await super().__call__(scope, receive, send)
+
+
+def test_a_member_on_a_lan_cannot_force_a_downgrade(run: Run) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.add("demo", newer := wheel("demo", "2.0"))
+        await local.fake(Boastful(content=DEMO.sha256[:16].encode()))
+        node = local.nodes[url := await local.node(page_max_age=0)]
+        # Set after joining, so that the test sends no multicast.
+        node.fleet._settings = replace(node.settings, lan=True)
+        await local.get(f"{url}/simple/demo/")
+        local.index.switches.status = 503
+        assert newer.sha256 in str(await local.get(f"{url}/simple/demo/"))
+
+    run(scenario)
+
+
+def test_a_false_claim_does_not_keep_a_stored_release_from_being_installed(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        local.index.add("demo", newer := wheel("demo", "2.0"))
+        await local.fake(Boastful(content=newer.sha256[:16].encode()))
+        node = local.nodes[url := await local.node(page_max_age=0)]
+        node.fleet._settings = replace(node.settings, lan=True)
+        await local.install(url)
+        await until(lambda: node.stored.catalog.archive(DEMO.sha256))
+        local.index.switches.status = 503
+        assert newer.sha256 in str(await local.get(f"{url}/simple/demo/"))
+        assert await local.get(f"{url}/files/{newer.sha256}/{newer.filename}") == 503
+        assert newer.sha256 not in str(await local.get(f"{url}/simple/demo/"))
+
+    monkeypatch.setattr("dpip.mirror.pages.available.SHARED_FOR", 0.0)
+    run(scenario)
+
+
+def test_members_cannot_occupy_all_threads(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(local: LocalFleet) -> None:
+        async def siblings(*_: object) -> list[str]:
+            events.append("start")
+            await local.get(url + HELLO, **PROOF)
+            events.append("end")
+            return []
+
+        url, events = await local.node(), list[str]()
+        monkeypatch.setattr(FleetAccess, "siblings", siblings)
+        await asyncio.gather(*(local.get(url + SIBLINGS, **PROOF) for _ in range(10)))
+        assert events == ["start", "end"] * 10
 
     run(scenario)
 

@@ -49,6 +49,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 CONFIRMATION_TIMEOUT = 1.0
 """Seconds to wait for upstream's confirmation if a page is stored."""
+CHANGE_TIMEOUT = 5.0
+"""Further seconds for a page that is known to have changed: more than peers can delay it."""
 SILENCE = 10.0
 """Seconds for which stored pages are served at once after upstream did not respond in time."""
 
@@ -64,6 +66,7 @@ class Pages:
     is true, because another request to upstream failed, fresh pages are checked as well. `prepare`
     does what the first request needs, for which upstream must not be blamed; it never raises.
     Pages that were last confirmed before `valid_since` are ignored, even during an outage.
+    `has_changed` returns whether upstream has announced a new page that has not arrived yet.
     """
 
     def __init__(
@@ -79,6 +82,7 @@ class Pages:
         on_files: Callable[[list[FileRecord]], None] | None = None,
         available: AvailableFiles | None = None,
         is_down: Callable[[], bool] = lambda: False,
+        has_changed: Callable[[str], bool] = lambda _: False,
         prepare: Callable[[], Awaitable[None]] | None = None,
         valid_since: float = 0.0,
     ) -> None:
@@ -92,6 +96,7 @@ class Pages:
         self._on_files = on_files
         self._available = available
         self._is_down = is_down
+        self._has_changed = has_changed
         self._prepare = prepare
         self._valid_since = valid_since
         self._expired_before = 0.0
@@ -339,6 +344,8 @@ class Pages:
             await self._prepare()
         answers = self._answers
         await asyncio.wait([task], timeout=max_wait)
+        if self._has_changed(name):
+            await asyncio.wait([task], timeout=CHANGE_TIMEOUT)
         if not task.done():
             return await self._before_response(name, task, answers, self._max_wait - max_wait)
         return await self._result(name, task)

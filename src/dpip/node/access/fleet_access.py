@@ -11,7 +11,7 @@ from dpip.mirror.files.content_store import rebuild_archive
 from dpip.simple.server.asgi import header
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
 
     from dpip.ipfs.disk.archive_store import StoredArchive
     from dpip.mirror.catalog.catalog import FileRecord
@@ -117,7 +117,7 @@ class FleetAccess:
         for record in await asyncio.to_thread(catalog.files_with_prefix, prefix):
             if is_known(record.key) and self.may_ask_for(record):
                 names = await self.listed_files(record.project)
-                stored = await asyncio.to_thread(catalog.stored_keys, names)
+                stored = await self.stored_keys(names)
                 return [key for key in stored if await self.shares_file(key, names[key])]
         return []
 
@@ -125,6 +125,10 @@ class FleetAccess:
         """Return the names of the files of a project by their key."""
         files = await asyncio.to_thread(self._stored.catalog.files, project)
         return {file.key: file.filename for file in files}
+
+    async def stored_keys(self, keys: Iterable[str]) -> set[str]:
+        """Return the keys whose files are stored here."""
+        return await asyncio.to_thread(self._stored.catalog.stored_keys, keys)
 
     async def open(self, sha256: str) -> StoredArchive | None:
         """Return an archive that `find` has returned, rebuilt from chunks if necessary."""

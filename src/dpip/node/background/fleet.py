@@ -116,6 +116,9 @@ class Fleet:
         if exchange is None or not self._access.may_ask_for(record):
             return set()
         listed = await self._access.listed_files(record.project)
+        if self._settings.lan and not await self._access.stored_keys(listed):
+            # The page would list only what members claim, so a stranger could choose the release.
+            return set()
         return await exchange.stored_files(record.key, list(listed))
 
     def release(self, key: str) -> None:

@@ -369,7 +369,7 @@ def _download_metrics(totals: DownloadTotals) -> dict[str, tuple[str, int]]:
             "Bytes transferred for the files rebuilt from deltas.",
             totals.recipe_moved,
         ),
-        "dpip_saved_bytes": ("Bandwidth saved by peers, in bytes.", totals.saved),
+        "dpip_saved_bytes": ("Bandwidth saved by deltas, in bytes.", totals.saved),
         "dpip_peer_wasted_bytes": ("Bytes from peers that were wasted.", totals.wasted),
         "dpip_peer_refused_files": (
             "Files from peers with a wrong hash.",

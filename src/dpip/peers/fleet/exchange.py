@@ -45,6 +45,8 @@ DOCUMENT_TIMEOUT = 4.0
 """Time for a document, as a multiple of the time for a response."""
 UPDATE_TIMEOUT = 2.0
 """Seconds for a changed page. With more, a member could fake an outage and so hide a release."""
+MAX_CLAIMS = 2**16
+FALSE_CLAIM_PENALTY = 120.0
 
 
 class SharingRules(Protocol):
@@ -88,6 +90,8 @@ class FleetExchange:
         self._leaves = leaves
         self._temporary: dict[str, Path] = {}
         self._document_sizes: dict[str, int] = {}
+        self._claims: set[tuple[str, str]] = set()
+        """The URLs of members, each with a file that it has listed as stored."""
         self._can_verify_pages = True
         shutil.rmtree(folder, ignore_errors=True)
         with contextlib.suppress(OSError):
@@ -132,12 +136,19 @@ class FleetExchange:
         for _ in range(transfer.mismatches):
             self._savings.count_invalid()
         if not is_complete:
+            self._exclude_claimants(key)
             self._savings.record(None, transfer.received, 0)
             return FleetResult(transfer.reason)
         size = content.available()
         from_upstream = size - transfer.from_peers
         self._savings.record(PeerDownload(size, "whole"), transfer.received, from_upstream)
         return FleetResult(transfer.reason, content.path, transfer.from_peers)
+
+    def _exclude_claimants(self, key: str) -> None:
+        """Keep a file that nobody sends off the next page, or each install would fail on it."""
+        for claim in self._claims & {(url, key) for url in self.members.known}:
+            self._claims.remove(claim)
+            self.members.exclude(claim[0], "it does not send what it offers", FALSE_CLAIM_PENALTY)
 
     @property
     def has_pages(self) -> bool:
@@ -182,13 +193,17 @@ class FleetExchange:
 
         async def ask(url: str) -> set[str]:
             try:
-                return by_prefix.keys() & await self._client.stored(url, key)
+                prefixes = by_prefix.keys() & await self._client.stored(url, key)
             except PeerFailed as error:
                 self.members.exclude(url, error.message)
                 return set()
+            keys = {by_prefix[prefix] for prefix in prefixes}
+            if len(self._claims) > MAX_CLAIMS:
+                self._claims.clear()
+            self._claims.update((url, one) for one in keys)
+            return keys
 
-        answers = await asyncio.gather(*map(ask, self.members.usable()))
-        return {by_prefix[prefix] for answer in answers for prefix in answer}
+        return set[str]().union(*await asyncio.gather(*map(ask, self.members.usable())))
 
     @contextlib.asynccontextmanager
     async def _document(

@@ -94,6 +94,7 @@ class FleetApplication:
         self._archives = archives
         self._admits = admits
         self._lists_members = lists_members
+        self._listing = asyncio.Lock()
 
     async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -116,7 +117,9 @@ class FleetApplication:
 
     async def _stored(self, scope: Scope, send: Send) -> None:
         prefix = scope["path"][-PREFIX_LENGTH:]
-        keys = await self._archives.siblings(prefix, partial(_is_known, scope))
+        # One at a time: with all threads busy, the node would take its own delay for an outage.
+        async with self._listing:
+            keys = await self._archives.siblings(prefix, partial(_is_known, scope))
         body = " ".join(key[:PREFIX_LENGTH] for key in keys).encode()
         await send_whole(send, 200 if body else 404, [(b"content-length", b"%d" % len(body))], body)
 

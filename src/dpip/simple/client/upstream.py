@@ -153,6 +153,8 @@ class Upstream:
         self._timeout = timeout
         self._max_page_size = max_page_size
         self._transport = AsyncTransport(index_url, connection, timeout=timeout)
+        self.changed: list[str] = []
+        """Projects whose headers have announced a new page that has not arrived yet."""
 
     async def prepare(self) -> None:
         """Load what the first request needs, to make it faster."""
@@ -200,19 +202,28 @@ class Upstream:
         """Get the headers of a page from the index, and its body from a peer if one has it."""
         url = f"{self._root}{name}/"
         async with ask(self._transport, url, _page_headers(known) | _GZIP, head=True) as response:
-            validators, stale = _validators(response), _is_stale(response)
+            validators = _validators(response)
         if response.status == 304 and known is not None:
-            return Fetched(None, _merge(known, validators), stale=stale)
+            return Fetched(None, _merge(known, validators), stale=_is_stale(response))
         if response.status != 200:
             return await self._fetch(name, known, peers)
-        async with peers.page(name, _version(response), is_update=known is not None) as sent:
+        self.changed.append(name)
+        try:
+            return await self._fetch_body(name, known, peers, response)
+        finally:
+            self.changed.remove(name)
+
+    async def _fetch_body(
+        self, name: str, known: Validators | None, peers: PageExchange, head: aiohttp.ClientResponse
+    ) -> Fetched:
+        async with peers.page(name, _version(head), is_update=known is not None) as sent:
             if sent is not None:
                 with contextlib.suppress(UpstreamInvalid):
-                    raw = await self._decompress(sent, url)
-                    project = await asyncio.to_thread(_decode, response, raw, name)
+                    raw = await self._decompress(sent, self._shown(name))
+                    project = await asyncio.to_thread(_decode, head, raw, name)
                     # An ETag may be the hash of a date, say, which decodes as empty HTML.
                     if project.files:
-                        return Fetched(project, validators, stale=stale)
+                        return Fetched(project, _validators(head), stale=_is_stale(head))
             return await self._fetch(name, known, peers)
 
     async def _fetch(
