@@ -181,6 +181,19 @@ def test_quarantine_blocks_but_deletion_only_warns(home: Path, index: FixtureInd
         assert f"vanished: {NEW.filename}" in command(home, "status")
 
 
+def test_no_file_vanishes_because_of_a_route(home: Path) -> None:
+    with node(home) as running:
+        assert filenames(running.url, "demo")
+        assert ask(running.url + path_of(OLD))[0] == 200
+        command(home, "route", "set", "demo", "private")
+        until(lambda: page(running.url, "demo") is None)
+    command(home, "route", "rm", "demo")
+    with node(home) as running:
+        assert ask(running.url + path_of(OLD)) == (200, OLD.content)
+        assert control.ask_guard(home, running.url, "warnings/600000")["warnings"] == []
+        assert "vanished" not in command(home, "status")
+
+
 def test_alarms_in_status_metrics_and_explain(home: Path, index: FixtureIndex) -> None:
     for archive, repository in ((OLD, "ann/demo"), (NEW, "eve/demo")):
         bundle = {"publisher": {"kind": "GitHub", "repository": repository}, "attestations": []}

@@ -236,7 +236,7 @@ class Guard:
         now = self.now()
         arrivals = stored_arrivals(self.catalog, name)
         gone = [each for each in tombstones_of(self.catalog, name) if each.reason in _VANISHED]
-        found = [alarms.vanished(name, each.filename) for each in gone]
+        found = [alarms.vanished(name, each.filename) for each in gone if self._is_from_index(name)]
         found += alarms.late_files(name, files, arrivals, arrivals.get(FIRST_STORED, now))
         if any(file.provenance for file in files):
             found += alarms.provenance_changes(name, files, self._publishers(name))
@@ -286,9 +286,18 @@ class Guard:
                 rules = replace(rules, quarantine=detail)
             if rules and (found := rules.block(version_of(project, listed), listed, sha256)):
                 return found
-            if reason in _VANISHED and self.source_of(project) not in {PRIVATE, NETWORK}:
+            if reason in _VANISHED and self._is_from_index(project):
                 warning = alarms.vanished(project, listed)
         return warning
+
+    def _is_from_index(self, name: str) -> bool:
+        """Return whether the stored page of a project is from upstream or its routed index.
+
+        A route replaces the page, but its files have not vanished because of that.
+        """
+        record, source = self.catalog.page_record(name), self.source_of(name)
+        stored_from = source if record is None else record.source
+        return source not in {PRIVATE, NETWORK} and stored_from in {source, DEFAULT_SOURCE}
 
     async def cooldown_of(self, filename: str) -> Notice | None:
         """Return the notice of a file that is in cooldown."""
