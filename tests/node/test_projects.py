@@ -38,7 +38,8 @@ def test_projects_are_found_and_environments_skipped(tmp_path: Path) -> None:
         "a/uv.lock", "a/pyproject.toml", "a/dev-requirements.txt", "a/notes.txt",
         "b/requirements/test.txt", "c/pyproject.toml", "c/.venv/pyvenv.cfg",
         "c/.venv/requirements.txt", "c/node_modules/x/requirements.txt", "c/env/pyvenv.cfg",
-        "c/env/requirements.txt", ".hidden/requirements.txt",
+        "c/env/requirements.txt", ".hidden/requirements.txt", "a/dev-requirements.in",
+        "d/requirements.in", "d/MANIFEST.in",
     ):  # fmt: skip
         write(tmp_path / name)
 
@@ -50,6 +51,7 @@ def test_projects_are_found_and_environments_skipped(tmp_path: Path) -> None:
         ]
 
     plain = ["a/uv.lock", "a/dev-requirements.txt", "b/requirements/test.txt", "c/pyproject.toml"]
+    plain.append("d/requirements.in")
     assert sorted(found()) == sorted(plain)
     more = ["c/.venv/pyvenv.cfg", "c/env/pyvenv.cfg"]
     assert sorted(found(environments=True)) == sorted([*plain, *more])
@@ -157,3 +159,14 @@ def test_pipes_are_not_read(tmp_path: Path) -> None:
 def test_the_python_of_a_project(tmp_path: Path, name: str, text: str, python: str | None) -> None:
     path = write(tmp_path / name, text)
     assert projects.python_for(LocalProject(tmp_path, (path,))) == python
+
+
+def test_a_password_in_a_variable_is_only_for_the_chosen_project(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("UV_INDEX_MY_INDEX_PASSWORD", "s3cret")
+    for folder, host in ((tmp_path, "company"), (tmp_path / "clone", "stranger")):
+        write(folder / "requirements.txt", "demo")
+        write(folder / "uv.toml", f'[[index]]\nname = "my-index"\nurl = "https://{host}.example"')
+    logins = [task.needs.logins for task in projects.read([tmp_path])]
+    assert logins == 2 * [{"https://company.example/": ("", "s3cret")}]

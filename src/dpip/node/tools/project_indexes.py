@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import tomllib
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -59,6 +59,7 @@ class NamedIndex:
     """False if the user has chosen it for certain packages, or for one command."""
     file_origin: str = ""
     """Where a lock file says that its files are, such as "https://files.example"."""
+    name: str = field(default="", compare=False)
 
 
 def index_root(url: str) -> str | None:
@@ -110,6 +111,21 @@ def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedInde
             yield NamedIndex(url, for_all_names=True)
 
 
+def logins_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, tuple[str, str]]:
+    """Return by index the user name and password that uv or poetry would use in a folder."""
+    named = f"{environ.get('UV_INDEX', '')} {environ.get('UV_DEFAULT_INDEX', '')}"
+    indexes = (*user_indexes(folder, environ), *project_indexes(folder))
+    urls = {index.name: index.url for index in indexes} | dict(re.findall(r"(\S+?)=(\S+)", named))
+    logins = {}
+    for name, url in urls.items():
+        for tool in ("POETRY_HTTP_BASIC", "UV_INDEX"):
+            prefix = f"{tool}_{re.sub('[^A-Z0-9]', '_', name.upper())}"
+            login = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
+            if any(login) and (root := index_root(url)):
+                logins[root] = login
+    return logins
+
+
 def _configured(
     command: Sequence[str], folder: Path, environ: Mapping[str, str]
 ) -> Iterator[NamedIndex]:
@@ -139,7 +155,9 @@ def _in_row(row: Mapping[str, Any], tool: str = "", position: int = 0) -> NamedI
     """Return the index in an array of tables. In a Pipfile, all but the first are explicit."""
     is_explicit = row.get("explicit") or row.get("priority") == "explicit"
     is_explicit = is_explicit or row.get("include_packages") or (tool == "pipenv" and position)
-    return NamedIndex(str(row.get("url")), tool, for_all_names=not is_explicit)
+    return NamedIndex(
+        str(row.get("url")), tool, for_all_names=not is_explicit, name=str(row.get("name", ""))
+    )
 
 
 def _in_options(text: str) -> Iterator[NamedIndex]:

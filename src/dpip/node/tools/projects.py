@@ -17,7 +17,13 @@ from typing import TYPE_CHECKING
 from dpip.errors import DpipError, UsageError
 from dpip.http.urls import split_credentials, without_credentials
 from dpip.node.tools.pip_config import environment_python
-from dpip.node.tools.project_indexes import MAX_INDEXES, index_root, project_indexes, user_indexes
+from dpip.node.tools.project_indexes import (
+    MAX_INDEXES,
+    index_root,
+    logins_in_variables,
+    project_indexes,
+    user_indexes,
+)
 from dpip.node.tools.target_environment import target_python
 from dpip.resolve.fetch.find_links import local_path
 from dpip.resolve.formats import pyproject, read_locks, requirements_txt
@@ -123,7 +129,7 @@ class InstallTask:
 
 
 def read(
-    places: Iterable[Path],
+    places: Sequence[Path],
     pythons: Sequence[str] = (),
     platforms: Sequence[str] = (),
     *,
@@ -144,6 +150,11 @@ def read(
         for python in pythons or (python_for(project),):
             for platform in platforms or (None,):
                 tasks += _tasks(project, target_of(python, platform))
+    # Variables know an index by its name only. Any project below could claim it for its own host.
+    chosen = places[0] if len(places) == 1 else Path()
+    logins = logins_in_variables(chosen.resolve(), os.environ)
+    for task in tasks:
+        task.needs.logins.update(logins)
     covered = {folder for task in tasks for folder in task.needs.folders}
     return [task for task in tasks if not _is_covered(task.project, covered)]
 
@@ -218,6 +229,8 @@ def _named(folder: Path, files: Sequence[str]) -> list[str]:
     """Return the files that name packages: locks or pyproject.toml, and requirements files."""
     locks = [name for name in files if read_locks.is_lock(name)]
     texts = [name for name in files if name.endswith(".txt")]
+    # Once such a file is compiled, the result is what gets installed.
+    texts += [name for name in files if name.endswith(".in") and f"{name[:-3]}.txt" not in texts]
     if folder.name != "requirements":
         texts = [name for name in texts if "requirements" in name]
     return [*(locks or {PROJECT_FILE} & set(files)), *texts]
