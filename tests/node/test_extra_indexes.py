@@ -13,6 +13,7 @@ import pytest
 from tests import programs
 from tests.node.nodes import dpip, node
 from tests.node.test_clients import PYPROJECT, TOOLS, Place, place  # noqa: F401 - a fixture
+from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
 from dpip.guard.catalogs import Guards
@@ -84,7 +85,9 @@ def test_prefetch_and_gc_include_extra_indexes(project: Place, extra: FixtureInd
     text = PYPROJECT + SOURCES["uv"].replace("URL", extra.url)
     (project.folder / "pyproject.toml").write_text(text)
     project.run(uv, "lock", **DIRECT)
-    assert "downloaded: 2 files" in project.run(*DPIP, "prefetch", **DIRECT)
+    extra.switches.credentials = ("me", "s3cret")
+    login = {"UV_INDEX_ACME_USERNAME": "me", "UV_INDEX_ACME_PASSWORD": "s3cret"}
+    assert "downloaded: 2 files" in project.run(*DPIP, "prefetch", **DIRECT, **login)
     extra.stop()
     project.index.stop()
     assert "1.1+cpu" in project.run(*DPIP, "run", uv, "sync", "--frozen", cache="empty")
@@ -101,6 +104,23 @@ def test_prefetch_uses_the_extra_index_of_pip_with_its_credentials(
     printed = project.run(*DPIP, "prefetch", "--json", PIP_EXTRA_INDEX_URL=extra.url, **DIRECT)
     assert json.loads(printed)["files"] == [SPECIAL.filename, "needed-2.0-py3-none-any.whl"]
     assert project.index.count("/simple/demo") == 0
+
+
+@pytest.mark.process
+def test_resolve_uses_the_extra_index_of_pip_but_not_for_private_names(
+    project: Place, extra: FixtureIndex
+) -> None:
+    extra.add("acme", wheel("acme", "99"))
+    environ = {"PIP_EXTRA_INDEX_URL": extra.url, **DIRECT}
+    resolve = (*DPIP, "resolve", "--no-cache", "--no-annotate")
+    without_node = project.run(*resolve, "demo", **environ)
+    assert "demo==1.1+cpu" in without_node
+    with node(Path(os.environ["DPIP_HOME"]), port=0, **project.index.variables) as running:
+        assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
+        option = ("--extra-index-url", extra.url)
+        assert project.run(*resolve, "acme", *option, **DIRECT) == "acme==1.0\n"
+        assert project.run(*resolve, "acme", "demo", **environ) == f"acme==1.0\n{without_node}"
+    assert extra.count("/simple/acme") == 0
 
 
 @pytest.mark.process

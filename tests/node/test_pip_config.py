@@ -12,6 +12,7 @@ from dpip.node.tools.pip_config import (
     PipSettings,
     ask_pip,
     environment_python,
+    extra_index_urls,
     pip_indexes,
 )
 
@@ -77,7 +78,7 @@ def test_indexes_and_connection_settings_of_pip(tmp_path: Path) -> None:
         environ.pop(name, None)
     found = pip_indexes(OWN, environ)
     assert found.index_url == "http://a.invalid/simple"
-    assert found.extra_index_urls == ("http://b.invalid/",)
+    assert extra_index_urls(OWN, environ) == ("http://b.invalid/",)
     assert found.find_links == ("/one", "/two")
     assert found.connection.trusted_hosts == ("a.invalid",)
     assert found.connection.certificates[0] == "/ca.pem"

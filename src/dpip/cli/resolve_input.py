@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from dpip.resolve.markers.environment import Target
     from dpip.resolve.metadata.isolated_build import BuildOptions
     from dpip.resolve.search.request import ResolveRequest, UserRequirement
+    from dpip.settings import Settings
     from dpip.simple.routing import Routes
 
 
@@ -290,7 +291,7 @@ def _places(
         main = where.index_url
         extra += where.extra_index_urls
         find_links += where.find_links
-        routes = where.routes
+        routes = _home_routes() if node and extra else where.routes
     connection, host = where.connection, urlsplit(node or "").hostname or ""
     if host in {"localhost", "::1"} or host.startswith("127."):
         # No proxy reaches a node of this machine.
@@ -307,8 +308,16 @@ def _places(
         revalidate=node is not None and not args.offline,
         connection=connection.trusting((*args.trusted_host, *inputs.trusted_hosts)),
         routes=routes,
+        last_is_node=node is not None,
         builds=_builds(args),
     )
+
+
+def _home_routes() -> Routes:
+    from dpip import settings
+    from dpip.node.routes import routes_at
+
+    return routes_at(settings.load().home)
 
 
 def _builds(args: argparse.Namespace) -> BuildOptions | None:
@@ -361,31 +370,38 @@ class DefaultIndex(NamedTuple):
 
 
 def find_default_index(node: str | None) -> DefaultIndex:
-    """Return the default index; start the node if the home has a cooldown or blocks.
+    """Return the default index; start the node if the home has rules that only a node applies.
 
     Raises PipMissing, HomeNotWritable and the errors of starting a node.
     """
     from dpip import settings
-    from dpip.node.routes import is_guarded, routes_at
-    from dpip.node.tools.pip_config import connection_settings, upstream_of
+    from dpip.node.tools.pip_config import connection_settings, extra_index_urls, upstream_of
 
-    if node or (node := running_node()):
+    if node:
         return DefaultIndex(f"{node.rstrip('/')}/simple/", node, connection_settings())
     loaded = settings.load()
-    if is_guarded(loaded):
+    extra = extra_index_urls(loaded.url, os.environ)
+    if node := running_node():
+        # Extra indexes are read directly, which would bypass the rules.
+        extra = () if extra and _needs_node(loaded) else extra
+        return find_default_index(node)._replace(extra_index_urls=extra)
+    if _needs_node(loaded):
         from dpip.node import control
 
         url = control.ensure_running(loaded).url
         return find_default_index(running_node() or url)
     found = upstream_of(loaded)
     return DefaultIndex(
-        found.index_url,
-        None,
-        found.connection,
-        found.extra_index_urls,
-        found.find_links,
-        routes_at(loaded.home),
+        found.index_url, None, found.connection, extra, found.find_links, _home_routes()
     )
+
+
+def _needs_node(loaded: Settings) -> bool:
+    """Return whether a home has a cooldown, blocks or the rules of a mirror."""
+    from dpip.node.routes import is_guarded
+    from dpip.settings import MIRROR_NAME
+
+    return is_guarded(loaded) or (loaded.home / MIRROR_NAME).is_file()
 
 
 def own_index(words: CommandInputs, args: argparse.Namespace) -> str:

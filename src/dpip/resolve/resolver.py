@@ -52,6 +52,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """Connection settings; None: those of the environment."""
     routes: Routes | None = None
     """Routing table of a node: projects routed elsewhere are never requested from the indexes."""
+    last_is_node: bool = False
+    """Whether the last index is a node, which is asked for projects routed elsewhere."""
     may_build: bool = True
     """Whether code of source archives may run to find out their dependencies."""
     builds: BuildOptions | None = None
@@ -184,6 +186,7 @@ class Resolver:
             refresh=self.config.refresh,
             revalidate=self.config.revalidate,
             routes=self.config.routes,
+            last_is_node=self.config.last_is_node,
         )
 
     def _find_links(self) -> FindLinks | None:

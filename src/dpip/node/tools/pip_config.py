@@ -128,7 +128,6 @@ class PipIndexes:
 
     index_url: str
     connection: ConnectionSettings
-    extra_index_urls: tuple[str, ...] = ()
     find_links: tuple[str, ...] = ()
 
 
@@ -154,12 +153,15 @@ def pip_indexes(own_url: str, environ: Mapping[str, str] | None = None) -> PipIn
         configured = pip.get("index-url")
     if configured is None or configured.startswith(own_url):
         configured = public_index(python).url
-    return PipIndexes(
-        configured,
-        _connection(pip, environ),
-        tuple(url for url in _words(pip, "extra-index-url") if not url.startswith(own_url)),
-        _words(pip, "find-links"),
+    return PipIndexes(configured, _connection(pip, environ), _words(pip, "find-links"))
+
+
+def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the extra indexes of the user's pip, except the node at `own_url`."""
+    urls = environ.get("PIP_EXTRA_INDEX_URL", "").split() or _words(
+        settings_on(["extra-index-url"], environ), "extra-index-url"
     )
+    return tuple(url for url in urls if not url.startswith(own_url))
 
 
 def connection_settings() -> ConnectionSettings:

@@ -3,7 +3,7 @@
 Freshness follows the server's Cache-Control (RFC 9111); without it, each run revalidates the page.
 With several indexes, a project belongs to the first index that has it, extra indexes before the
 main one. So nobody can replace a private package by publishing its name elsewhere (dependency
-confusion). Names that a routing table routes elsewhere are never requested. Files from
+confusion). Names that a routing table routes elsewhere are requested only from a node. Files from
 --find-links are added.
 """
 
@@ -76,6 +76,7 @@ class IndexClient:
         refresh: bool = False,
         revalidate: bool = False,
         routes: Routes | None = None,
+        last_is_node: bool = False,
     ) -> None:
         self._urls = tuple(url if url.endswith("/") else url + "/" for url in urls)
         self._transport = transport
@@ -86,6 +87,7 @@ class IndexClient:
         self._revalidate = refresh or revalidate
         self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if refresh else _HEADERS
         self._routes = routes
+        self._for_routed = self._urls[-1:] if last_is_node else ()
         self._lock = threading.Lock()
         self._reads: dict[tuple[str, str], PageRead] = {}
 
@@ -129,7 +131,7 @@ class IndexClient:
         return self._fact(name, NOT_FOUND)
 
     def _indexes_for(self, name: str) -> tuple[str, ...]:
-        return () if self._is_routed_elsewhere(name) else self._urls
+        return self._for_routed if self._is_routed_elsewhere(name) else self._urls
 
     def _is_routed_elsewhere(self, name: str) -> bool:
         return self._routes is not None and self._routes.source_of(name) != DEFAULT_SOURCE
@@ -141,7 +143,7 @@ class IndexClient:
         if self._find_links is not None:
             page = self._find_links.add_to(page, name)
         if page is None:
-            if self._is_routed_elsewhere(name):
+            if self._is_routed_elsewhere(name) and not self._for_routed:
                 return UnavailableFact("refused", PRIVATE)
             if self._offline:
                 return UnavailableFact("offline", "it is not in the cache, and --offline was given")
