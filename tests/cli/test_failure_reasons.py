@@ -48,8 +48,8 @@ def test_a_project_or_a_version_that_a_mirror_excludes(environ: dict[str, str]) 
     (home / "mirror.toml").write_text(
         '[mirror]\nallow = ["demo"]\n[mirror.versions]\ndemo = "<2"\n'
     )
-    for _ in range(2):
-        [line] = reasons(environ, "download", "other")
+    for command in ("resolve", "download", "download"):
+        [line] = reasons(environ, command, "other")
         assert "'other' is not mirrored: not on the list; see mirror.toml" in line
     uv = str(require("uv"))
     for words in (["download"], ["run", "--", uv, "pip", "install", "--target", "t"]):
@@ -84,8 +84,22 @@ def test_a_project_that_a_peer_has_who_is_not_trusted(
             [line] = reasons(environ, "download", "demo")
 
 
+def test_resolve_says_that_the_network_is_gone(
+    environ: dict[str, str], index: FixtureIndex
+) -> None:
+    assert dpip("node", "start", "--offline", **environ).returncode == 0
+    [line] = reasons(environ, "resolve", "demo")
+    assert "'demo' is not stored, and the node is offline" in line
+    dpip("node", "stop")
+    assert dpip("node", "start", **environ).returncode == 0
+    index.stop()
+    done = dpip("resolve", "--refresh", "demo", **environ)
+    assert "hint: The upstream index does not answer." in done.stderr
+
+
 def test_no_reason_is_made_up(environ: dict[str, str]) -> None:
     assert reasons(environ, "download", "demo==3.0") == []
+    assert reasons(environ, "resolve", "demo==3.0") == []
     failing = [sys.executable, "-c", "raise SystemExit(3)"]
     assert reasons(environ, "run", "--", *failing) == []
 

@@ -20,6 +20,8 @@ from tests.node.nodes import NodeProcess, dpip, node
 from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 
+from dpip.node import control
+
 pytestmark = pytest.mark.process
 
 JSON = "application/vnd.pypi.simple.v1+json"
@@ -177,6 +179,10 @@ def test_a_file_that_cannot_come_is_refused_without_retries(
         until(lambda: refusal(url)[0] != 503, 30)
         expected = f"{OLD.filename} is not stored, and upstream does not respond"
         assert refusal(url) == refusal(f"{url}.metadata") == (404, expected)
+        refusal(f"{running.simple}other/")
+        refusal(url)
+        reason = control.refusal(tmp_path, running.url, 600) or {}
+        assert "demo" in reason["message"]
 
 
 def test_resolve_agrees_with_what_installs(tmp_path: Path, index: FixtureIndex) -> None:

@@ -30,19 +30,25 @@ _UNPRINTABLE = re.compile(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+")
 
 def explain_failure(command: Sequence[str], seconds: float) -> None:
     """Print why a command may have failed that ran for some seconds, if the node knows a reason."""
-    for reason in _reasons(command, seconds):
-        sys.stderr.write(f"dpip: {_UNPRINTABLE.sub(' ', reason).strip()}\n")
-        return
+    if reason := failure_reason(command, seconds):
+        sys.stderr.write(f"dpip: {reason}\n")
 
 
-def explain_withheld(explanation: str) -> None:
-    """Print why the home's node withholds releases of a project that a failed resolve mentions."""
+def failure_reason(command: Sequence[str], seconds: float) -> str:
+    """Return the most likely reason in one line; empty if the node knows none."""
+    return _UNPRINTABLE.sub(" ", next(_reasons(command, seconds), "")).strip()
+
+
+def explain_no_solution(explanation: str, seconds: float) -> None:
+    """Print why the home's node lacks or withholds what a failed resolve needs."""
     home = settings.load().home
     words = list(dict.fromkeys(re.findall(r"[a-z0-9][a-z0-9-]{0,60}", explanation)))[:100]
     with contextlib.suppress(NotRunning):
         found = control.ask_guard(home, control.running(home).url, f"withheld/{','.join(words)}")
         if notice := found["notice"]:
             sys.stderr.write(f"dpip: {notice['message']}; {notice['hint']}\n")
+        else:
+            explain_failure((), seconds)
 
 
 def _reasons(command: Sequence[str], seconds: float) -> Iterator[str]:
@@ -58,6 +64,9 @@ def _reasons(command: Sequence[str], seconds: float) -> Iterator[str]:
                 yield f"{name} is only on another index; to use it: `dpip route set {name} {index}`"
         if control.health(node.url).get("offline"):
             yield "the node works offline: it has only what is stored"
+        if refusal is None:
+            # The problems of the node do not explain a command that has not used it.
+            return
         for problem in control.readiness(home, node.url, timeout=2.0).get("problems", ()):
             text = f"{problem['message']} {problem.get('detail', '')}".rstrip()
             yield f"{text}{'' if text.endswith('.') else ';'} {problem['hint']}"

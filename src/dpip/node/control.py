@@ -159,13 +159,13 @@ def readiness(home: Path, url: str, timeout: float = 20.0) -> dict[str, Any]:
     return found if "status" in found else {}
 
 
-def refusal(home: Path, url: str, seconds: float) -> dict[str, str]:
+def refusal(home: Path, url: str, seconds: float) -> dict[str, str] | None:
     """Return why requests for packages failed in the last seconds; {} if none did.
 
-    Keys are `project`, `error`, `message` and `hint`.
+    Keys are `project`, `error`, `message` and `hint`. None if there were no requests.
     """
-    found = _get(url, f"/refusals?seconds={seconds:.1f}", 10.0, _as_owner(home))
-    return found.get("refusal") or {}
+    found = _get(url, f"/refusals?seconds={seconds:.3f}", 10.0, _as_owner(home))
+    return None if found.get("requests") == 0 else found.get("refusal") or {}
 
 
 def indexes(home: Path, url: str) -> dict[str, Any]:

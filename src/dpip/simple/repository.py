@@ -67,7 +67,7 @@ class NotStored(UpstreamUnavailable):
     """The file is not stored, and the node is offline or upstream does not respond."""
 
     slug = "not-stored"
-    default_hint = "the node is offline; start it without --offline and try again"
+    default_hint = "start the node without --offline and try again"
 
 
 class UpstreamInvalid(DpipError):

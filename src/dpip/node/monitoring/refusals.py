@@ -150,7 +150,7 @@ class Refusals:
         self._untrusted_peer = untrusted_peer
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer with the most likely reason, or null."""
+        """Answer with the most likely reason or null, and the number of requests."""
         del receive
         if not self._is_owner(scope):
             await send_error(send, FileNotFound("only the owner of the node can read this"))
@@ -161,7 +161,8 @@ class Refusals:
             seconds = 60.0
         requests = self._recent.since(time.perf_counter() - seconds, _client(scope))
         found = await self._reason(requests)
-        await send_json(send, 200, {"refusal": None if found is None else asdict(found)})
+        refusal = None if found is None else asdict(found)
+        await send_json(send, 200, {"refusal": refusal, "requests": len(requests)})
 
     async def _reason(self, requests: list[PackageRequest]) -> Refusal | None:
         refusals = refused(requests)
@@ -192,6 +193,9 @@ class Refusals:
             return rule
         if refusal.error in _UNAVAILABLE and (failure := self._index.upstream.failure):
             message = f"The upstream index does not answer. {failure.message}"[:LONGEST_TEXT]
+            if name not in failure.message:
+                # The last request that failed was for another project.
+                message = f"Cannot get {name}. {message}"
         if (peer := self._untrusted_peer(name)) is not None:
             message = f"{message}; {peer} has {name}, but is not trusted"
             hint = "if you trust this peer, add it to the setting trusted_nodes"

@@ -266,6 +266,7 @@ def _resolve(args: argparse.Namespace, kept: Cached) -> int:
     from dpip.allocator import use_one_heap
     from dpip.cli import resolve_input
     from dpip.cli.output import Progress
+    from dpip.http.errors import HttpFailure
     from dpip.resolve import saved_answers
     from dpip.resolve.resolver import Resolver
 
@@ -294,6 +295,12 @@ def _resolve(args: argparse.Namespace, kept: Cached) -> int:
         )  # fmt: skip
         progress.clear()
         return _tell(answered, request, engine, kept._replace(node=words.node), args)
+    except HttpFailure as error:
+        if words.node and not args.node:
+            from dpip.cli.failure import failure_reason
+
+            error.hint = failure_reason((), time.time() - kept.now) or error.hint
+        raise
     finally:
         progress.clear()
         engine.close()
@@ -362,10 +369,10 @@ def _tell(
     outcome = answered.outcome
     if isinstance(outcome, Impossible):
         code = _explain(outcome, args)
-        if kept.node is not None:
-            from dpip.cli.failure import explain_withheld
+        if kept.node is not None and not args.node:
+            from dpip.cli.failure import explain_no_solution
 
-            explain_withheld(outcome.explanation.text())
+            explain_no_solution(outcome.explanation.text(), time.time() - kept.now)
         return code
     if args.download:
         from msgspec.structs import replace
