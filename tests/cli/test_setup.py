@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
+from tests.node.nodes import dpip, node
+from tests.node.uploading import token, upload
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
@@ -115,6 +116,26 @@ def test_plain_pip_and_uv_use_the_node_until_it_is_undone(user: Path, index: Pub
     assert dpip("setup", "--undo").stdout == "nothing to undo\n"
 
 
+def test_uv_in_a_home_with_private_packages(
+    user: Path, index: PublicIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("UV_NO_CACHE")
+    with node(Path(os.environ["DPIP_HOME"]), port=0) as running:
+        assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
+    assert dpip("setup").returncode == 0
+    Path("pyproject.toml").write_text(PROJECT)
+    Path("private.in").write_text("acme")
+    for number, uv in enumerate((("uv",), (sys.executable, "-m", "dpip", "run", "uv"))):
+        installed = run(*uv, "pip", "install", "--target", str(number), "acme", "demo")
+        assert "+ acme==1.0" in installed.stderr
+        assert run(*uv, "lock", "--upgrade").returncode == 0
+        assert "127.0.0.1" not in Path("uv.lock").read_text()
+        assert "acme was not found" in run("uv", "add", "--offline", "--no-sync", "acme").stderr
+        assert "403" in run(*uv, "add", "acme").stderr
+        assert "403" in run(*uv, "pip", "compile", "private.in", "-o", "pylock.toml").stderr
+    assert index.count("/simple/acme") == 0
+
+
 def test_if_the_port_is_taken_nothing_starts_and_nothing_falls_back(
     user: Path, index: PublicIndex
 ) -> None:
@@ -127,6 +148,9 @@ def test_if_the_port_is_taken_nothing_starts_and_nothing_falls_back(
             assert refused.returncode == 4, refused.stderr
             assert "another process listens" in refused.stderr
             assert "dpip setup --port" in refused.stderr
+        doctor = dpip("doctor")
+        assert doctor.returncode == 1
+        assert "plain pip does not use the node (another process listens" in doctor.stdout
     assert pip("download", "demo").returncode == 1
     assert index.requests == []
     assert dpip("node", "status").returncode == 6

@@ -222,12 +222,32 @@ def test_a_lock_made_during_an_outage_has_the_files_of_all_platforms(
     expected = (place.folder / tool.file).read_text()
     assert "winonly" in expected
     place.index.add("needed", wheel("needed", "3.0"))
+    place.index.add("winonly", wheel("winonly", "2.0"))
     assert "downloaded: 2 files" in place.run(sys.executable, "-m", "dpip", "prefetch")
     dpip("node", "stop")
     (place.folder / tool.file).unlink()
     through_node = (sys.executable, "-m", "dpip", "run", "--", program)
     place.run(*through_node, *tool.lock, cache="empty", DPIP_OFFLINE="1")
     assert (place.folder / tool.file).read_text() == expected
+
+
+def test_an_upgrade_during_an_outage_keeps_the_releases_for_older_pythons(place: Place) -> None:
+    uv = str(programs.require("uv"))
+    place.index.add("needed", wheel("needed", "3.0", requires_python=">=3.11"))
+    place.run(uv, "lock")
+    expected = (place.folder / "uv.lock").read_text()
+    assert expected.count('\nname = "needed"') == 2
+    place.run(sys.executable, "-m", "dpip", "prefetch")
+    dpip("node", "stop")
+    place.run(sys.executable, "-m", "dpip", "run", uv, "lock", "--upgrade", DPIP_OFFLINE="1")
+    assert (place.folder / "uv.lock").read_text() == expected
+
+
+def test_uv_takes_the_stored_release_right_after_the_network_is_gone(place: Place) -> None:
+    uv = (sys.executable, "-m", "dpip", "run", str(programs.require("uv")))
+    place.run(*uv, "pip", "install", "--target", "before", "needed==1.0")
+    place.index.stop()
+    assert "needed==1.0" in place.run(*uv, "pip", "install", "--target", "after", "needed")
 
 
 def test_pip_keeps_no_page_that_an_offline_node_cannot_serve(place: Place) -> None:

@@ -47,6 +47,10 @@ class PublicIndex(FixtureIndex):
             "PIP_CERT": "",
         }
 
+    @property
+    def is_stopped(self) -> bool:
+        return self._server.socket.fileno() < 0
+
     def handler(self) -> type[IndexHandler]:
         return _Handler
 
@@ -94,6 +98,10 @@ class _Handler(IndexHandler):
         self.close_connection = True
 
     def answer(self) -> None:
+        if self.fixture.is_stopped:
+            # Stopping the server does not close its tunnels.
+            self.close_connection = True
+            return None
         match self.path.split("/"):
             case ["", "pypi", name, version, "json"] if name in self.fixture.projects:
                 body = json.dumps(self.fixture.release(name, version)).encode()

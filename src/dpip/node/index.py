@@ -102,6 +102,7 @@ class Index:
         self.filtered = FilteredUpstream(self.upstream, settings.home, stored.catalog)
         self.private_files = PrivateFiles(stored.catalog, stored.contents, self.is_private)
         self.private_files.add(stored.private.all_hashes())
+        self._network_check: asyncio.Task[None] | None = None
         self._routed: dict[str, ConfiguredUpstream] = {}
         self._default, files = self._with_followed()
         self.files = FilesByProject(files, self._index_of)
@@ -111,6 +112,22 @@ class Index:
 
     def _recovered(self) -> None:
         self.sources.pages[DEFAULT_SOURCE].forget_failures()
+
+    def check_network(self) -> None:
+        """Expire all pages if upstream cannot be reached; in the background.
+
+        Otherwise, for some minutes after the network is gone, fresh pages would offer files that
+        cannot be downloaded.
+        """
+
+        async def check() -> None:
+            if not await self.upstream.accepts_connections():
+                self.sources.pages[DEFAULT_SOURCE].expire_all()
+
+        is_running = self._network_check is not None and not self._network_check.done()
+        is_down = self._settings.offline or self.upstream.failure is not None
+        if not (is_running or is_down or self._closed_since):
+            self._network_check = asyncio.create_task(check())
 
     def _reroute(self, rows: Mapping[str, str]) -> Routes:
         """Apply a routing table, with the private names that it does not contain."""
@@ -177,6 +194,8 @@ class Index:
 
     async def cancel_requests(self) -> None:
         """Cancel open requests."""
+        if self._network_check is not None:
+            self._network_check.cancel()
         await self.sources.close()
 
     async def aclose(self) -> None:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
 from dpip.errors import DpipError
-from dpip.http.urls import without_credentials
+from dpip.http.urls import origin, without_credentials
 from dpip.node.tools.pip_config import upstream_of
 from dpip.simple.client.upstream import Upstream
 from dpip.simple.filenames import project_from_filename
@@ -28,6 +28,7 @@ from dpip.simple.repository import NoResponse, NotStored, UpstreamInvalid, Upstr
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
+    from dpip.http.connection_settings import ConnectionSettings
     from dpip.settings import Settings
     from dpip.simple.client.changelog import Changelog
     from dpip.simple.client.upstream import Fetched, FileStream, PageExchange, Range, Validators
@@ -71,6 +72,7 @@ class ConfiguredUpstream:
         self._is_private = is_private
         self._recovered = recovered
         self._asked: asyncio.Task[Upstream] | None = None
+        self._connection: ConnectionSettings | None = None
         self._failed: Probe | None = None
         self._has_failed = asyncio.Event()
         self._is_watched = False
@@ -156,6 +158,19 @@ class ConfiguredUpstream:
         with self._ending_retries(url):
             return await (await self.upstream()).read_range(url, offset, length)
 
+    async def accepts_connections(self) -> bool:
+        """Return whether upstream, or the proxy for it, can be reached. Sends no request."""
+        try:
+            await self.upstream()
+            assert self._connection is not None, "it is set with the URL"
+            _, host, port = origin(self._connection.proxy_for(self.url)[0] or self.url)
+            async with asyncio.timeout(PROBE_TIMEOUT):
+                _, writer = await asyncio.open_connection(host, port)
+        except (OSError, ValueError, DpipError):
+            return False
+        writer.close()
+        return True
+
     async def watch(self) -> None:
         """Find the URL of upstream; while upstream is down, check whether it answers again."""
         with contextlib.suppress(DpipError), self._noting(Probe()):
@@ -240,6 +255,7 @@ class ConfiguredUpstream:
                 f"no upstream index: {error.message}", hint=error.hint
             ) from None
         self.url = without_credentials(found.index_url)
+        self._connection = found.connection
         log.info("upstream is %s", self.url)
         upstream = Upstream(
             found.index_url,

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.mirror.catalog.catalog import to_records
 from dpip.mirror.pages.page_cache import PageCache
 from dpip.simple.json_codec import decode_project
-from dpip.simple.model import versions_of
+from dpip.simple.model import version_in, versions_of
 from dpip.simple.render import encode_page
 
 if TYPE_CHECKING:
@@ -48,8 +48,9 @@ class AvailableFiles:
     async def select(self, page: StoredPage) -> StoredPage:
         """Return a page with the files that can be served, as stale.
 
-        If there are none, all stay: the error for the file tells the user what is wrong, while an
-        empty page says that there is no such release.
+        If there are none, the releases with stored metadata stay, which is enough to lock them for
+        other platforms. Without these, all stay: the error for the file tells the user what is
+        wrong, while an empty page says that there is no such release.
         """
         selected = self._cache.get_fresh(page.name, self._now())
         if selected is None or (selected.complete or selected).etag != page.etag:
@@ -60,12 +61,19 @@ class AvailableFiles:
                 # The first, because peers with an older page know it too.
                 [record] = to_records(replace(project, files=(files[missing[0]],)))
                 keys |= await self._peers(record)
+            if keys.isdisjoint(files):
+                keys = await asyncio.to_thread(self._with_metadata, files)
             selected = page
             if 0 < len(keys & files.keys()) < len(files):
                 selected = await asyncio.to_thread(_with_files, project, keys)
                 selected.complete = page
             self._cache.put(selected, self._now(), SHARED_FOR)
         return replace(selected, stale=True)
+
+    def _with_metadata(self, files: dict[str, File]) -> set[str]:
+        """Return the keys of all files of releases for which metadata is stored."""
+        versions = {version_in(files[key].filename) for key in files if self._catalog.metadata(key)}
+        return {key for key, file in files.items() if version_in(file.filename) in versions}
 
     async def stored(self, page: StoredPage) -> StoredPage | None:
         """Return a page with the files that are stored here, None if there are none."""

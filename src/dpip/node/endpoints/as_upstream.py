@@ -58,6 +58,8 @@ _PACKAGES = re.compile(r"/(packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/[^/]+)$
 """Where the public index has its files, and many mirrors, too."""
 _WRITES_NO_LOCK = re.compile(r'pip/(?!.*"pipenv")|uv/.*"subcommand":\["(?:pip|tool)"')
 """User agents of tools that write no lock file."""
+_UV_INSTALLS = re.compile(r'uv/.*"subcommand":\[(?:"tool"|"pip","(?:install|sync)")')
+"""User agents of uv where it writes no URLs: for a proxy index, it would write public ones."""
 _SAMPLE = 3
 """Stored pages that are searched for the hosts of files."""
 
@@ -86,6 +88,8 @@ class UpstreamHosts:
         """Return the hosts' origins, the index URLs, and whether names have routes."""
         has_routes = self._index.routes().sources != {DEFAULT_SOURCE}
         origins = await self._origins()
+        # A tool is about to start.
+        self._index.check_network()
         urls = [self._index.upstream.url, *([self.public.url] if self.public else [])]
         return {"origins": origins, "urls": urls, "has_routes": has_routes}
 
@@ -184,7 +188,9 @@ class AsUpstream:
         self._may_pass_on = may_pass_on
         self._check_name = check_name
         # A page in a tool's cache would list files that an offline node cannot serve.
-        self._page_responses = PageResponses(pages, max_age=0, view=self._with_links)
+        self._page_responses = PageResponses(
+            pages, catalog.metadata, max_age=0, view=self._with_links
+        )
         self._json = LegacyJsonApplication(pages, read_metadata, self._with_links)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -200,9 +206,11 @@ class AsUpstream:
             if not location:
                 await send_json(send, 200, await self._hosts.describe())
             elif (component := self._hosts.project_in(location)) is not None:
-                scope = self._unless_confirmed(scope, component.removesuffix("/"))
-                self._check_index(scope, location, component.removesuffix("/"))
-                send = _not_to_store(send) if header(scope, STARTED.encode()) else send
+                name = component.removesuffix("/")
+                scope = self._unless_confirmed(scope, name)
+                self._check_index(scope, location, name)
+                if header(scope, STARTED.encode()) or self._is_private(name):
+                    send = _not_to_store(send)
                 await self._page_responses.project(scope, send, component)
             elif found := _JSON.fullmatch(location):
                 self._check_index(scope, location, found[1].split("/")[1])
@@ -272,11 +280,14 @@ class AsUpstream:
 
     async def _with_links(self, scope: Scope, page: StoredPage) -> StoredPage:
         """Return a page with the links that the caller needs."""
+        if self._is_private(page.name):
+            await self._hosts.load()
         return await asyncio.to_thread(self._linked, scope, page)
 
     def _linked(self, scope: Scope, page: StoredPage) -> StoredPage:
         through_proxy = header(scope, _THROUGH_PROXY) is not None
-        writes_no_lock = _WRITES_NO_LOCK.match(header(scope, b"user-agent") or "") is not None
+        agent = header(scope, b"user-agent") or ""
+        writes_no_lock = _WRITES_NO_LOCK.match(agent) is not None
         urls: dict[str, str] = {}
         if not self._is_private(page.name):
             location = scope["path"].removeprefix(PREFIX)
@@ -285,6 +296,10 @@ class AsUpstream:
             if len(canonical) < len(urls) and not writes_no_lock:
                 self._pass_on(scope, page.name)
             urls |= canonical
+        elif not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
+            # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
+            base = f"{PREFIX}{self._hosts.public.files}/packages"
+            return with_links(page, lambda _, served: base + served.removeprefix("../.."))
         elif not (through_proxy and writes_no_lock):
             raise NotOnThisIndex(
                 f"{page.name!r} is private: a lock file must not name this index for it",
@@ -303,7 +318,11 @@ class AsUpstream:
 
 
 def _not_to_store(send: Send) -> Send:
-    """Keep pip from writing a page to its cache, which takes longer than getting it again."""
+    """Keep a page out of a tool's cache.
+
+    For pip, writing it takes longer than getting it again. `uv lock --offline` would take a private
+    page for that of the public index.
+    """
 
     async def sending(message: Any) -> None:
         if "headers" in message:

@@ -125,7 +125,9 @@ class ExtraIndex:
             pages=pages, files=files, offline=offline, stored_metadata=catalog.metadata
         )
         self._files = GuardedFiles(self._simple, guard)
-        self.page_responses = PageResponses(pages, max_age=0, view=self._with_links)
+        self.page_responses = PageResponses(
+            pages, catalog.metadata, max_age=0, view=self._with_links
+        )
 
     async def serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer a request for `/simple/` or `/files/`."""

@@ -304,7 +304,8 @@ def _for_node(proxy: Proxy, place: Origin, request: bytes) -> bytes:
     method, path = _NOT_FOR_NODE.sub(b"", request.removesuffix(_END)).split(b" ", 1)
     prefix = "" if place == origin(node.url) else f"/upstream/{urlsplit(_url(place)).netloc}"
     added = f"host: {urlsplit(node.url).netloc}\r\nauthorization: Bearer {node.token}"
-    added += f"\r\n{AS_UPSTREAM}: 1"
+    if prefix:
+        added += f"\r\n{AS_UPSTREAM}: 1"
     if node.started is not None:
         added += f"\r\n{STARTED}: {node.started}"
     if place in proxy.extra:

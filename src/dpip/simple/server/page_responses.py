@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
     from dpip.simple.repository import PageSource, StoredPage
     from dpip.simple.server.asgi import Scope, Send
+    from dpip.simple.server.lock_writers import StoredMetadata
 
     View = Callable[[Scope, StoredPage], Awaitable[StoredPage]]
 
@@ -51,7 +52,15 @@ class PageResponses:
     `view` returns the page that the client of a request gets.
     """
 
-    def __init__(self, pages: PageSource, *, max_age: int, view: View | None = None) -> None:
+    def __init__(
+        self,
+        pages: PageSource,
+        stored_metadata: StoredMetadata,
+        *,
+        max_age: int,
+        view: View | None = None,
+    ) -> None:
+        self._stored_metadata = stored_metadata
         self._pages = pages
         self._view = view
         self._fresh = (b"cache-control", b"max-age=%d" % max_age)
@@ -73,7 +82,7 @@ class PageResponses:
 
     async def _send_page(self, scope: Scope, send: Send, page: StoredPage) -> None:
         if page.complete is not None and locks_all_files(scope):
-            page = await asyncio.to_thread(with_all_files, page)
+            page = await asyncio.to_thread(with_all_files, page, self._stored_metadata)
         if self._view is not None:
             page = await self._view(scope, page)
         form, gzipped, known = _request_options(scope)

@@ -53,7 +53,7 @@ class SimpleApplication:
         self._stored_metadata = stored_metadata
         self._source = pages
         self._offline = offline
-        self._pages = PageResponses(pages, max_age=PAGE_MAX_AGE)
+        self._pages = PageResponses(pages, stored_metadata, max_age=PAGE_MAX_AGE)
         self._files = FileResponses(files)
 
     async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:

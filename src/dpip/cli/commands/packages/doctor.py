@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
-from dpip.errors import NotRunning
+from dpip.errors import NotRunning, PortTaken
 
 if TYPE_CHECKING:
     import argparse
@@ -52,6 +52,8 @@ def run(args: argparse.Namespace) -> int:
         upstream=upstream, uv_files=[str(path) for path, each in uv.items() if names_index(each)],
     )  # fmt: skip
     tools = list(plain_tools(Path.cwd(), os.environ, used))
+    if record.port:
+        tools = _unless_port_taken(tools, dataclasses.replace(config, port=record.port))
     missing = count_missing(Path(), config.home)
     set_up = {"pip", "uv"} if record.node else set()
     failed = any(finding.bypasses for finding in findings) or any(
@@ -77,6 +79,21 @@ def run(args: argparse.Namespace) -> int:
     lines += [*_plain(tools), *_through_dpip(findings), *_offline(missing)]
     sys.stdout.writelines(f"{line}\n" for line in lines)
     return int(failed)
+
+
+def _unless_port_taken(tools: list[PlainTool], config: settings.Settings) -> list[PlainTool]:
+    """Return the tools, none of which reaches the node if another process has its port."""
+    from dpip.cli.commands.packages.setup import require_port
+
+    try:
+        require_port(config)
+    except PortTaken as error:
+        reason = f"{error.message}: {error.hint}"
+        return [
+            dataclasses.replace(tool, uses_node=False, reason=reason) if tool.uses_node else tool
+            for tool in tools
+        ]
+    return tools
 
 
 def _plain(tools: Iterable[PlainTool]) -> Iterator[str]:

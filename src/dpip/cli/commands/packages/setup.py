@@ -88,7 +88,7 @@ def _set_up(args: argparse.Namespace, config: Settings, record: SetupRecord) -> 
         # The port of the home counts here, not that of the environment.
         own = _own_settings(config, args.port)
         config = replace(config, **own)
-        _require_port(config)
+        require_port(config)
         node = _url(config, scope)
     planned = list(setup.changes(scope, Path.cwd(), os.environ, node))
     files = {each.path: each for each in planned if each.path}
@@ -171,7 +171,7 @@ def _url(config: Settings, scope: str) -> str:
     return url if scope == "global" else readable_url(config, url)
 
 
-def _require_port(config: Settings) -> None:
+def require_port(config: Settings) -> None:
     """Raise PortTaken if another process than the home's node listens on its port."""
     from dpip.node.control import SETUP_HINT
 
