@@ -13,6 +13,7 @@ from tests.mirror.fakes import busy_writer
 from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, FileRecord, PageRecord, to_records
 from dpip.mirror.catalog.tombstones import Reason
 from dpip.mirror.catalog.writer import NotStorable
+from dpip.mirror.sync.queue import SyncQueue
 from dpip.simple.model import File, Project
 from dpip.simple.render import render
 
@@ -141,6 +142,12 @@ def test_the_journal_does_not_bring_back_an_old_page(installing: Catalog, is_del
         installing.put_page(PageRecord("a", 2.0), render(Project("a")), []).result(60)
     with closing(Catalog(installing.path)) as other:
         assert (other.confirmed_at("a"), other.files("a")) == (2.0, [])
+
+
+def test_statistics_leave_pages_in_the_queue(installing: Catalog) -> None:
+    SyncQueue(installing).set_statistics("traffic", "1").result(60)
+    assert SyncQueue(installing).get_mark("traffic") == "1"
+    assert installing.read("SELECT 1 FROM files") == []
 
 
 def test_a_damaged_journal_entry_is_dropped(installing: Catalog) -> None:

@@ -67,7 +67,7 @@ class SavedTotals:
         """Write the totals to the catalog if they have changed."""
         for mark, text in self._encoded().items():
             if text != self._saved[mark]:
-                self._worklist.set_mark(mark, text)
+                self._worklist.set_statistics(mark, text)
                 self._saved[mark] = text
 
 

@@ -117,11 +117,15 @@ class SyncQueue:
         """Store a value."""
         return self._execute("REPLACE INTO marks VALUES (?,?)", key, value)
 
-    def _execute(self, statement: str, *values: object) -> Future[None]:
+    def set_statistics(self, key: str, value: str) -> Future[None]:
+        """Store a value like `set_mark`, without making the catalog write its queued pages."""
+        return self._execute("REPLACE INTO marks VALUES (?,?)", key, value, first=True)
+
+    def _execute(self, statement: str, *values: object, first: bool = False) -> Future[None]:
         def write(connection: sqlite3.Connection) -> None:
             connection.execute(statement, values)
 
-        return self._catalog.write(write)
+        return self._catalog.write(write, first=first)
 
     def _read(self, condition: str, *values: object) -> list[FollowedProject]:
         rows = self._catalog.read(f"SELECT {_ROW} FROM followed {condition}", *values)
