@@ -75,8 +75,11 @@ unit: $(STAMP)
 	cd koinode && ../$(BIN)/python -m pytest -n auto -q
 
 # Tests that start processes or take long. The soak test and large networks run alone.
+# They often wait, so there is one worker more than there are cores.
+WORKERS = $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
 test-slow: $(STAMP)
-	$(BIN)/python -m pytest -n auto -q -m "(process or slow) and not (alone or outside)"
+	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal -q \
+		-m "(process or slow) and not (alone or outside)"
 	$(BIN)/python -m pytest -q -m alone
 	cd koinode && ../$(BIN)/python -m pytest -n auto -q -m slow
 
