@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 
 JUPYTER = "jupyterlab\nscikit-learn\npandas"
 """The case `jupyter`, which needs no clone."""
-INSTALLED = ("ansible-lint", "bakerydemo", "fastapi-template", "mitmproxy", "poetry")
-"""Projects that are also installed. Many of the others need compilers, or gigabytes."""
+INSTALLED = ("ansible-lint", "fastapi-template", "poetry")
+"""Projects that are also installed. Many others need compilers, gigabytes or a newer Python."""
 PAGES = ("django", "boto3", "grpcio")
 DPIP = str(Path(sys.executable).parent / "dpip")
 UV = str(PEERS / "uv" / "bin" / "uv")
