@@ -9,7 +9,7 @@ from dpip.errors import UsageError
 
 
 def test_a_flag_wins_over_the_environment_and_that_over_the_file(tmp_path: Path) -> None:
-    (tmp_path / settings.CONFIG_NAME).write_text("port = 1\nname = 'file'\nhost = '127.0.0.2'\n")
+    (tmp_path / "config.toml").write_text("port = 1\nname = 'file'\nhost = '127.0.0.2'\n")
     environ = {"DPIP_HOME": str(tmp_path), "DPIP_PORT": "2", "DPIP_NAME": "environment"}
     loaded = settings.load({"port": 3, "offline": None}, environ)
     assert (loaded.port, loaded.name, loaded.host) == (3, "environment", "127.0.0.2")
@@ -25,7 +25,7 @@ def test_booleans_are_words(text: str, value: bool, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("line", ["port = 'many'", "colour = 'red'", "port = ["])
 def test_a_senseless_file_is_a_usage_error(line: str, tmp_path: Path) -> None:
-    (tmp_path / settings.CONFIG_NAME).write_text(line)
+    (tmp_path / "config.toml").write_text(line)
     with pytest.raises(UsageError):
         settings.load({}, {"DPIP_HOME": str(tmp_path)})
 
@@ -72,7 +72,7 @@ def test_the_index_has_an_http_url(url: str, tmp_path: Path) -> None:
 def test_sizes_may_have_a_unit(tmp_path: Path, text: str, size: int) -> None:
     environ = {"DPIP_HOME": str(tmp_path), "DPIP_STORE_SIZE": text}
     assert settings.load({}, environ).store_size == size
-    (tmp_path / settings.CONFIG_NAME).write_text(f"store_size = '{text}'\n")
+    (tmp_path / "config.toml").write_text(f"store_size = '{text}'\n")
     assert settings.load({}, {"DPIP_HOME": str(tmp_path)}).store_size == size
 
 

@@ -1,4 +1,4 @@
-"""The home directory: creation, permissions, and errors of its file system."""
+"""The home directory: its layout, creation, permissions, and errors of its file system."""
 
 from __future__ import annotations
 
@@ -6,26 +6,107 @@ import contextlib
 import errno
 import os
 import stat
+from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import DiskFull, DpipError, HomeNotWritable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
 OTHERS = 0o077
+
+
+class _Entry:
+    """A path in a home. Read from the class it is relative: `Home.config` is `config.toml`."""
+
+    def __init__(self, name: str) -> None:
+        self._name = Path(name)
+
+    def __get__(self, home: Home | None, _: type[Home]) -> Path:
+        return self._name if home is None else home.root / self._name
+
+
+@dataclass(frozen=True)
+class Home:
+    """The layout of a home: the one place that names its files."""
+
+    root: Path
+
+    config = _Entry("config.toml")
+    mirror_config = _Entry("mirror.toml")
+    owner_key = _Entry("owner.key")
+    setup_record = _Entry("setup.json")
+    """What `dpip setup` has changed."""
+    keys = _Entry("keys")
+    """Private keys of IPNS names."""
+
+    catalog = _Entry("catalog.sqlite3")
+    private = _Entry("private.sqlite3")
+    archives = _Entry("archives")
+    whole_archives = _Entry("archives/whole")
+    partial_downloads = _Entry("archives/arriving")
+    blocks = _Entry("blocks")
+    packs = _Entry("blocks/packs")
+    extra_indexes = _Entry("extra-indexes")
+    reserve = _Entry("reserve")
+    """Space that is released when the disk is full."""
+
+    ipns_records = _Entry("ipns")
+    published_indexes = _Entry("indexes")
+    followed_indexes = _Entry("indexes/followed")
+    kubo_jobs = _Entry("kubo.sqlite3")
+
+    koi = _Entry("koi")
+    """The identity of this node, and what it knows of the network."""
+    koi_database = _Entry("koi/koi.sqlite3")
+    peer_database = _Entry("koi/ledger.sqlite3")
+    fleet = _Entry("fleet")
+
+    guard = _Entry("guard")
+    rulings = _Entry("guard/rulings.sqlite3")
+    download_history = _Entry("guard/history.sqlite3")
+    environments = _Entry("guard/environments")
+
+    resolver_cache = _Entry("resolve")
+    """Used to find the dependencies of what a mirror selects."""
+    verify_journal = _Entry("verify.jsonl")
+    tools = _Entry("tools")
+    """The certificate of the proxy."""
+    lan_hint = _Entry("lan-hint")
+    """Exists once the user has been told of the setting `lan`."""
+
+    log = _Entry("node.log")
+    node_record = _Entry("node.json")
+    node_lock = _Entry("node.lock")
+    mirror_lock = _Entry("mirror.lock")
+    refresh_lock = _Entry("refresh.lock")
+
+    def published_index(self, name: str) -> Path:
+        """Return the database of the index that is published under an IPNS name."""
+        return self.published_indexes / f"{name}.sqlite3"
+
+    def published_names(self) -> list[str]:
+        """Return the IPNS names under which this home publishes an index."""
+        return sorted(path.stem for path in self.published_indexes.glob("k*.sqlite3"))
+
+    def advisories(self, key: str) -> Path:
+        """Return the copy of an OSV feed."""
+        return self.guard / f"osv-{key}.sqlite3"
+
+
 ENTRIES = frozenset(
-    {
-        *("archives", "blocks", "builds", "catalog", "config", "indexes", "ipns", "keys", "koi"),
-        *("kubo", "mirror", "node", "owner", "private", "refresh", "reserve", "resolve"),
-        *("extra-indexes", "setup.json", "tools", "upstream", "verify"),
-        "guard",
-        *("fleet", "lan-hint"),
-        "lost+found",  # a disk of its own
-    }
-)
-"""Names of all files in a home, whole or up to the first dot. Add new ones here."""
+    getattr(Home, name).parts[0].partition(".")[0]
+    for name, value in vars(Home).items()
+    if isinstance(value, _Entry)
+) | {"lost+found"}  # a disk of its own
+"""The names of all files in a home up to the first dot, which covers journals and old logs."""
+
+
+def belongs_to_process(path: Path) -> bool:
+    """Return whether a path, relative to a home, is a lock, or the record or a log of its node."""
+    return path.suffix == ".lock" or path == Home.node_record or str(path).startswith(str(Home.log))
 
 
 def prepare(home: Path) -> None:
@@ -40,7 +121,7 @@ def prepare(home: Path) -> None:
         mode = stat.S_IMODE(home.stat().st_mode)
         if mode & stat.S_ISVTX or not mode & OTHERS:
             return
-        if all({entry.name, entry.name.partition(".")[0]} & ENTRIES for entry in home.iterdir()):
+        if all(entry.name.partition(".")[0] in ENTRIES for entry in home.iterdir()):
             _restrict(home, mode)
     except OSError as error:
         raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None

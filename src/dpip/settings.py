@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import UsageError
+from dpip.home import Home
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -20,12 +21,6 @@ DEFAULT_INDEX_FILE = Path(__file__).with_name("default-index.txt")
 """Written by `make release INDEX=…`: the published index that a new installation follows."""
 THIS_MACHINE = ("127.0.0.0/8", "::1/128")
 ENVIRONMENT_PREFIX = "DPIP_"
-CONFIG_NAME = "config.toml"
-MIRROR_NAME = "mirror.toml"
-"""The configuration of a mirror, see `dpip.mirror.rules.config`."""
-GUARD_NAME = "guard"
-RULINGS_NAME = f"{GUARD_NAME}/rulings.sqlite3"
-"""Blocks and exceptions, see `dpip.guard.store`."""
 SECRETS = frozenset({"fleet_secret", "kubo_authorization"})
 """Settings that hold a password or a token. URLs may contain one too."""
 MIN_SECRET_LENGTH = 32
@@ -154,7 +149,7 @@ def load(
     environ = os.environ if environ is None else environ
     from_environment = _from_environment(environ)
     home = Path(given.get("home") or from_environment.get("home") or default_home()).expanduser()
-    merged: dict[str, Any] = {**from_file(home / CONFIG_NAME), **from_environment, **given}
+    merged: dict[str, Any] = {**from_file(Home(home).config), **from_environment, **given}
     merged["home"] = home
     return Settings(**{key: coerce(key, value) for key, value in merged.items()})
 
@@ -176,7 +171,7 @@ def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
 def origins(home: Path) -> dict[str, str]:
     """Return where the value of each setting comes from: "environment", "file" or "default"."""
     from_environment = _from_environment(os.environ)
-    in_file = from_file(home / CONFIG_NAME)
+    in_file = from_file(Home(home).config)
     return {
         name: "environment"
         if name in from_environment

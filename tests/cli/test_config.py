@@ -55,9 +55,9 @@ def test_a_damaged_file_is_named(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
-    (tmp_path / settings.CONFIG_NAME).write_text("port = = 1")
+    (tmp_path / "config.toml").write_text("port = = 1")
     assert main(["config", "list"]) == 2
-    assert settings.CONFIG_NAME in capsys.readouterr().err
+    assert "config.toml" in capsys.readouterr().err
 
 
 def test_a_list_shows_no_password(capsys: pytest.CaptureFixture[str]) -> None:
@@ -79,7 +79,7 @@ def test_a_linked_file_is_written_where_it_is(
     monkeypatch.setenv("DPIP_HOME", str(tmp_path / "home"))
     (tmp_path / "home").mkdir()
     (tmp_path / "dotfiles.toml").write_text('name = "mine"\n')
-    (tmp_path / "home" / settings.CONFIG_NAME).symlink_to(tmp_path / "dotfiles.toml")
+    (tmp_path / "home" / "config.toml").symlink_to(tmp_path / "dotfiles.toml")
     said(capsys, "set", "port", "4848")
-    assert (tmp_path / "home" / settings.CONFIG_NAME).is_symlink()
+    assert (tmp_path / "home" / "config.toml").is_symlink()
     assert (tmp_path / "dotfiles.toml").read_text() == 'name = "mine"\nport = 4848\n'

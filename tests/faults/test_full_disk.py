@@ -81,7 +81,7 @@ def test_the_reserve_leaves_a_small_disk_its_room(
         disk_reserve.refill(disk)
         disk_reserve.refill(disk)
         assert shutil.disk_usage(disk).free >= size * MEGABYTE // 2
-    assert (disk / disk_reserve.NAME).stat().st_size == disk_reserve.SIZE
+    assert (disk / "reserve").stat().st_size == disk_reserve.SIZE
     fill(disk)
     assert disk_reserve.release(disk)
     assert shutil.disk_usage(disk).free >= disk_reserve.SIZE

@@ -27,7 +27,7 @@ from dpip.mirror.check.differences import Difference
 from dpip.mirror.files.content_store import opened
 from dpip.mirror.pages.private import PrivatePackages
 from dpip.node.mirroring import verification
-from dpip.node.mirroring.verification import NAME, VerifiedBatch, VerifyJournal
+from dpip.node.mirroring.verification import VerifiedBatch, VerifyJournal
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
 
@@ -56,7 +56,10 @@ def killed_after_a_batch(home: Path) -> None:
     command = [sys.executable, "-m", "dpip", "verify", "--home", str(home)]
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, env=dict(os.environ))
     deadline = time.monotonic() + 60
-    while not (home / NAME).exists() or (home / NAME).read_bytes().count(b"\n") < 2:
+    while (
+        not (home / "verify.jsonl").exists()
+        or (home / "verify.jsonl").read_bytes().count(b"\n") < 2
+    ):
         assert time.monotonic() < deadline
         assert process.poll() is None, "it ended before it could be killed"
         time.sleep(0.02)
@@ -79,7 +82,7 @@ def test_a_run_that_was_killed_goes_on_and_forgets_nothing(tmp_path: Path) -> No
         assert index.count("/simple/demo-000") == 0, "what was compared is not compared again"
         kinds = {(one["kind"], one["filename"]) for one in found["differences"]}
         assert ("extra", extra.filename) in kinds
-        assert not (tmp_path / NAME).exists()
+        assert not (tmp_path / "verify.jsonl").exists()
         code, again = verify(tmp_path)
         assert (code, again["resumed"], again["projects"]) == (1, 0, PROJECTS)
 
@@ -106,7 +109,7 @@ def test_a_journal_cut_anywhere_keeps_whole_lines(tmp_path: Path, batches: int, 
     one = Difference("extra", "p", "f", None, "b", None, "line\nbreak")
     for number in range(batches):
         journal.note(VerifiedBatch(last=f"p{number}", projects=2, differences=[one]))
-    path = tmp_path / NAME
+    path = tmp_path / "verify.jsonl"
     path.write_bytes(path.read_bytes()[: -cut or None])
     found = journal.resume()
     journal.note(VerifiedBatch(last="z", projects=1))

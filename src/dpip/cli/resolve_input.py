@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from dpip.errors import UsageError
+from dpip.home import Home
 from dpip.http.urls import without_credentials
 from dpip.resolve.formats import requirements_txt
 from dpip.resolve.names import normalize
@@ -399,9 +400,8 @@ def find_default_index(node: str | None) -> DefaultIndex:
 def _needs_node(loaded: Settings) -> bool:
     """Return whether a home has a cooldown, blocks or the rules of a mirror."""
     from dpip.node.routes import is_guarded
-    from dpip.settings import MIRROR_NAME
 
-    return is_guarded(loaded) or (loaded.home / MIRROR_NAME).is_file()
+    return is_guarded(loaded) or Home(loaded.home).mirror_config.is_file()
 
 
 def own_index(words: CommandInputs, args: argparse.Namespace) -> str:
@@ -434,14 +434,13 @@ def watched_files() -> list[str]:
     They include the write-ahead logs of the databases.
     """
     from dpip import settings
-    from dpip.node.process import RECORD
     from dpip.node.tools import pip_config
 
     home = settings.load().home
     pip_files = pip_config.configuration(None, os.environ)
-    databases = ("catalog.sqlite3", "private.sqlite3", "koi/ledger.sqlite3", settings.RULINGS_NAME)
-    names = [settings.CONFIG_NAME, RECORD, settings.MIRROR_NAME, settings.GUARD_NAME, *databases]
-    names += [f"{name}-wal" for name in databases]
+    databases = (Home.catalog, Home.private, Home.peer_database, Home.rulings)
+    names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, *databases]
+    names += [Path(f"{name}-wal") for name in databases]
     return [*(str(home / name) for name in names), *map(str, pip_files)]
 
 

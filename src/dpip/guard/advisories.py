@@ -11,9 +11,9 @@ import msgspec
 
 from dpip.errors import DpipError
 from dpip.guard.osv import decode_advisory
+from dpip.home import Home
 from dpip.mirror.catalog.read_pool import ReadPool
 from dpip.resolve.fetch.cache_directory import state
-from dpip.settings import GUARD_NAME
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -31,7 +31,7 @@ class NoOsvData(DpipError):
 
 def copy_of(home: Path, feed: str) -> Path:
     """Return the path of the local copy of a feed."""
-    return home / GUARD_NAME / f"osv-{blake2b(feed.encode(), digest_size=8).hexdigest()}.sqlite3"
+    return Home(home).advisories(blake2b(feed.encode(), digest_size=8).hexdigest())
 
 
 class Advisories:

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING
 
 from dpip.guard.policy import Guard
 from dpip.guard.rules import NoticeKind, PackageBlocked, version_of
+from dpip.home import Home
 from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.files.content_store import EXTRA_INDEXES, extra_index_folder
+from dpip.mirror.files.content_store import extra_index_folder
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -71,7 +72,7 @@ class Guards:
         """Yield all guards, the main one first. Other catalogs are opened for that time."""
         with contextlib.ExitStack() as stack:
             found = self.in_use()
-            for path in sorted((self._home / EXTRA_INDEXES).glob("*/catalog.sqlite3")):
+            for path in sorted(Home(self._home).extra_indexes.glob(f"*/{Home.catalog}")):
                 if path.parent not in self._extra:
                     url, catalog = "", stack.enter_context(contextlib.closing(Catalog(path)))
                     with contextlib.suppress(OSError):

@@ -14,7 +14,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
-from dpip.settings import GUARD_NAME
+from dpip.home import Home
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
 
 def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:
     """Record and return the folders that exist. Errors are ignored: the install matters more."""
-    records, found = home / GUARD_NAME / "environments", set()
+    records, found = Home(home).environments, set()
     for folder in folders:
         with contextlib.suppress(OSError, RuntimeError):
             found.add(path := folder.resolve(strict=True))
@@ -64,7 +64,7 @@ def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:
 
 def installations(home: Path, name: str) -> Iterator[tuple[str, str, float]]:
     """Yield folder, version and time of a project in each recorded environment that has it now."""
-    for record in sorted((home / GUARD_NAME / "environments").glob("*")):
+    for record in sorted(Home(home).environments.glob("*")):
         with contextlib.suppress(OSError):
             folder = Path(os.fsdecode(record.read_bytes()))
             for project, version, info in installed(folder):
@@ -110,7 +110,7 @@ def hashes_in_locks(command: Sequence[str]) -> set[str]:
 @contextlib.contextmanager
 def announce_hashes(home: Path, hashes: Iterable[str]) -> Iterator[None]:
     """Make hashes part of `locked_hashes` while the context is open."""
-    path = home / GUARD_NAME / f"locked-{os.getpid()}"
+    path = Home(home).guard / f"locked-{os.getpid()}"
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):
             path.parent.mkdir(exist_ok=True)
@@ -128,7 +128,7 @@ def announce_hashes(home: Path, hashes: Iterable[str]) -> Iterator[None]:
 def locked_hashes(home: Path) -> frozenset[str]:
     """Return the hashes in the lock files of the commands that are running."""
     found: set[str] = set()
-    for path in (home / GUARD_NAME).glob("locked-*"):
+    for path in Home(home).guard.glob("locked-*"):
         with contextlib.suppress(OSError):
             if path.stat().st_mtime < time.time() - LOCK_AGE:
                 path.unlink()

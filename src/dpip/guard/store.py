@@ -15,10 +15,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.guard.rules import Action, Notice, Ruling
-from dpip.home import prepare
+from dpip.home import Home, prepare
 from dpip.ipfs.database import DatabaseFormat
 from dpip.mirror.catalog.database import handle_sqlite_error, open_database
-from dpip.settings import GUARD_NAME, RULINGS_NAME
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -85,7 +84,7 @@ class RulingLog(_Database):
 
     def __init__(self, home: Path, *, repair: bool = False) -> None:
         format_ = DatabaseFormat(1, lambda *_: _RULINGS, ("rulings",))
-        super().__init__(home / RULINGS_NAME, format_, repair=repair, sync="FULL")
+        super().__init__(Home(home).rulings, format_, repair=repair, sync="FULL")
 
     def add(self, ruling: Ruling) -> None:
         """Store a ruling durably. The owner's newest one wins, even if the clock was set back."""
@@ -120,7 +119,7 @@ class GuardHistory(_Database):
 
     def __init__(self, home: Path) -> None:
         format_ = DatabaseFormat(1, lambda *_: _HISTORY, ("requests", "downloads", "alarms"))
-        super().__init__(home / GUARD_NAME / "history.sqlite3", format_, repair=True, sync="NORMAL")
+        super().__init__(Home(home).download_history, format_, repair=True, sync="NORMAL")
 
     def add(self, requests: Mapping[str, int], downloads: Mapping[tuple[str, str], float]) -> None:
         """Add requests by project, and the times of downloads by (file key, client)."""

@@ -8,6 +8,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from dpip.guard.serving import GuardedBlockstore
+from dpip.home import Home
 from dpip.ipfs.names.dnslink import DnsLinks
 from dpip.mirror.files.content_store import rebuild_archive
 from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
@@ -145,8 +146,8 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         settings.peer_networks,
         allowed_keys=lambda name: access.allowed_nodes(name),  # noqa: PLW0108
     )
-    database = PeerDatabase(settings.home / "koi" / "ledger.sqlite3", repair=True)
-    recover_guardians(database, settings.home / "koi")
+    database = PeerDatabase(Home(settings.home).peer_database, repair=True)
+    recover_guardians(database, Home(settings.home).koi)
     private_names = PeerPrivateNames(database)
     peer_pages = PeerPrivatePages(lambda: koi_node.cache, private_names)
     remote_blocks = kubo.remote_blocks if kubo else None

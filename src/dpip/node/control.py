@@ -20,6 +20,7 @@ from dpip.errors import (
     PortTaken,
     UsageError,
 )
+from dpip.home import Home
 from dpip.node.process import RunningNode, read_record, start_time
 
 if TYPE_CHECKING:
@@ -31,8 +32,6 @@ if TYPE_CHECKING:
 _KNOWN: dict[str, type[DpipError]] = {
     kind.slug: kind for kind in (AlreadyRunning, DiskFull, HomeNotWritable, PortTaken, UsageError)
 }
-SETUP_NAME = "setup.json"
-"""The file in a home that lists what `dpip setup` has changed."""
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 START_TIMEOUT = 15.0
 STOP_TIMEOUT = 15.0
@@ -86,7 +85,7 @@ def ensure_running(settings: Settings) -> RunningNode:
 def needs_port(home: Path) -> bool:
     """Return whether `dpip setup` has told pip and uv the port of a home."""
     try:
-        return bool(json.loads((home / SETUP_NAME).read_text("utf-8"))["port"])
+        return bool(json.loads(Home(home).setup_record.read_text("utf-8"))["port"])
     except (OSError, LookupError, TypeError, ValueError):
         return False
 

@@ -11,8 +11,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
+from dpip.home import Home
 from dpip.ipfs.errors import IpfsError
-from dpip.settings import CONFIG_NAME, from_file, load
+from dpip.settings import from_file, load
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -48,7 +49,7 @@ class IndexSetting:
     """Watches the setting `index`, which `dpip index` changes under a running node."""
 
     def __init__(self, home: Path) -> None:
-        self._path = home / CONFIG_NAME
+        self._path = Home(home).config
         self._next_check = 0.0
         self._version: tuple[int, int] | None = None
         self._was_set = False

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from dpip.home import Home
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import InvalidKey
@@ -51,7 +52,7 @@ def opened(settings: Settings) -> Iterator[Content]:
 
 def records(settings: Settings) -> DiskRecords:
     """Return the IPNS records of a home."""
-    return DiskRecords(settings.home / "ipns")
+    return DiskRecords(Home(settings.home).ipns_records)
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,4 +141,4 @@ def _bracketed(host: str) -> str:
 
 def keys(settings: Settings) -> Keystore:
     """Return the keys of a home."""
-    return Keystore(settings.home / "keys")
+    return Keystore(Home(settings.home).keys)

@@ -7,6 +7,7 @@ from ipaddress import ip_network
 from typing import TYPE_CHECKING
 
 from dpip.errors import UsageError
+from dpip.home import Home
 from dpip.ipfs.disk.archive_store import is_sha256
 from dpip.node import ipfs_content
 from dpip.peers.access import NETWORK
@@ -14,7 +15,6 @@ from dpip.peers.commands import contact_url
 from dpip.peers.koi_node import PeerConfig
 from dpip.peers.news.index_heads import IndexHeads
 from dpip.peers.news.trust import BlockedNodes, Trust, key_hash
-from dpip.settings import MIRROR_NAME
 from dpip.simple.routing import DEFAULT_SOURCE
 from koinode import KoiError, KoiNetNode
 from koinode.network.address import endpoint
@@ -50,7 +50,7 @@ def peer_config(
     table = {**routes.names, **{f"{stem}-*": source for stem, source in routes.prefixes.items()}}
     excluded = {f"{name} {source}" for name, source in table.items() if source != NETWORK}
     return PeerConfig(
-        home=settings.home / "koi",
+        home=Home(settings.home).koi,
         name=settings.name,
         trust=Trust.from_settings(
             settings.trusted_nodes,
@@ -62,7 +62,7 @@ def peer_config(
         ),
         heads=heads,
         blocked=blocked,
-        always_publish=bool(settings.first_contact) or (settings.home / MIRROR_NAME).exists(),
+        always_publish=bool(settings.first_contact) or Home(settings.home).mirror_config.exists(),
         url=settings.public_url,
         contacts=settings.first_contact,
         networks=settings.peer_networks,
@@ -104,7 +104,7 @@ def head_names(settings: Settings) -> Iterator[CID]:
     """Yield the IPNS names of the indexes that a home publishes or follows."""
     from dpip.ipfs.names.keys import parse_name
 
-    names = [path.stem for path in (settings.home / "indexes").glob("k*.sqlite3")]
+    names = Home(settings.home).published_names()
     if settings.index:
         from dpip.mirror.published.indexes import ipns_names
 

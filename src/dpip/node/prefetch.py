@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
+from dpip.home import Home
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.credentials import basic
 from dpip.http.errors import HttpFailure
@@ -222,7 +223,7 @@ def _stored_packages(home: Path, extra: Iterable[str]) -> Iterator[StoredPackage
         indexes = {}
         for index, folder in folders.items():
             archives = stack.enter_context(opened(folder))
-            catalog = stack.enter_context(closing(Catalog(folder / "catalog.sqlite3")))
+            catalog = stack.enter_context(closing(Catalog(Home(folder).catalog)))
             indexes[index] = StoredIndex(index, catalog, archives)
         yield StoredPackages(indexes)
 
@@ -529,7 +530,7 @@ def prefetch(
 
 def check(tasks: Sequence[InstallTask], home: Path) -> list[list[str]]:
     """Return for each project what it lacks to be installed offline."""
-    if not (home / "catalog.sqlite3").exists():
+    if not Home(home).catalog.exists():
         return [["nothing is stored yet"] for _ in tasks]
     extra = _extra_indexes(tasks, lambda url: extra_index_folder(home, url).exists())
     with _stored_packages(home, extra) as stored:

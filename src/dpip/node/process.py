@@ -17,13 +17,10 @@ from typing import TYPE_CHECKING
 
 from dpip import __version__
 from dpip.errors import AlreadyRunning, DiskFull, HomeNotWritable
-from dpip.home import prepare
+from dpip.home import Home, prepare
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-
-RECORD = "node.json"
-LOCK = "node.lock"
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +38,7 @@ def home_lock(home: Path) -> Iterator[None]:
     """Lock a home for one node. Raises AlreadyRunning and HomeNotWritable."""
     try:
         prepare(home)
-        release = _lock(home / LOCK)
+        release = _lock(Home(home).node_lock)
     except TimeoutError:
         found = read_record(home)
         where = f" at {found.url} (process {found.pid})" if found else ""
@@ -78,7 +75,7 @@ def _lock(path: Path) -> Callable[[], None]:
 @contextlib.contextmanager
 def node_record(home: Path, url: str) -> Iterator[None]:
     """Write `node.json`, and delete it at the end."""
-    path = home / RECORD
+    path = Home(home).node_record
     record = RunningNode(os.getpid(), start_time(os.getpid()) or "", url)
     temporary = path.with_suffix(".tmp")
     try:
@@ -102,7 +99,7 @@ def read_record(home: Path) -> RunningNode | None:
         places.append(temporary_home(home))
     for place in places:
         try:
-            found = json.loads((place / RECORD).read_text())
+            found = json.loads(Home(place).node_record.read_text())
             # Another version may have more fields.
             record = RunningNode(*(found[field.name] for field in fields(RunningNode)))
         except (LookupError, OSError, TypeError, ValueError):

@@ -12,7 +12,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.settings import MIRROR_NAME, RULINGS_NAME
+from dpip.home import Home
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 
 if TYPE_CHECKING:
@@ -133,8 +133,8 @@ def _inode(path: Path) -> int | None:
 
 def routes_at(home: Path) -> Routes:
     """Return the routes of a home, which may be empty. Raises HomeNotWritable."""
-    path = home / "catalog.sqlite3"
-    if not path.is_file() and not (home / "private.sqlite3").is_file():
+    path = Home(home).catalog
+    if not path.is_file() and not Home(home).private.is_file():
         return Routes()
     from dpip.mirror.catalog.catalog import Catalog
 
@@ -147,12 +147,12 @@ def has_rules(home: Path) -> bool:
 
     Package tools must not bypass the node then. Raises HomeNotWritable.
     """
-    return (home / MIRROR_NAME).is_file() or routes_at(home).sources != {DEFAULT_SOURCE}
+    return Home(home).mirror_config.is_file() or routes_at(home).sources != {DEFAULT_SOURCE}
 
 
 def is_guarded(settings: Settings) -> bool:
     """Return whether a home has a cooldown, OSV feeds or blocks, which only a node applies."""
-    if not (settings.cooldown or settings.osv_feeds or (settings.home / RULINGS_NAME).exists()):
+    if not (settings.cooldown or settings.osv_feeds or Home(settings.home).rulings.exists()):
         return False
     from dpip.guard.policy import GuardPolicy
 
@@ -165,9 +165,9 @@ def routes_of(home: Path, catalog: Catalog) -> Routes:
     from dpip.mirror.pages.private import PrivatePackages
     from dpip.mirror.pages.uploads import add_private_routes
 
-    with closing(PrivatePackages(home / "private.sqlite3")) as private:
+    with closing(PrivatePackages(Home(home).private)) as private:
         table = add_private_routes(catalog.routes(), private.projects())
-    if (path := home / "koi" / "ledger.sqlite3").is_file():
+    if (path := Home(home).peer_database).is_file():
         from dpip.peers.access import PeerPrivateNames, add_peer_routes
         from dpip.peers.state import PeerDatabase
 

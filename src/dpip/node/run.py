@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from dpip.allocator import use_one_heap
+from dpip.home import Home
 from dpip.node import process
-from dpip.node.monitoring.logs import LOG_NAME, logging_to
+from dpip.node.monitoring.logs import logging_to
 from dpip.node.stores import locked_home
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ def run(settings: Settings) -> int:
     Prints one line, `ready URL`, on standard output when it answers. Raises AlreadyRunning,
     PortTaken, HomeNotWritable, DiskFull.
     """
-    log_file = settings.home / LOG_NAME
+    log_file = Home(settings.home).log
     # Other users may have access to the home, but not to what the node writes.
     before = os.umask(0o077)
     try:

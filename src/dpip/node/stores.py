@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import AlreadyRunning, HomeNotWritable
-from dpip.home import disk_errors
+from dpip.home import Home, belongs_to_process, disk_errors
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.store import INDEX
@@ -21,15 +21,10 @@ from dpip.mirror.catalog.totals import totals
 from dpip.mirror.check.rebuild import rebuild_catalog, relist_uploads
 from dpip.mirror.files import disk_reserve
 from dpip.mirror.files.content_store import (
-    ARCHIVES,
-    BLOCKS,
-    EXTRA_INDEXES,
-    PARTIAL,
     ipfs_errors,
     open_archives,
     open_blocks,
 )
-from dpip.mirror.files.disk_reserve import NAME as RESERVE
 from dpip.mirror.pages.private import PrivatePackages
 from dpip.mirror.pages.routes import restore_routes
 from dpip.mirror.pages.sources import PRIVATE
@@ -77,15 +72,17 @@ def open_home(home: Path, archives: ArchiveStore | None = None) -> Stores:
     Raises HomeNotWritable, DiskFull, DatabaseTooNew and StoreDamaged.
     """
     was_full = disk_reserve.release(home)
-    was_empty = not _has_bytes(home / "private.sqlite3")
+    was_empty = not _has_bytes(Home(home).private)
     archives = open_archives(home) if archives is None else archives
-    catalog = Catalog(home / "catalog.sqlite3")
-    private = PrivatePackages(home / "private.sqlite3", repair=True)
+    catalog = Catalog(Home(home).catalog)
+    private = PrivatePackages(Home(home).private, repair=True)
     blocks, remade = open_blocks(home, most=REINDEXED_AT_START)
     contents = Archives(blocks, archives)
     stored = Stores(catalog, private, blocks, contents, ArchiveBlockstore(contents))
     if remade:
-        log.warning("%s could not be read and was rebuilt", home / BLOCKS / INDEX, extra=DAMAGED)
+        log.warning(
+            "%s could not be read and was rebuilt", Home(home).blocks / INDEX, extra=DAMAGED
+        )
     _restore_catalog(home, stored)
     _restore_private(home, stored, was_empty=was_empty)
     restore_routes(catalog, private)
@@ -99,14 +96,14 @@ def _restore_catalog(home: Path, stored: Stores) -> None:
     if catalog.set_aside is not None:
         log.warning(
             "%s was damaged; it is now %s",
-            home / "catalog.sqlite3",
+            Home(home).catalog,
             catalog.set_aside,
             extra=DAMAGED,
         )
     elif any(totals(catalog).values()) or next(iter(archives), None) is None:
         return
     found = rebuild_catalog(catalog, archives, now=time.time())
-    log.warning("%s lacked %d stored archives", home / "catalog.sqlite3", found, extra=DAMAGED)
+    log.warning("%s lacked %d stored archives", Home(home).catalog, found, extra=DAMAGED)
 
 
 def _restore_private(home: Path, stored: Stores, *, was_empty: bool) -> None:
@@ -129,7 +126,7 @@ def _restore_private(home: Path, stored: Stores, *, was_empty: bool) -> None:
         log.warning(
             "%s was lost or damaged: %d uploaded files were restored; create new upload tokens"
             " with `dpip private token add`",
-            home / "private.sqlite3",
+            Home(home).private,
             found,
             extra=DAMAGED,
         )
@@ -158,8 +155,8 @@ def _has_bytes(path: Path) -> bool:
 # and the node uses that as its home. Archives and packs are linked, because they never change. New
 # data is lost when the node stops.
 
-LINKED = (ARCHIVES, f"{BLOCKS}/packs/")
-LEFT_OUT = ("node.", RESERVE, PARTIAL, EXTRA_INDEXES)
+LINKED = (Home.whole_archives, Home.packs)
+LEFT_OUT = (Home.reserve, Home.partial_downloads, Home.extra_indexes)
 
 
 @contextmanager
@@ -197,16 +194,18 @@ def _fill(home: Path, copy: Path) -> None:
         for path in copy.iterdir():
             if path.is_dir():
                 shutil.rmtree(path)
-            elif not path.name.startswith("node."):
+            elif not belongs_to_process(Path(path.name)):
                 path.unlink()
         for folder, _, names in os.walk(home, followlinks=True):
             for name in names:
                 path = Path(folder, name)
-                place = path.relative_to(home).as_posix()
-                if place.startswith(LEFT_OUT) or ".damaged" in name or name.endswith("-shm"):
+                place = path.relative_to(home)
+                if any(map(place.is_relative_to, LEFT_OUT)) or belongs_to_process(place):
+                    continue
+                if ".damaged" in name or name.endswith("-shm"):
                     continue
                 (copy / place).parent.mkdir(parents=True, exist_ok=True)
-                if place.startswith(LINKED):
+                if any(map(place.is_relative_to, LINKED)):
                     (copy / place).symlink_to(path)
                 else:
                     shutil.copy2(path, copy / place)

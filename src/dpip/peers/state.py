@@ -13,6 +13,7 @@ import threading
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
+from dpip.home import Home
 from dpip.ipfs.database import DatabaseFormat, is_damage, rename_damaged
 from dpip.mirror.catalog.database import handle_sqlite_error, open_database
 from dpip.peers.news.rids import project_of
@@ -197,7 +198,7 @@ def recover_guardians(database: PeerDatabase, directory: Path) -> None:
         return
     log.warning(
         "%s was lost or damaged: nodes that were removed may be peers again",
-        directory / "ledger.sqlite3",
+        directory / Home.peer_database.name,
         extra={"fault": "damaged-state"},
     )
     try:

@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
+from dpip.home import Home
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -127,7 +128,7 @@ class KoiState:
 
     @contextmanager
     def _database(self) -> Iterator[sqlite3.Connection]:
-        path = self._directory.resolve() / "koi.sqlite3"
+        path = self._directory.resolve() / Home.koi_database.name
         if not path.is_file():
             raise NoNetworkState(f"no network state in {self._directory}")
         try:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.errors import HomeNotWritable, UsageError
-from dpip.home import prepare
+from dpip.home import Home, prepare
 from dpip.output import OutputFile
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def change(home: Path, name: str, value: str | None) -> None:
         raise UsageError(
             "home cannot be set in its own configuration file", hint="use DPIP_HOME or --home"
         )
-    path = home / settings.CONFIG_NAME
+    path = Home(home).config
     values = settings.from_file(path)
     if value is None:
         values.pop(name, None)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
@@ -139,10 +140,10 @@ def _released(
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.catalog.tombstones import Reason, removed_hashes
 
-    if not (home / "catalog.sqlite3").exists():
+    if not Home(home).catalog.exists():
         return set()
     reasons = {Reason.FILTERED, *([Reason.DELETED, Reason.REPLACED] if deleted else [])}
-    with closing(Catalog(home / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(Home(home).catalog)) as catalog:
         hashes = removed_hashes(catalog, reasons, time.time() - grace) - limit.private
     found = filter(None, map(archives.find, hashes))
     return {(archive.root, PIN) for archive in found}

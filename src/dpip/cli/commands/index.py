@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
-from dpip.home import prepare
+from dpip.home import Home, prepare
 
 if TYPE_CHECKING:
     import argparse
@@ -112,7 +112,7 @@ def _save(config: settings.Settings, followed: list[str]) -> tuple[Any, list[str
 
     # An empty list is written, too: without the setting, a default index would come back.
     change(config.home, "index", ",".join(followed))
-    if tuple(followed) != config.index and (path := config.home / "catalog.sqlite3").exists():
+    if tuple(followed) != config.index and (path := Home(config.home).catalog).exists():
         with closing(Catalog(path)) as catalog:
             catalog.expire_all_pages().result()
     if "DPIP_INDEX" in os.environ:

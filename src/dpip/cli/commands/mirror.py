@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json, size
 from dpip.errors import UsageError
+from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
@@ -255,7 +256,7 @@ def _status(config: Settings, *, as_json: bool) -> int:
     from dpip.node.mirroring import mirror
 
     mirror.read(config.home)
-    catalog = Catalog(config.home / "catalog.sqlite3")
+    catalog = Catalog(Home(config.home).catalog)
     try:
         covered = queue.coverage(catalog)
         failing = queue.failing(catalog, SHOWN)
@@ -307,7 +308,7 @@ def _verify(config: Settings, args: argparse.Namespace) -> int:
         raise UsageError("--sample must be greater than 0 and at most 100")
     depth = Depth.QUICK if args.quick else Depth.SAMPLED if args.sample else Depth.FULL
     progress = Progress("verifying")
-    catalog = Catalog(config.home / "catalog.sqlite3")
+    catalog = Catalog(Home(config.home).catalog)
     try:
         total = totals(catalog)["archives"]
         with opened(config.home) as contents:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.errors import NotRunning
+from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
@@ -67,7 +68,7 @@ def run(args: argparse.Namespace) -> int:
         rid = _order(config, order, args.argument)
         print_result({done: rid}, f"{done} {rid}", as_json=args.json)
         return 0
-    _READING[action](config, KoiState(config.home / "koi"), args)
+    _READING[action](config, KoiState(Home(config.home).koi), args)
     return 0
 
 
@@ -82,7 +83,7 @@ def _order(config: Settings, what: str, argument: str) -> str:
     from dpip.peers.state import PeerDatabase
 
     running(config.home)
-    ledger = PeerDatabase(config.home / "koi" / "ledger.sqlite3")
+    ledger = PeerDatabase(Home(config.home).peer_database)
     try:
         number = ledger.add_command(what, argument)
         deadline = time.monotonic() + TIMEOUT

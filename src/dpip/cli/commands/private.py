@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
-from dpip.home import prepare
+from dpip.home import Home, prepare
 
 if TYPE_CHECKING:
     import argparse
@@ -78,7 +78,7 @@ def run(args: argparse.Namespace) -> int:
 
     home = settings.load().home
     prepare(home)
-    private = PrivatePackages(home / "private.sqlite3")
+    private = PrivatePackages(Home(home).private)
     try:
         if args.action == "token":
             _token(private, args)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
@@ -43,8 +44,8 @@ def run(args: argparse.Namespace) -> int:
 
     home = settings.load().home
     with (
-        closing(Catalog(home / "catalog.sqlite3")) as catalog,
-        closing(PrivatePackages(home / "private.sqlite3")) as private,
+        closing(Catalog(Home(home).catalog)) as catalog,
+        closing(PrivatePackages(Home(home).private)) as private,
     ):
         if args.action == "set":
             set_route(catalog, private, *normalize_route(args.pattern, args.source))

@@ -11,6 +11,7 @@ import sqlite3
 from contextlib import closing, suppress
 from pathlib import Path
 
+from dpip.home import Home
 from dpip.ipfs.database import DatabaseFormat, columns
 from dpip.mirror.catalog import totals
 from dpip.mirror.catalog.database import open_database
@@ -95,7 +96,7 @@ def _upgrade(connection: sqlite3.Connection, version: int) -> str:
     if version == 0:
         ((_, _, file),) = connection.execute("PRAGMA database_list").fetchall()
         made += f"PRAGMA application_id={secrets.randbelow(2**31)};"
-        made += _routes(Path(file).with_name("private.sqlite3"))
+        made += _routes(Path(file).with_name(Home.private.name))
     return made
 
 

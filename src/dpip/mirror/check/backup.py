@@ -18,16 +18,14 @@ from typing import TYPE_CHECKING
 
 from dpip import output
 from dpip.errors import DpipError
-from dpip.home import from_os
+from dpip.home import Home, belongs_to_process, from_os
 from dpip.mirror.catalog.database import from_sqlite
-from dpip.mirror.files.content_store import PARTIAL
-from dpip.mirror.files.disk_reserve import NAME as RESERVE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 DATABASES = (".sqlite", ".sqlite3")
-LEFT_OUT = ("node.", "refresh.", PARTIAL, RESERVE)
+LEFT_OUT = (Home.partial_downloads, Home.reserve)
 TRIES = 5
 
 
@@ -147,4 +145,5 @@ def _snapshot(database: Path, into: Path) -> None:
 
 def _is_excluded(name: str) -> bool:
     database = name.endswith((*DATABASES, "-wal", "-shm", "-journal"))
-    return database or ".damaged" in name or name.startswith(LEFT_OUT) or name.endswith(".lock")
+    left_out = any(map(Path(name).is_relative_to, LEFT_OUT)) or belongs_to_process(Path(name))
+    return database or ".damaged" in name or left_out

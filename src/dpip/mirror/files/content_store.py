@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.errors import DiskFull, DpipError, HomeNotWritable, UsageError
-from dpip.home import disk_errors, prepare
+from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs.disk.archive_store import LocalArchives, RemoteStoreError, SharedArchiveStore
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.store import DiskBlockstore
@@ -47,12 +47,8 @@ if TYPE_CHECKING:
     from dpip.ipfs.disk.archives import Archive
     from dpip.mirror.catalog.catalog import Catalog
 
-BLOCKS = "blocks"
 PARTIAL_AGE = 2 * 86400.0
 """Seconds for which an interrupted download is kept."""
-EXTRA_INDEXES = "extra-indexes"
-ARCHIVES, PARTIAL = "archives/whole/", "archives/arriving/"
-"""Folders of a home with complete and partial files, as far as they are local."""
 PAUSE = 0.02
 """Seconds of rest between steps of compaction in a running node."""
 AT_ONCE = 2
@@ -142,7 +138,7 @@ def open_archives(home: Path) -> ArchiveStore:
     """
     url = settings.load({"home": home}).archive_url
     with disk_errors(home):
-        return _open_bucket(home / "archives", url) if url else LocalArchives(home / "archives")
+        return _open_bucket(Home(home).archives, url) if url else LocalArchives(Home(home).archives)
 
 
 def _open_bucket(root: Path, url: str) -> ArchiveStore:
@@ -164,7 +160,7 @@ def opened(home: Path) -> Iterator[Archives]:
     """Open the store of a home, and close it in the end; errors inside are converted too."""
     prepare(home)
     with ipfs_errors():
-        store = DiskBlockstore(home / BLOCKS)
+        store = DiskBlockstore(Home(home).blocks)
         try:
             yield Archives(store, open_archives(home))
         finally:
@@ -173,14 +169,14 @@ def opened(home: Path) -> Iterator[Archives]:
 
 def extra_index_folder(home: Path, url: str) -> Path:
     """Return the folder with the catalog and the archives of an extra index."""
-    return home / EXTRA_INDEXES / hashlib.sha256(url.encode()).hexdigest()[:32]
+    return Home(home).extra_indexes / hashlib.sha256(url.encode()).hexdigest()[:32]
 
 
 def extra_index_archives(folder: Path) -> ArchiveStore:
     """Open the archives of an extra index. They may be private, so they stay on this machine."""
     with disk_errors(folder):
         folder.parent.mkdir(0o700, exist_ok=True)
-        return LocalArchives(folder / "archives")
+        return LocalArchives(Home(folder).archives)
 
 
 def trim_extra_indexes(home: Path, size: int, before: float, *, dry_run: bool = False) -> list[int]:
@@ -190,7 +186,7 @@ def trim_extra_indexes(home: Path, size: int, before: float, *, dry_run: bool = 
     """
     from dpip.mirror.catalog.catalog import Catalog
 
-    folders = [path.parent for path in (home / EXTRA_INDEXES).glob("*/catalog.sqlite3")]
+    folders = [path.parent for path in Home(home).extra_indexes.glob(f"*/{Home.catalog}")]
     stores = {folder: extra_index_archives(folder) for folder in folders}
     files = [(file, folder) for folder, store in stores.items() for file in store]
     excess, deleted = sum(file.size for file, _ in files) - size, []
@@ -198,7 +194,7 @@ def trim_extra_indexes(home: Path, size: int, before: float, *, dry_run: bool = 
         if excess <= 0 or file.modified > before:
             break
         if not dry_run:
-            with closing(Catalog(folder / "catalog.sqlite3")) as catalog:
+            with closing(Catalog(Home(folder).catalog)) as catalog:
                 catalog.drop_archive(file.sha256).result()
             stores[folder].delete(file.sha256)
         excess -= file.size
@@ -209,8 +205,8 @@ def trim_extra_indexes(home: Path, size: int, before: float, *, dry_run: bool = 
 def delete_partial_downloads(home: Path, now: float) -> int:
     """Delete the interrupted downloads that were not continued in time; return their size."""
     size = 0
-    for folder in (home, *(home / EXTRA_INDEXES).glob("*")):
-        for path in folder.glob("archives/arriving/*.part"):
+    for folder in (home, *Home(home).extra_indexes.glob("*")):
+        for path in Home(folder).partial_downloads.glob("*.part"):
             with suppress(OSError):
                 if (found := path.stat()).st_mtime < now - PARTIAL_AGE:
                     path.unlink()
@@ -226,13 +222,13 @@ def open_blocks(home: Path, most: float = inf) -> tuple[DiskBlockstore, bool]:
     """
     with ipfs_errors():
         try:
-            return DiskBlockstore(home / BLOCKS), False
+            return DiskBlockstore(Home(home).blocks), False
         except Damaged:
-            if sum(pack.stat().st_size for pack in (home / BLOCKS).glob("packs/*.pack")) > most:
+            if sum(pack.stat().st_size for pack in Home(home).packs.glob("*.pack")) > most:
                 raise
         from dpip.ipfs.disk.reindex import reindex
 
-        return reindex(home / BLOCKS, time.time), True
+        return reindex(Home(home).blocks, time.time), True
 
 
 def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
@@ -277,7 +273,7 @@ def limit_of(home: Path, size: int) -> Iterator[Limit]:
     """Yield the size limit of a home."""
     from dpip.mirror.catalog.catalog import Catalog
 
-    path = home / "catalog.sqlite3"
+    path = Home(home).catalog
     with closing(Catalog(path)) if path.exists() else nullcontext() as catalog:
         private = frozenset(_private_hashes(home, catalog))
 
@@ -292,7 +288,7 @@ def _private_hashes(home: Path, catalog: Catalog | None) -> set[str]:
     """Return the hashes of the private files of a home, also if `private.sqlite3` lost them."""
     from dpip.mirror.pages.private import PrivatePackages
 
-    path = home / "private.sqlite3"
+    path = Home(home).private
     if not path.exists() or path.stat().st_size == 0:
         return _uploads(catalog)
     with closing(PrivatePackages(path)) as private:

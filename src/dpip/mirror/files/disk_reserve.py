@@ -12,10 +12,11 @@ import shutil
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from dpip.home import Home
+
 if TYPE_CHECKING:
     from pathlib import Path
 
-NAME = "reserve"
 SIZE = 8 * 2**20
 MIN_FREE = 2 * 2**20
 """Free bytes that a node, or garbage collection, needs to start."""
@@ -29,7 +30,7 @@ def release(home: Path) -> bool:
     try:
         if shutil.disk_usage(home).free >= MIN_FREE:
             return False
-        (home / NAME).unlink(missing_ok=True)
+        Home(home).reserve.unlink(missing_ok=True)
     except OSError:
         return False
     return True
@@ -41,7 +42,7 @@ def refill(home: Path, *, was_full: bool = False) -> None:
     It takes at most a quarter of the free space; after `release`, all but LEFT bytes. The data is
     random, because some file systems store zeros without using space.
     """
-    path = home / NAME
+    path = Home(home).reserve
     with suppress(OSError):
         free = shutil.disk_usage(home).free
         size = path.stat().st_size if path.exists() else 0

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.errors import AlreadyRunning, UsageError
+from dpip.home import Home
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import IpfsError, NotFound
 from dpip.ipfs.names.dnslink import is_domain
@@ -95,7 +96,7 @@ class Subscription:
 
     def folder(self, home: Path) -> Path:
         """Return the folder for what a home has read of the index."""
-        return home / "indexes" / "followed" / self.label
+        return Home(home).followed_indexes / self.label
 
     def __str__(self) -> str:
         names = "=".join(filter(None, (self.domain, self.name)))
@@ -118,9 +119,9 @@ class Publication:
 
 def state_path(home: Path, key: PrivateKey) -> Path:
     """Return the path of the state of a key's index, and create its directory."""
-    folder = home / "indexes"
+    folder = Home(home).published_indexes
     folder.mkdir(parents=True, exist_ok=True)
-    return folder / f"{key.name.encode('k')}.sqlite3"
+    return Home(home).published_index(key.name.encode("k"))
 
 
 def publish_changes(
@@ -194,7 +195,7 @@ def renew_head(
 
     Returns None if the key publishes no index, or points elsewhere by now.
     """
-    state = home / "indexes" / f"{key.name.encode('k')}.sqlite3"
+    state = Home(home).published_index(key.name.encode("k"))
     if not state.is_file():
         return None
     try:

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from dpip.home import Home
 from dpip.node.access.access_control import is_reader_address
 from dpip.simple.server.asgi import header, send_whole
 
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
-KEY_NAME = "owner.key"
 LINK_TIME = 60.0
 """Seconds until a ticket expires."""
 SESSION_TIME = 12 * 3600.0
@@ -48,7 +48,7 @@ class Owner:
     def __init__(self, home: Path, clock: Callable[[], float] = time.time) -> None:
         """Read the home's key, or create one."""
         try:
-            self._key = _read_or_make(home / KEY_NAME)
+            self._key = _read_or_make(Home(home).owner_key)
         except OSError as error:
             # On a full or read-only disk the node works, but other processes do not have this key.
             log.warning("cannot create the owner's key in %s: %s", home, error.strerror or error)

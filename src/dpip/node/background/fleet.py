@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip.errors import PortTaken, UsageError
+from dpip.home import Home
 from dpip.ipfs.disk.archive_store import is_sha256
 from dpip.mirror.files.peer_race import FleetResult
 from dpip.mirror.files.traffic import MissReason
 from dpip.node.access.fleet_access import FleetAddresses
 from dpip.node.http.limits import Limits
 from dpip.node.http.server import serve
-from dpip.settings import CONFIG_NAME, cluster_address, load
+from dpip.settings import cluster_address, load
 from dpip.simple.repository import FileNotFound
 
 if TYPE_CHECKING:
@@ -146,7 +147,7 @@ class Fleet:
 
     def _read_config_time(self) -> int:
         try:
-            return (self._settings.home / CONFIG_NAME).stat().st_mtime_ns
+            return Home(self._settings.home).config.stat().st_mtime_ns
         except OSError:
             return 0
 
@@ -176,7 +177,7 @@ class Fleet:
             members,
             self._access,
             savings=self._savings,
-            folder=settings.home / "fleet",
+            folder=Home(settings.home).fleet,
             max_size=settings.max_file_size,
             secret=settings.fleet_secret,
             leaves=self._leaves,

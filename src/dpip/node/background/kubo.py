@@ -10,6 +10,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.errors import UsageError
+from dpip.home import Home
 from dpip.ipfs import car
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.kubo.blockstore import KuboBlockstore
@@ -48,7 +49,7 @@ def is_chosen(settings: Settings) -> bool:
 def jobs(settings: Settings) -> Iterator[JobQueue]:
     """Open the job queue of a home."""
     with ipfs_errors():
-        opened = JobQueue(settings.home / "kubo.sqlite3")
+        opened = JobQueue(Home(settings.home).kubo_jobs)
     try:
         yield opened
     finally:

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
+from dpip.home import Home
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -97,8 +98,8 @@ def _private_files(home: Path, archives: Archives) -> Iterator[PrivateFiles]:
     from dpip.simple.routing import DEFAULT_SOURCE
 
     with (
-        contextlib.closing(Catalog(home / "catalog.sqlite3")) as catalog,
-        contextlib.closing(PrivatePackages(home / "private.sqlite3")) as private,
+        contextlib.closing(Catalog(Home(home).catalog)) as catalog,
+        contextlib.closing(PrivatePackages(Home(home).private)) as private,
     ):
         routes = routes_of(home, catalog)
         private_files = PrivateFiles(

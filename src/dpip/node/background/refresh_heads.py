@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
-from dpip.home import disk_errors, prepare
+from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import IpfsError, NotFound
 from dpip.ipfs.gateway.client import GatewayBlockstore, GatewayClient
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
-LOCK = "refresh.lock"
 LINK = "dnslink"
 """File with the last known root of an index that is followed by its domain alone."""
 
@@ -80,7 +79,7 @@ def start(settings: Settings) -> bool:
 
     prepare(settings.home)
     try:
-        with FileLock(settings.home / LOCK, timeout=0):
+        with FileLock(Home(settings.home).refresh_lock, timeout=0):
             pass
     except Timeout:
         return False
@@ -140,7 +139,7 @@ def heads(settings: Settings) -> list[dict[str, Any]]:
     """Return a row for each published or followed index."""
     from dpip.mirror.published.merged import SavedListings
 
-    own = sorted(path.stem for path in (settings.home / "indexes").glob("k*.sqlite3"))
+    own = Home(settings.home).published_names()
     rows = [_row(settings, "published", Subscription(name)) for name in own]
     for one in map(Subscription.parse, settings.index):
         refused = {} if one.only else SavedListings(one.folder(settings.home)).refused()
@@ -166,7 +165,7 @@ def main(home: Path) -> int:
     from dpip import settings
 
     try:
-        with FileLock(home / LOCK, timeout=0):
+        with FileLock(Home(home).refresh_lock, timeout=0):
             refresh(settings.load({"home": home}))
     except Timeout:
         return 0

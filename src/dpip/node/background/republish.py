@@ -11,6 +11,7 @@ import sqlite3
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
+from dpip.home import Home
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.names import ipns
 from dpip.mirror.files.content_store import ipfs_errors
@@ -52,7 +53,7 @@ def _renewed(
         return None
     if not ipns.republish_due(kept, now):
         return None
-    if (settings.home / "indexes").is_dir():
+    if Home(settings.home).published_indexes.is_dir():
         from dpip.mirror.published.indexes import renew_head
 
         head = renew_head(settings.home, blocks, key, kept, now)

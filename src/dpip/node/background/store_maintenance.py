@@ -11,7 +11,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.settings import MIRROR_NAME
+from dpip.home import Home
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -89,7 +89,7 @@ class StoreMaintenance:
 def arguments(settings: Settings) -> list[str]:
     """Return the arguments of `maintain_store`: only mirrors split archives by default."""
     sizes = [str(settings.hot_size), str(settings.store_size)]
-    split = settings.deduplicate or (settings.home / MIRROR_NAME).is_file()
+    split = settings.deduplicate or Home(settings.home).mirror_config.is_file()
     return [str(settings.home), *sizes, *([] if split else ["whole"])]
 
 

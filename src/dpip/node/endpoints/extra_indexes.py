@@ -26,6 +26,7 @@ import msgspec
 from dpip.errors import DpipError
 from dpip.guard.rules import PackageBlocked
 from dpip.guard.serving import GuardedFiles, GuardedPages
+from dpip.home import Home
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.files.content_store import extra_index_archives, extra_index_folder
 from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
@@ -83,7 +84,7 @@ class ExtraIndex:
         """Open or create the cache. Raises HomeNotWritable and DiskFull."""
         folder, offline = extra_index_folder(settings.home, url), settings.offline
         archives = extra_index_archives(folder)
-        self.catalog = catalog = Catalog(folder / "catalog.sqlite3")
+        self.catalog = catalog = Catalog(Home(folder).catalog)
         self._client = client = Upstream(
             url, connection, timeout=settings.upstream_timeout, max_page_size=settings.max_page_size
         )

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import UsageError
+from dpip.home import Home
 from dpip.node.routes import routes_at
 from dpip.node.tools.pip_config import upstream_of
 from dpip.resolve.fetch.cache import ResolveCache
@@ -30,8 +31,6 @@ if TYPE_CHECKING:
     from dpip.resolve.search.result import Pin
     from dpip.settings import Settings
 
-FOLDER = "resolve"
-
 
 def closure_finder(settings: Settings) -> FindClosure:
     """Return a function that resolves on the upstream of a home, with a cache in the home.
@@ -43,7 +42,7 @@ def closure_finder(settings: Settings) -> FindClosure:
         roots: Sequence[str], pythons: Sequence[str], platforms: Sequence[str], releases: int
     ) -> ClosureResult:
         upstream = upstream_of(settings)
-        directory = settings.home / FOLDER
+        directory = Home(settings.home).resolver_cache
         directory.mkdir(parents=True, exist_ok=True)
         routes = routes_at(settings.home)
         places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)

@@ -10,9 +10,9 @@ import logging
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
+from dpip.home import Home
 from dpip.mirror.protocols import PageFilter
 from dpip.mirror.rules.filtered_source import has_rules, validators_under_rules
-from dpip.settings import MIRROR_NAME
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -72,7 +72,7 @@ class FilteredUpstream:
     @property
     def has_rules(self) -> bool:
         """Whether the home is a mirror."""
-        return (self._home / MIRROR_NAME).is_file()
+        return Home(self._home).mirror_config.is_file()
 
     def changed(self) -> bool:
         """Return whether the rules have changed since the last call."""

@@ -24,7 +24,7 @@ from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
 
 from dpip.errors import DpipError
-from dpip.home import disk_errors
+from dpip.home import Home, disk_errors
 from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
 from dpip.mirror.files.content_store import ipfs_errors
 from dpip.mirror.pages.freshness import FreshnessPolicy
@@ -103,7 +103,7 @@ def learn_pages(settings: Settings, names: Iterable[str]) -> None:
 async def _learn_pages(settings: Settings, names: Iterable[str]) -> None:
     upstream = ConfiguredUpstream(settings)
     async with contextlib.aclosing(upstream):
-        with closing(Catalog(settings.home / "catalog.sqlite3")) as catalog:
+        with closing(Catalog(Home(settings.home).catalog)) as catalog:
             routes = routes_of(settings.home, catalog)
             source = FilteredUpstream(upstream, settings.home, catalog)
             pages = Pages(
@@ -127,7 +127,7 @@ def archives_of(
 ) -> InstalledArchives:
     """Find the archives of releases, and import those that only pip's cache has."""
     found = InstalledArchives()
-    with closing(Catalog(home / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(Home(home).catalog)) as catalog:
         listed = {release: _listed(catalog, release) for release in wanted}
         missing = [
             file
@@ -148,7 +148,7 @@ def archives_of(
 
 def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
     """Return the roots of the stored archives that a file name or a requirement matches."""
-    with closing(Catalog(home / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(Home(home).catalog)) as catalog:
         if release := release_of(text):
             named = catalog.files_named(release[0], text, listed=False)
             return list(_roots(contents, named, None).values())

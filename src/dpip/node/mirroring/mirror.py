@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
-from dpip.home import prepare
+from dpip.home import Home, prepare
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.files import content_store
 from dpip.mirror.files.content_store import open_archives
@@ -30,7 +30,6 @@ from dpip.node.routes import routes_of
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
 from dpip.peers.downloads.scores import Savings
-from dpip.settings import MIRROR_NAME
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -44,7 +43,6 @@ if TYPE_CHECKING:
     from dpip.peers.downloads.peer_downloads import PeerDownloader
     from dpip.settings import Settings
 
-CATALOG, LOCK = "catalog.sqlite3", "mirror.lock"
 BEFORE = ".toml.before"
 """Suffix of the previous configuration after `dpip mirror init`."""
 CLOSURE = "closure"
@@ -72,7 +70,7 @@ class ConfiguredMirror:
 
 def read(home: Path) -> ConfiguredMirror:
     """Return the configuration of a home. Raises NoMirror, and UsageError naming the key."""
-    path = home / MIRROR_NAME
+    path = Home(home).mirror_config
     try:
         whole = tomllib.loads(path.read_text("utf-8"))
     except FileNotFoundError:
@@ -107,7 +105,7 @@ def write(home: Path, table: dict[str, Any]) -> Path:
     HomeNotWritable.
     """
     parse_config(table, lambda name: _requirements(home / name))
-    path = home / MIRROR_NAME
+    path = Home(home).mirror_config
     lines = "".join(f"{key} = {_toml(value)}\n" for key, value in table.items())
     text = f"[mirror]\n{lines}".encode()
     prepare(home)
@@ -148,7 +146,7 @@ class LiveScope:
     def __init__(self, home: Path, worklist: SyncQueue) -> None:
         self._home = home
         self._worklist = worklist
-        self._files: tuple[Path, ...] = (home / MIRROR_NAME,)
+        self._files: tuple[Path, ...] = (Home(home).mirror_config,)
         self._seen: tuple[object, ...] | None = None
         self._scope: MirrorScope | None = None
 
@@ -157,7 +155,7 @@ class LiveScope:
         seen = self.state()
         if self._scope is None or seen != self._seen:
             configured = read(self._home)
-            self._files = (self._home / MIRROR_NAME, *configured.files)
+            self._files = (Home(self._home).mirror_config, *configured.files)
             self._seen = self.state()
             self._scope = scope_of(configured, self._worklist)
         return self._scope
@@ -181,7 +179,7 @@ def sync_lock(home: Path) -> Iterator[None]:
     """Lock a home for one sync. Raises AlreadyRunning and HomeNotWritable."""
     from filelock import FileLock, Timeout
 
-    lock = FileLock(home / LOCK, timeout=0)
+    lock = FileLock(Home(home).mirror_lock, timeout=0)
     try:
         lock.acquire()
     except Timeout:
@@ -209,7 +207,7 @@ async def opened(
     configured = read(settings.home)
     upstream = ConfiguredUpstream(settings)
     async with contextlib.AsyncExitStack() as until_done:
-        catalog = until_done.enter_context(contextlib.closing(Catalog(settings.home / CATALOG)))
+        catalog = until_done.enter_context(contextlib.closing(Catalog(Home(settings.home).catalog)))
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
         peers = await until_done.enter_async_context(_open_peers(settings, savings or Savings()))
@@ -256,8 +254,8 @@ async def opened(
 @contextlib.asynccontextmanager
 async def _open_peers(settings: Settings, savings: Savings) -> AsyncIterator[PeerDownloader | None]:
     """Yield downloads from the peers that the node of the home knew last, if there are any."""
-    directory = settings.home / "koi"
-    if not (directory / "koi.sqlite3").is_file():
+    directory = Home(settings.home).koi
+    if not Home(settings.home).koi_database.is_file():
         yield None
         return
     from dpip.ipfs.disk.leaves import ArchiveBlockstore
@@ -299,7 +297,7 @@ async def sync(
 def unknown_projects(home: Path) -> list[str]:
     """Return the names in `allow` that upstream did not have at the last sync: often typos."""
     names = sorted(read(home).selection.filters.names.allow)
-    with contextlib.closing(Catalog(home / "catalog.sqlite3")) as catalog:
+    with contextlib.closing(Catalog(Home(home).catalog)) as catalog:
         return [name for name in names if (page := catalog.page_record(name)) and page.absent]
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError, UsageError
+from dpip.home import Home
 from dpip.ipfs.errors import NotFound
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.check.differences import Difference
@@ -42,7 +43,7 @@ def publish(settings: Settings, key: PrivateKey, *, only_changed: bool = False) 
     """Publish the stored packages. With `only_changed`, an unchanged index keeps its head."""
     with (
         opened(settings.home) as archives,
-        contextlib.closing(Catalog(settings.home / "catalog.sqlite3")) as catalog,
+        contextlib.closing(Catalog(Home(settings.home).catalog)) as catalog,
     ):
         done = publish_changes(
             home=settings.home,
@@ -156,7 +157,7 @@ async def compare(
         raise UsageError("an index cannot be compared with upstream offline")
     async with contextlib.AsyncExitStack() as stack:
         index = await _open_newest(settings, Subscription.parse(text), stack)
-        with contextlib.closing(Catalog(settings.home / "catalog.sqlite3")) as catalog:
+        with contextlib.closing(Catalog(Home(settings.home).catalog)) as catalog:
             routes, url = routes_of(settings.home, catalog), saved_index_url(settings, catalog)
         upstream = ConfiguredUpstream(replace(settings, index_url=url))
         stack.push_async_callback(upstream.aclose)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.errors import DpipError, HomeNotWritable, UsageError
+from dpip.home import Home
 from dpip.ipfs.errors import IpfsError
 from dpip.mirror.catalog.catalog import Catalog, to_records
 from dpip.mirror.catalog.totals import totals
@@ -34,7 +35,6 @@ from dpip.node.mirroring import mirror
 from dpip.node.routes import routes_of
 from dpip.node.stores import saved_index_url
 from dpip.node.upstream import ConfiguredUpstream
-from dpip.settings import MIRROR_NAME
 from dpip.simple import provenance
 from dpip.simple.model import Project
 from dpip.simple.names import normalize
@@ -57,9 +57,6 @@ if TYPE_CHECKING:
 #
 # One line of JSON is appended for each batch of projects; an incomplete last line is ignored. The
 # first line has the options of the run; a run with other options starts a new journal.
-
-
-NAME = "verify.jsonl"
 
 
 @dataclass(slots=True)
@@ -92,7 +89,7 @@ class VerifyJournal:
     """The journal of a home for a run with certain options."""
 
     def __init__(self, home: Path, options: str) -> None:
-        self._path = home / NAME
+        self._path = Home(home).verify_journal
         self._options = options
 
     def resume(self) -> VerifiedBatch | None:
@@ -172,7 +169,7 @@ async def verify(
     stored file must have attestations by one of them.
     """
     verifier = attestation_verifier(settings.trusted_root) if with_provenance else None
-    catalog = Catalog(settings.home / "catalog.sqlite3")
+    catalog = Catalog(Home(settings.home).catalog)
     settings = replace(settings, index_url=saved_index_url(settings, catalog))
     upstream = ConfiguredUpstream(settings)
     try:
@@ -233,7 +230,7 @@ def attestation_verifier(trusted_root: str) -> Verifier:
 
 
 def _private(home: Path) -> set[str]:
-    with closing(PrivatePackages(home / "private.sqlite3")) as packages:
+    with closing(PrivatePackages(Home(home).private)) as packages:
         return packages.listed_hashes()
 
 
@@ -263,7 +260,7 @@ class _Work:
         self._pages: PageFetcher = upstream
         self._offline = settings.offline
         self._routes = routes_of(settings.home, catalog)
-        self._whole = (settings.home / MIRROR_NAME).is_file()
+        self._whole = Home(settings.home).mirror_config.is_file()
         self._verifier = verifier
         self._publishers = publishers
         if self._whole:

@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-LOG_NAME = "node.log"
 LEVELS = ("debug", "info", "warning", "error")
 FAULTS = ("damaged-file", "damaged-state", "read-only-home", "wrong-hash")
 """Values of `fault` in the `extra` of a warning, which `/metrics` counts."""

@@ -7,6 +7,7 @@ import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.home import Home
 from dpip.peers.downloads.scores import PeerActivity
 from dpip.peers.news.trust import key_hash
 from dpip.peers.status import KoiState, NoNetworkState
@@ -50,7 +51,7 @@ class PeerPlace(NamedTuple):
 def read_peers(settings: Settings, activity: Mapping[str, PeerActivity]) -> list[PeerView]:
     """Return the nodes of the KOI network and the peers in `activity`, busiest first. Blocks."""
     try:
-        nodes = KoiState(settings.home / "koi").peers()
+        nodes = KoiState(Home(settings.home).koi).peers()
     except NoNetworkState:
         nodes = []
     peers = []

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
 from dpip.errors import DpipError
+from dpip.home import Home
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.sync import queue
 from dpip.node.access.visitors import WITHHELD, may_describe
@@ -21,7 +22,6 @@ from dpip.node.web.network import PeerView, arrange, read_peers
 from dpip.node.web.readme import ReadmeRenderer
 from dpip.node.web.releases import ReleaseReader
 from dpip.node.web.search import SearchIndex
-from dpip.settings import MIRROR_NAME
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 
@@ -163,7 +163,7 @@ class Views:
         return "mirror", await self.run(self._mirror)
 
     def _mirror(self) -> dict[str, Any]:
-        if not (self._site.settings.home / MIRROR_NAME).exists():
+        if not Home(self._site.settings.home).mirror_config.exists():
             return {"coverage": None}
         began = time.monotonic()
         if self._coverage is None or self._coverage[0] < began:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError, PortTaken, UsageError
+from dpip.home import Home
 from dpip.node.tools.safe_path import with_safe_path
 
 if TYPE_CHECKING:
@@ -111,7 +112,7 @@ def mention_lan() -> None:
     with contextlib.suppress(OSError, DpipError):
         loaded = settings.load()
         if not loaded.cluster and settings.origins(loaded.home)["lan"] == "default":
-            (loaded.home / "lan-hint").touch(0o600, exist_ok=False)
+            Home(loaded.home).lan_hint.touch(0o600, exist_ok=False)
             sys.stderr.write(
                 "dpip: to share downloads on your local network, run `dpip config set lan on`\n"
             )
@@ -161,7 +162,7 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
         return
     is_install = tuple(command[1:3]) == ("-m", "pip") and not LOOK_AHEAD.isdisjoint(command)
     node = NodeAccess(url, Owner(loaded.home).token(), time.time() if is_install else None)
-    directory = loaded.home.absolute() / "tools"
+    directory = Home(loaded.home.absolute()).tools
     aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
     known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
     has_own_tls = any(word.startswith(_OWN_TLS) for word in (*os.environ, *command))

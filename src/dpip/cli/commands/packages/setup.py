@@ -22,7 +22,7 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
 from dpip.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
-from dpip.home import prepare
+from dpip.home import Home, prepare
 from dpip.http.urls import without_credentials
 
 if TYPE_CHECKING:
@@ -140,7 +140,7 @@ def _own_settings(config: Settings, port: int | None) -> dict[str, Any]:
     """Return the settings that the home needs: a port of its own, and the URL of its upstream."""
     from dpip.node.tools.setup import index_without_node
 
-    found = settings.from_file(config.home / settings.CONFIG_NAME)
+    found = settings.from_file(Home(config.home).config)
     return {
         "port": port or found.get("port") or _free_port(config.home),
         "index_url": found.get("index_url") or config.index_url or index_without_node(os.environ),
@@ -227,13 +227,11 @@ class SetupRecord:
     @classmethod
     def of(cls, home: Path) -> SetupRecord:
         """Read the record of a home."""
-        from dpip.node.control import SETUP_NAME
-
         try:
-            found = json.loads((home / SETUP_NAME).read_text("utf-8"))
-            return cls(**found, path=home / SETUP_NAME)
+            found = json.loads(Home(home).setup_record.read_text("utf-8"))
+            return cls(**found, path=Home(home).setup_record)
         except (OSError, TypeError, ValueError):
-            return cls(path=home / SETUP_NAME)
+            return cls(path=Home(home).setup_record)
 
     @contextlib.contextmanager
     def saved(self) -> Iterator[None]:
@@ -250,7 +248,7 @@ class SetupRecord:
 
 
 def _change_settings(home: Path, own: dict[str, Any], record: SetupRecord) -> None:
-    found = settings.from_file(home / settings.CONFIG_NAME)
+    found = settings.from_file(Home(home).config)
     for name, value in own.items():
         if found.get(name) != value:
             before = record.settings.get(name, [found.get(name)])[0]
@@ -294,7 +292,7 @@ def _undo(home: Path, record: SetupRecord, names: list[str]) -> None:
         for folder in reversed(record.created):
             with contextlib.suppress(OSError):
                 Path(folder).rmdir()
-        found = settings.from_file(home / settings.CONFIG_NAME)
+        found = settings.from_file(Home(home).config)
         for name, (before, value) in record.settings.items():
             if found.get(name) == value:
                 change(home, name, None if before is None else str(before))
