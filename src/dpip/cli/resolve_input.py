@@ -173,9 +173,10 @@ def is_project(path: str) -> bool:
 
 def _project(path: str, args: argparse.Namespace) -> tuple[UserRequirement, ...]:
     """Return the dependencies of a project. If only a build can tell them, it will be built."""
-    from dpip.resolve.formats import pyproject
+    from dpip.resolve.formats import pyproject, sources
 
     text = _text(path, args)
+    sources.refuse_in(Path(path).parent)
     if PurePath(path).name == pyproject.PROJECT_FILE:
         with suppress(pyproject.DynamicProject):
             found = pyproject.project(text, path)
@@ -212,13 +213,15 @@ def _add_projects(args: argparse.Namespace, inputs: Inputs) -> None:
     """Add the requirements of dependency groups and scripts."""
     if not args.group and not args.requirements_from_script:
         return
-    from dpip.resolve.formats import pyproject
+    from dpip.resolve.formats import pyproject, sources
 
     for words in args.group:
         path, name = pyproject.split_group(words)
+        sources.refuse_in(Path(path).parent)
         inputs.requirements += pyproject.group(_text(path, args), name, path)
     for path in args.requirements_from_script:
         script = pyproject.script(_text(path, args), path)
+        sources.refuse({"tool": script.tool}, path)
         _check_python(args, path, script.requires_python)
         inputs.requirements += script.requirements
 

@@ -55,6 +55,8 @@ class Script(msgspec.Struct, frozen=True):
 
     requirements: tuple[UserRequirement, ...]
     requires_python: str = ""
+    tool: Any = None
+    """The table `[tool]`."""
 
 
 class ProjectRequirements(msgspec.Struct, frozen=True):
@@ -99,9 +101,8 @@ def script(text: str, path: str) -> Script:
     listed, python = found.get("dependencies", []), found.get("requires-python", "")
     if not isinstance(python, str) or not isinstance(listed, list):
         raise BadScript(f"{path}: dependencies must be a list, requires-python a string")
-    return Script(
-        tuple(_given(line, f"{path}, its metadata", BadScript) for line in listed), python
-    )
+    given = tuple(_given(line, f"{path}, its metadata", BadScript) for line in listed)
+    return Script(given, python, found.get("tool"))
 
 
 class _ProjectTable(msgspec.Struct, rename="kebab"):

@@ -18,6 +18,7 @@ from dpip.http.errors import BadAnswer, HttpFailure
 from dpip.http.urls import without_credentials
 from dpip.resolve.errors import BadMetadata, BuildFailed, HashMismatch, NotOffline
 from dpip.resolve.fetch.find_links import local_path
+from dpip.resolve.formats.sources import refuse_in
 from dpip.resolve.metadata import core_metadata, records
 from dpip.resolve.search.facts import CandidateFile, Dependencies, DirectReference, UnavailableFact
 
@@ -118,6 +119,7 @@ class DirectUrlReader:
 
     def _from_directory(self, url: str, path: Path) -> DirectReference:
         tree = path / fragment(url).get("subdirectory", "")
+        refuse_in(tree)
         found = self._of_tree(tree, str(path))
         bare = url if url.startswith("file:") else path.as_uri()
         return DirectReference(url, CandidateFile(path.name, bare, "sdist"), found)
@@ -130,6 +132,7 @@ class DirectUrlReader:
         """Read one revision. The URL of the result names its commit."""
         with tempfile.TemporaryDirectory(prefix="dpip-git-") as directory:
             tree, commit = self._checked_out(url, Path(directory) / "tree")
+            refuse_in(tree)
             found = self._of_tree(tree, without_credentials(url))
         kept = [f"{k}={v}" for k, v in fragment(url).items() if k == "subdirectory"]
         repository = without_credentials(split_revision(url)[0])
