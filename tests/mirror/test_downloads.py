@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from tests.mirror.conftest import Mirror
-from tests.mirror.fakes import BASE
+from tests.mirror.fakes import BASE, FakeIndex
 
 from dpip.errors import DiskFull
 from dpip.home import from_os
@@ -382,3 +382,16 @@ def test_error_for_a_lost_file_without_upstream(mirror: Mirror) -> None:
             await files.open(SHA256, NAME)
 
     asyncio.run(story())
+
+
+def test_a_download_can_have_its_own_origin(mirror: Mirror) -> None:
+    async def story() -> None:
+        await listed(mirror)
+        origin = FakeIndex()
+        origin.add("thing", NAME, DATA)
+        [record] = mirror.catalog.files("thing")
+        stored = await mirror.downloader.fetch(record, origin=origin).wait_finished()
+        assert (stored.sha256, origin.asked[BASE + NAME]) == (SHA256, 1)
+
+    asyncio.run(story())
+    assert mirror.index.asked[BASE + NAME] == 0

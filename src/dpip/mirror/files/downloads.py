@@ -132,6 +132,8 @@ class Downloader:
         self._peers = peers
         self._fleet = fleet
         self._from_fleet: dict[str, FleetResult] = {}
+        self._origins: dict[str, FileFetcher] = {}
+        self._unshared: set[str] = set()
         self._traffic = traffic or Traffic()
         self._offline = offline
         self._on_stored = on_stored
@@ -168,13 +170,20 @@ class Downloader:
             return body
         return await (self._fleet.metadata(record, download) if self._fleet else download())
 
-    def fetch(self, record: FileRecord) -> PartialDownload:
+    def fetch(
+        self, record: FileRecord, *, origin: FileFetcher | None = None, shareable: bool = True
+    ) -> PartialDownload:
         """Return the download of a file, starting it if none is running.
 
-        It continues if all clients disconnect, so that the next one finds the whole file.
+        It continues if all clients disconnect, so that the next one finds the whole file. `origin`
+        is asked in place of upstream. Unless `shareable`, peers and the bucket are neither asked
+        for the file nor offered it. The call that starts a download decides both.
         """
         download = self._running.get(record.key)
         if download is None:
+            self._origins[record.key] = origin or fetcher_for(self._upstream, record)
+            if not shareable:
+                self._unshared.add(record.key)
             download = self._running[record.key] = PartialDownload(record.key)
             self._none_running.clear()
             self._traffic.start_download(record.key)
@@ -216,7 +225,8 @@ class Downloader:
             download.finish(UpstreamUnavailable(stopped, retry_after=0))
             raise
         finally:
-            del self._running[record.key]
+            del self._running[record.key], self._origins[record.key]
+            self._unshared.discard(record.key)
             if not self._running:
                 self._none_running.set()
             self._from_fleet.pop(record.key, None)
@@ -235,7 +245,8 @@ class Downloader:
         self, record: FileRecord, download: PartialDownload
     ) -> StoredArchive:
         """Use another home's copy in a shared store, or download the file and offer it there."""
-        if self._shared is None or record.sha256 is None or self._is_private(record.project):
+        is_private = record.key in self._unshared or self._is_private(record.project)
+        if self._shared is None or record.sha256 is None or is_private:
             return await self._transfer(record, download)
         found = await asyncio.to_thread(
             self._shared.adopt, record.sha256, record.filename, self._max_size
@@ -314,7 +325,7 @@ class Downloader:
             del self._invalid[next(iter(self._invalid))]
 
     def _start_race(self, record: FileRecord, *, exhaustive: bool) -> PeerRace | None:
-        if self._peers is None or record.sha256 is None:
+        if self._peers is None or record.sha256 is None or record.key in self._unshared:
             return None
         return PeerRace(
             self._peers,
@@ -341,7 +352,8 @@ class Downloader:
             return await self._use_peer_file(download, race)
         if skip_reason is not None:
             part = self._part(record.key)
-            found = await self._fleet.fetch(record, None, part) if self._fleet else FleetResult()
+            fleet = None if record.key in self._unshared else self._fleet
+            found = await fleet.fetch(record, None, part) if fleet else FleetResult()
             if found.path is None:
                 raise skip_reason
             # A copy, because members may be reading the file.
@@ -477,8 +489,8 @@ class Downloader:
     ) -> None:
         """Get the rest of a file from the fleet, or from upstream on behalf of the fleet."""
         part, result = self._part(record.key), FleetResult()
-        if self._fleet is not None and record.key not in self._from_fleet:
-            upstream = fetcher_for(self._upstream, record)
+        if self._fleet is not None and record.key not in {*self._from_fleet, *self._unshared}:
+            upstream = self._origins[record.key]
             fetching = asyncio.create_task(self._fleet.fetch(record, upstream, part))
             try:
                 await self._keep_clients_waiting(record, download, writer, fetching)
@@ -510,7 +522,7 @@ class Downloader:
         await asyncio.wait([fetching], timeout=KEEP_ALIVE_AFTER)
         if fetching.done():
             return
-        upstream = fetcher_for(self._upstream, record)
+        upstream = self._origins[record.key]
         length = min(KEEP_ALIVE_BYTES, 256 + (record.size or self._max_size) // 2**13)
         try:
             async with asyncio.timeout(LONG_CHECK_DELAY):
@@ -537,7 +549,7 @@ class Downloader:
         while True:
             before, started = position, clock()
             try:
-                async with fetcher_for(self._upstream, record).open_file(
+                async with self._origins[record.key].open_file(
                     record.url, offset=position, known=known
                 ) as stream:
                     self.transfers += 1
