@@ -45,7 +45,7 @@ def setting_rows() -> list[str]:
     told = _attribute_docs(settings.Settings)
     defaults = {
         name: "the platform's data directory" if name == "home" else repr(_default(name))
-        for name in settings.field_types()
+        for name in settings.names()
     }
     return [
         _row(f"`{name}`", f"`DPIP_{name.upper()}`", f"`{default}`", told.get(name, ""))

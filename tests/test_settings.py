@@ -40,7 +40,7 @@ def test_the_url_brackets_ipv6() -> None:
      ("page_max_age", "-1"), ("page_max_age", "nan")],
 )  # fmt: skip
 def test_numbers_have_a_range(key: str, value: str, tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match=f"setting {key}: .* is out of range"):
+    with pytest.raises(UsageError, match=f"setting {key}: .* is not a (port|size|number)"):
         settings.load({"home": tmp_path}, {f"DPIP_{key.upper()}": value})
 
 

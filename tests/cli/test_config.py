@@ -16,7 +16,13 @@ def said(capsys: pytest.CaptureFixture[str], *words: str) -> str:
 
 @pytest.mark.parametrize(
     ("name", "value"),
-    [("port", "4848"), ("offline", "true"), ("name", 'quo"ted \\ Ω'), ("page-max-age", "12.5")],
+    [
+        ("port", "4848"),
+        ("offline", "true"),
+        ("name", 'quo"ted \\ Ω'),
+        ("name", "box🐍"),
+        ("page-max-age", "12.5"),
+    ],
 )
 def test_settings_take_effect(capsys: pytest.CaptureFixture[str], name: str, value: str) -> None:
     before = said(capsys, "get", name)
@@ -29,7 +35,7 @@ def test_settings_take_effect(capsys: pytest.CaptureFixture[str], name: str, val
 
 def test_every_setting_is_listed(capsys: pytest.CaptureFixture[str]) -> None:
     listed = json.loads(said(capsys, "list", "--json"))
-    assert listed.keys() == settings.field_types().keys()
+    assert listed.keys() == set(settings.names())
 
 
 def test_several_values_are_a_list(capsys: pytest.CaptureFixture[str]) -> None:
@@ -42,6 +48,7 @@ def test_several_values_are_a_list(capsys: pytest.CaptureFixture[str]) -> None:
 
 @pytest.mark.parametrize(
     "words", [("set", "port", "high"), ("set", "colour", "red"), ("get", "colour"),
+              ("unset", "colour"),
               ("set", "home", "/elsewhere")]
 )  # fmt: skip
 def test_invalid_settings_are_refused(
@@ -49,6 +56,47 @@ def test_invalid_settings_are_refused(
 ) -> None:
     assert main(["config", *words]) == 2
     assert capsys.readouterr().err.startswith("error: ")
+
+
+@pytest.fixture
+def config_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    return tmp_path / settings.CONFIG_NAME
+
+
+def test_comments_and_order_survive(capsys: pytest.CaptureFixture[str], config_file: Path) -> None:
+    config_file.write_text("# Office\nport = 1  # firewall\n\nlan = true\nhost = '::1'\n")
+    said(capsys, "set", "port", "2")
+    said(capsys, "unset", "lan")
+    assert config_file.read_text() == "# Office\nport = 2  # firewall\n\nhost = '::1'\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "message"),
+    [
+        ("engine", "bogus", "'bogus' is not embedded or kubo"),
+        ("log_level", "loud", "'loud' is not debug, info, warning or error"),
+        ("ofline", "on", "did you mean offline?"),
+        ("name", "not Unicode \udcff", "cannot write this value"),
+    ],
+)
+def test_invalid_value_leaves_the_file_unchanged(
+    capsys: pytest.CaptureFixture[str], config_file: Path, name: str, value: str, message: str
+) -> None:
+    config_file.write_text("port = 1\n")
+    assert main(["config", "set", name, value]) == 2
+    assert message in capsys.readouterr().err
+    assert config_file.read_text() == "port = 1\n"
+
+
+@pytest.mark.parametrize("line", ["log_level = 'loud'", "ofline = true", "port = true"])
+def test_invalid_setting_in_the_file_can_be_unset(
+    capsys: pytest.CaptureFixture[str], config_file: Path, line: str
+) -> None:
+    config_file.write_text(line)
+    assert main(["config", "list"]) == 2
+    said(capsys, "unset", line.split(maxsplit=1)[0])
+    said(capsys, "list")
 
 
 def test_a_damaged_file_is_named(

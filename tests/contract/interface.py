@@ -66,7 +66,7 @@ PATHS = [
 def settings_and_defaults() -> dict[str, str]:
     """Return each setting with its default, but for the home, which depends on the machine."""
     made = settings.Settings(home=Path("home"))
-    return {name: repr(getattr(made, name)) for name in settings.field_types() if name != "home"}
+    return {name: repr(getattr(made, name)) for name in settings.names() if name != "home"}
 
 
 def exit_codes() -> dict[str, int]:

@@ -41,7 +41,7 @@ def test_commands_are_known(page: Path) -> None:
 def test_settings_are_known(page: Path) -> None:
     text = page.read_text("utf-8")
     named = set(re.findall(r"dpip config set ([a-z_]+)", text))
-    assert named <= settings.field_types().keys()
+    assert named <= set(settings.names())
 
 
 def test_every_key_of_a_mirror_has_a_row() -> None:

@@ -10,7 +10,6 @@ from tests.faults.upstream import FaultyIndex
 from tests.node.nodes import node
 from tests.simple.fixture_index import wheel
 
-from dpip.errors import UsageError
 from dpip.node.monitoring.logs import logging_to, write_repeats
 
 pytestmark = pytest.mark.process
@@ -73,5 +72,3 @@ def test_the_level_is_a_setting(tmp_path: Path) -> None:
         log.warning("not that bad")
         log.error("bad")
     assert lines(tmp_path / "log") == ["bad"]
-    with pytest.raises(UsageError, match="log_level"), logging_to(tmp_path / "log", "loud"):
-        pass

@@ -144,3 +144,19 @@ def test_a_sync_does_not_ask_for_what_is_private_to_another_node(tmp_path: Path)
         done, _ = sync(tmp_path, index)
         assert done.files == 1
         assert index.count("/simple/thing/") == 0
+
+
+def test_new_configuration_keeps_the_comments_of_the_file(tmp_path: Path) -> None:
+    path = tmp_path / "mirror.toml"
+    path.write_text("# Office\n[mirror]\nallow = ['a']  # for CI\nlatest = 1\n")
+    table = {"allow": ["a"], "metadata": {"summary": ["*🐍*"]}, "sdists": False}
+    mirror.write(tmp_path, table)
+    assert path.read_text("utf-8").startswith("# Office\n[mirror]\nallow = ['a']  # for CI\n")
+    assert mirror.read(tmp_path).table == table
+
+
+@pytest.mark.parametrize("text", ["[mirror", "mirror = 1", "[other]"])
+def test_new_configuration_replaces_an_invalid_file(tmp_path: Path, text: str) -> None:
+    (tmp_path / "mirror.toml").write_text(text)
+    mirror.write(tmp_path, {"latest": 1})
+    assert mirror.read(tmp_path).table == {"latest": 1}

@@ -60,7 +60,7 @@ def test_a_node_answers_with_the_settings_for_kubernetes(tmp_path: Path) -> None
 def test_variables_are_settings(name: str) -> None:
     named = {word.lower() for word in re.findall(r"DPIP_(\w+)", (ROOT / name).read_text())}
     assert named
-    assert named <= settings.field_types().keys()
+    assert named <= set(settings.names())
 
 
 def test_jobs_install_as_the_tested_tutorial_does() -> None:

@@ -92,7 +92,7 @@ def _candidates(words: list[str], current: str, commands: Commands) -> list[str]
             return [*_from_pip(words, current), pip.NO_NODE]
         return _from_pip(words, current) if words == ["cache"] else []
     if words[0] == "config" and words[-1] in {"get", "set", "unset"} and not is_option:
-        return list(settings.field_types())
+        return list(settings.names())
     parser = Parser()
     importlib.import_module(commands[words[0]][0]).add_arguments(parser)
     shared = {"config": ["debug", "edit"], "index": ["versions"]}.get(" ".join(words), [])

@@ -11,7 +11,7 @@ import re
 import sys
 from typing import TYPE_CHECKING, Any
 
-from dpip import settings
+from dpip import settings, toml_files
 from dpip.cli.arguments import add_home, add_json
 from dpip.errors import HomeNotWritable, UsageError
 from dpip.home import prepare
@@ -43,17 +43,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
-    config = settings.load()
     if args.action == "list":
-        return _list(config, as_json=args.json)
+        return _list(settings.load(), as_json=args.json)
     name = args.name.replace("-", "_")
-    if name not in settings.field_types():
-        raise UsageError(f"unknown setting {name!r}", hint="see `dpip config list`")
     if args.action == "get":
-        value = _plain(getattr(config, name))
+        settings.check_name(name)
+        value = _plain(getattr(settings.load(), name))
         sys.stdout.write((json.dumps(value) if args.json else _shown(value)) + "\n")
         return 0
-    change(config.home, name, args.value if args.action == "set" else None)
+    # The settings are not loaded, so that an invalid one can be corrected.
+    change(settings.find_home(), name, args.value if args.action == "set" else None)
     return 0
 
 
@@ -72,22 +71,24 @@ def _list(config: settings.Settings, *, as_json: bool) -> int:
 
 
 def change(home: Path, name: str, value: str | None) -> None:
-    """Set a setting in the file, or remove it if `value` is None."""
+    """Set a setting in the file, or remove it if `value` is None. Comments are kept."""
     if name == "home":
         raise UsageError(
             "home cannot be set in its own configuration file", hint="use DPIP_HOME or --home"
         )
     path = home / settings.CONFIG_NAME
-    values = settings.from_file(path)
-    if value is None:
-        values.pop(name, None)
+    document = toml_files.read(path)
+    if value is not None:
+        document[name] = _plain(settings.coerce(name, value))
+    elif name in document:
+        del document[name]
     else:
-        values[name] = _plain(settings.coerce(name, value))
-    lines = (f"{key} = {json.dumps(values[key])}\n" for key in sorted(values))
+        settings.check_name(name)
+    data = toml_files.encode(document)
     prepare(home)
     try:
         with OutputFile(path, private=True) as file:
-            file.write("".join(lines).encode())
+            file.write(data)
     except OSError as error:
         raise HomeNotWritable(f"cannot write {path}: {error.strerror or error}") from None
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
-from dpip.errors import UsageError
 from dpip.ipfs import car
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.kubo.blockstore import KuboBlockstore
@@ -34,13 +33,10 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 KUBO = "kubo"
-ENGINES = ("embedded", KUBO)
 
 
 def is_chosen(settings: Settings) -> bool:
-    """Return whether the settings name the engine "kubo". Raises UsageError for an unknown one."""
-    if settings.engine not in ENGINES:
-        raise UsageError(f"unknown engine {settings.engine!r}", hint="use embedded or kubo")
+    """Return whether the settings name the engine "kubo"."""
     return settings.engine == KUBO
 
 

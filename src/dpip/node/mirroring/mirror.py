@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import time
 import tomllib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from dpip import toml_files
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
 from dpip.home import prepare
 from dpip.mirror.catalog.catalog import Catalog
@@ -108,8 +108,7 @@ def write(home: Path, table: dict[str, Any]) -> Path:
     """
     parse_config(table, lambda name: _requirements(home / name))
     path = home / MIRROR_NAME
-    lines = "".join(f"{key} = {_toml(value)}\n" for key, value in table.items())
-    text = f"[mirror]\n{lines}".encode()
+    text = _edited(path, table)
     prepare(home)
     try:
         before = path.read_bytes() if path.is_file() else text
@@ -123,11 +122,17 @@ def write(home: Path, table: dict[str, Any]) -> Path:
     return path
 
 
-def _toml(value: object) -> str:
-    """Convert a value to TOML; strings and lists are the same as in JSON."""
-    if isinstance(value, dict):
-        return f"{{ {', '.join(f'{json.dumps(k)} = {_toml(v)}' for k, v in value.items())} }}"
-    return json.dumps(value, ensure_ascii=False)
+def _edited(path: Path, table: dict[str, Any]) -> bytes:
+    """Return the file with this configuration and its old comments; an invalid one is replaced."""
+    try:
+        document = toml_files.read(path)
+    except UsageError:
+        return toml_files.encode({"mirror": table})
+    if document.keys() != {"mirror"} or not isinstance(document["mirror"], dict):
+        document.clear()
+        document["mirror"] = {}
+    toml_files.replace_values(document["mirror"], table)
+    return toml_files.encode(document)
 
 
 def scope_of(configured: ConfiguredMirror, worklist: SyncQueue) -> MirrorScope:

@@ -10,14 +10,11 @@ import re
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from dpip.errors import UsageError
-
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
 LOG_NAME = "node.log"
-LEVELS = ("debug", "info", "warning", "error")
 FAULTS = ("damaged-file", "damaged-state", "read-only-home", "wrong-hash")
 """Values of `fault` in the `extra` of a warning, which `/metrics` counts."""
 _FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
@@ -106,9 +103,7 @@ class _Formatter(logging.Formatter):
 
 @contextlib.contextmanager
 def logging_to(path: Path, level: str) -> Iterator[None]:
-    """Log to a file, or to standard error if it cannot be opened. Raises UsageError."""
-    if level.lower() not in LEVELS:
-        raise UsageError(f"setting log_level: {level!r} is not one of {', '.join(LEVELS)}")
+    """Log to a file, or to standard error if it cannot be opened."""
     handler: logging.Handler
     try:
         handler = NodeLog(path)
