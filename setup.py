@@ -11,6 +11,7 @@ from setuptools import Extension, setup
 
 DEPENDENCIES = [
     "aiohttp>=3.14",
+    "cachetools>=6",
     "cryptography>=45",
     "dnspython>=2.7",
     "docutils>=0.22",
@@ -29,6 +30,7 @@ DEPENDENCIES = [
     "tomlkit>=0.13",
     "truststore>=0.10",
     "uvloop>=0.22; sys_platform != 'win32'",
+    "yarl>=1.17",
     "zlib-ng>=1.0",
     "zeroconf>=0.147",
     "zstandard>=0.25",

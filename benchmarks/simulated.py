@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from dpip.mirror.catalog import schema, totals
+from dpip.mirror.catalog.file_records import key_prefix
+from dpip.mirror.catalog.page_values import encode_value
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.model import File, Project, ProjectEntry
-from dpip.simple.render import add_gzip, render
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -26,14 +27,13 @@ if TYPE_CHECKING:
 FILES = 10
 SERIAL = 1_000_000
 CHUNK = 20_000
-_INDEXES = ("files_by_project", "archives_without_cid", "followed_due")
+_INDEXES = ("archives_without_cid", "followed_due")
 _STAGED = """
-CREATE TABLE staged.files (key, filename, project, url);
+CREATE TABLE staged.listings (prefix, page);
 CREATE TABLE staged.archives (sha256, filename);
 """
 _COPY = """
-INSERT INTO files (key, filename, project, sha256, size, url, sidecar, listed)
-  SELECT key, filename, project, key, 100000, url, 1, 1 FROM staged.files ORDER BY key, filename;
+INSERT INTO listings SELECT prefix, page, 100000 FROM staged.listings ORDER BY prefix;
 INSERT INTO archives
   SELECT sha256, filename, 100000, 'cid', 'upstream', 1 FROM staged.archives ORDER BY sha256;
 """
@@ -93,34 +93,33 @@ def _fill(database: sqlite3.Connection, staged: Path, projects: int) -> None:
     database.execute("ATTACH ? AS staged", (str(staged),))
     database.execute("PRAGMA staged.journal_mode=OFF")
     database.executescript(_STAGED)
-    page = render(project_of(0))
-    add_gzip(page)
     for start in range(0, projects, CHUNK):
         numbers = range(start, min(start + CHUNK, projects))
         database.execute("BEGIN")
-        _put(database, numbers, page.json_gzip)
+        _put(database, numbers)
         database.execute("COMMIT")
     database.executescript(f"BEGIN; {_COPY} COMMIT;")
     database.execute("DETACH staged")
     staged.unlink()
 
 
-def _put(database: sqlite3.Connection, numbers: range, body: bytes) -> None:
+def _put(database: sqlite3.Connection, numbers: range) -> None:
     database.executemany(
-        "INSERT INTO projects VALUES (?,0,1,'\"e\"',NULL,?,'active','upstream')",
+        "INSERT INTO projects (index_url, name, absent, confirmed_at, etag, serial)"
+        " VALUES ('',?,0,1,'\"e\"',?)",
         ((name_of(n), SERIAL) for n in numbers),
     )
     database.executemany(
-        "INSERT INTO pages VALUES (?,?,?,x'',?)",
-        ((name_of(n), f'"{n}"', SERIAL, body) for n in numbers),
+        "INSERT INTO pages VALUES (?,'',?,?,?)",
+        ((n + 1, name_of(n), n, encode_value(project_of(n))) for n in numbers),
     )
     database.executemany(
         "INSERT INTO followed VALUES (?,?,1,1,NULL,0,'')", ((name_of(n), SERIAL) for n in numbers)
     )
     files = [(sha256_of(n, v), filename_of(n, v), n, v) for n in numbers for v in range(FILES)]
     database.executemany(
-        "INSERT INTO staged.files VALUES (?,?,?,?)",
-        ((key, file, name_of(n), f"http://upstream.invalid/{n}/{v}") for key, file, n, v in files),
+        "INSERT INTO staged.listings VALUES (?,?)",
+        ((key_prefix(key), n + 1) for key, _, n, _ in files),
     )
     database.executemany("INSERT INTO staged.archives VALUES (?,?)", (row[:2] for row in files))
 

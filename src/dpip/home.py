@@ -49,7 +49,10 @@ class Home:
     partial_downloads = _Entry("archives/arriving")
     blocks = _Entry("blocks")
     packs = _Entry("blocks/packs")
+    owner_files = _Entry("archives/owner")
+    """Marks of the archives that only the owner may read."""
     extra_indexes = _Entry("extra-indexes")
+    """Only in homes that have not been upgraded."""
     reserve = _Entry("reserve")
     """Space that is released when the disk is full."""
 
@@ -80,6 +83,8 @@ class Home:
     log = _Entry("node.log")
     node_record = _Entry("node.json")
     node_lock = _Entry("node.lock")
+    node_users = _Entry("node.users")
+    """A file for each command that is using the node."""
     mirror_lock = _Entry("mirror.lock")
     refresh_lock = _Entry("refresh.lock")
 
@@ -106,7 +111,8 @@ ENTRIES = frozenset(
 
 def belongs_to_process(path: Path) -> bool:
     """Return whether a path, relative to a home, is a lock, or the record or a log of its node."""
-    return path.suffix == ".lock" or path == Home.node_record or str(path).startswith(str(Home.log))
+    of_node = map(str, (Home.node_record, Home.node_users, Home.log))
+    return path.suffix == ".lock" or str(path).startswith(tuple(of_node))
 
 
 def prepare(home: Path) -> None:

@@ -15,10 +15,10 @@ from tests.ipfs.disk.conftest import path_of
 
 from dpip.cli.main import main
 from dpip.ipfs.disk.archives import Archive
-from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, FileRecord, PageRecord
+from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, PageRecord
 from dpip.mirror.catalog.tombstones import Reason
 from dpip.mirror.files.content_store import opened
-from dpip.simple.repository import StoredPage
+from dpip.simple.model import File, Project
 
 NAME = "demo-1.0-py3-none-any.whl"
 
@@ -84,11 +84,9 @@ def test_gc_enforces_the_size_limit_after_a_dry_run(
     assert answer(capsys, "fsck")["findings"] == []
 
 
-def listed(archive: Archive, name: str) -> tuple[PageRecord, StoredPage, list[FileRecord]]:
-    """Return a project's page with the archive."""
-    file = FileRecord(archive.sha256, NAME, name, "https://x.invalid/" + NAME, archive.sha256)
-    page = StoredPage(name, b"", '"1"')
-    return PageRecord(name, 1.0), page, [file]
+def listed(archive: Archive, project: str) -> tuple[PageRecord, Project]:
+    file = File(NAME, "https://index.invalid/file", {"sha256": archive.sha256})
+    return PageRecord(project, 1.0), Project(project, (file,))
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,6 @@ from dpip.mirror.files.files import Files
 from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
-from dpip.simple.render import render
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -47,7 +46,6 @@ class Mirror:
             upstream=through or self.index,
             source=source,
             catalog=self.catalog,
-            render=render,
             policy=FreshnessPolicy(offline=offline),
             now=self.clock,
             max_wait=max_wait,

@@ -9,7 +9,6 @@ from typing import Any
 
 from tests.mirror.conftest import Mirror
 
-from dpip.mirror.catalog.tombstones import tombstones_of
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.filters import MirrorScope, fingerprint
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
@@ -73,7 +72,7 @@ class Follower:
         return sorted(file.filename for file in self.mirror.catalog.files(project))
 
     def gone(self, project: str) -> dict[str, str]:
-        return {t.filename: t.reason.value for t in tombstones_of(self.mirror.catalog, project)}
+        return {t.filename: t.reason.value for t in self.mirror.catalog.tombstones(project)}
 
     def release(self, project: str, version: str, serial: int | None = None, **more: Any) -> None:
         index = self.mirror.index

@@ -1,40 +1,59 @@
 from __future__ import annotations
 
+import hashlib
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
 from tests.mirror.fakes import busy_writer
 
-from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, FileRecord, PageRecord, to_records
+from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, PageRecord
+from dpip.mirror.catalog.file_records import to_records
 from dpip.mirror.catalog.tombstones import Reason
 from dpip.mirror.catalog.writer import NotStorable
-from dpip.mirror.sync.queue import SyncQueue
 from dpip.simple.model import File, Project
 from dpip.simple.render import render
+from dpip.simple.response import PageResponse
+
+OTHER = "https://b.invalid/simple/"
 
 
-def test_changes_have_increasing_sequence_numbers(tmp_path: Path) -> None:
-    catalog = Catalog(tmp_path / "catalog")
-    page = render(Project("a"))
+def page_of(name: str, *numbers: int) -> Project:
+    files = (
+        File(f"{name}-{n}.tar.gz", f"https://a.invalid/{n}", {"sha256": key(n)}) for n in numbers
+    )
+    return Project(name, tuple(files))
+
+
+def key(number: int) -> str:
+    return hashlib.sha256(b"%d" % number).hexdigest()
+
+
+def put(catalog: Catalog, project: Project, at: float = 1.0) -> None:
+    catalog.put_page(PageRecord(project.name, at), project).result(60)
+
+
+@pytest.fixture
+def catalog(tmp_path: Path) -> Iterator[Catalog]:
+    with closing(Catalog(tmp_path / "catalog")) as opened:
+        yield opened
+
+
+def test_changes_have_increasing_sequence_numbers(catalog: Catalog) -> None:
     for name in ("a", "b", "a"):
-        catalog.put_page(PageRecord(name, 1.0), replace(page, name=name), []).result()
+        put(catalog, Project(name))
     first = catalog.changed_since(0)
     assert [name for _, name in first] == ["b", "a"]
-    listed = FileRecord("0" * 64, "b-1.tar.gz", "b", "elsewhere", "0" * 64)
-    catalog.put_page(PageRecord("b", 2.0), replace(page, name="b"), [listed]).result()
+    put(catalog, page_of("b", 1))
     cursor = catalog.changed_since(first[-1][0])[-1][0]
-    archive = ArchiveRecord("0" * 64, "b-1.tar.gz", 1, None, "upstream", 3.0)
+    archive = ArchiveRecord(key(1), "b-1.tar.gz", 1, None, "upstream", 3.0)
     catalog.put_archive(archive).result()
     catalog.put_page_record(PageRecord("a", 4.0, absent=True)).result()
     catalog.put_page_record(PageRecord("b", 5.0)).result()
     assert [name for _, name in catalog.changed_since(cursor)] == ["b", "a"]
     assert catalog.changed_since(cursor, limit=1)[0][1] == "b"
-    catalog.close()
 
 
 def test_new_catalog_has_a_new_epoch(tmp_path: Path) -> None:
@@ -48,146 +67,88 @@ def test_new_catalog_has_a_new_epoch(tmp_path: Path) -> None:
     other.close()
 
 
-def test_failed_write_does_not_affect_others(tmp_path: Path) -> None:
-    catalog = Catalog(tmp_path / "catalog")
-    page = render(Project("a"))
-    huge = FileRecord("1" * 64, "a-1.tar.gz", "a", "elsewhere", size=2**64 - 1)
-    bad = catalog.put_page(PageRecord("a", 1.0), page, [huge])
-    good = catalog.put_page(PageRecord("b", 1.0), replace(page, name="b"), [])
+def test_page_that_cannot_be_stored_stays_in_memory_and_does_not_affect_others(
+    catalog: Catalog,
+) -> None:
+    with busy_writer(catalog):
+        bad = catalog.put_page(PageRecord("a", 1.0, serial=2**64), page_of("a", 1))
+        good = catalog.put_page(PageRecord("b", 1.0), Project("b"))
+    good.result(10)
     with pytest.raises(NotStorable):
         bad.result(10)
-    good.result(10)
     assert [name for _, name in catalog.changed_since(0)] == ["b"]
-    catalog.close()
+    assert catalog.listings(key(1)) == [("a", "a-1.tar.gz")]
 
 
-def test_a_page_is_visible_while_it_waits_for_the_writer(tmp_path: Path) -> None:
-    catalog = Catalog(tmp_path / "catalog")
-    record, page = PageRecord("a", 1.0, etag="1"), render(Project("a"))
-    file = FileRecord("0" * 64, "a-1.tar.gz", "a", "elsewhere", "0" * 64)
-
-    def assert_visible(state: PageRecord) -> None:
-        assert catalog.page_record("a") == state
-        assert catalog.page("a") == page
-        assert catalog.validator("a") == page.etag
-        assert catalog.files("a") == [file] == [catalog.file(file.key, file.filename)]
-        assert set(catalog.listings(file.key)) == {("a", file.filename)}
-        assert catalog.file_keys("a", "b") == {file.key}
-
-    confirmed = replace(record, confirmed_at=2.0)
-    with busy_writer(catalog):
-        catalog.put_page(record, page, iter([file]))
-        assert_visible(record)
-        last = catalog.put_page_record(confirmed)
-        assert_visible(confirmed)
-    last.result(60)
-    assert_visible(confirmed)
-    gone = replace(record, absent=True)
-    removed = catalog.put_page_record(gone)
-    assert (catalog.page_record("a"), catalog.page("a"), catalog.files("a")) == (gone, None, [])
-    removed.result(60)
-    assert (catalog.page_record("a"), catalog.page("a"), catalog.files("a")) == (gone, None, [])
-    catalog.close()
+def test_large_page_needs_no_row_for_each_file(catalog: Catalog) -> None:
+    project = page_of("a", *range(5000))
+    put(catalog, project)
+    assert catalog.read("SELECT 1 FROM files") == []
+    with closing(Catalog(catalog.path)) as other:
+        assert other.project("a") == project
+        assert other.file(key(7), "a-7.tar.gz") == next(to_records(project, "a-7.tar.gz"))
+        assert [file.filename for file in other.files_with_prefix(key(8)[:16])] == ["a-8.tar.gz"]
+        assert other.validator("a") == render(project).etag
 
 
-def project_with(count: int) -> Project:
-    hashes = ({"sha256": f"{n:064}"} for n in range(count))
-    return Project("a", tuple(File(f"a-{n}.tar.gz", "elsewhere", h) for n, h in enumerate(hashes)))
+def test_page_from_another_process_replaces_the_decoded_one(catalog: Catalog) -> None:
+    put(catalog, page_of("a", 1))
+    before = catalog.validator("a")
+    with closing(Catalog(catalog.path)) as other:
+        put(other, page_of("a", 2))
+    assert catalog.validator("a") != before
+    assert [file.key for file in catalog.files("a")] == [key(2)]
 
 
-def test_one_file_of_a_waiting_page_is_found_without_reading_all(tmp_path: Path) -> None:
-    catalog, project = Catalog(tmp_path / "catalog"), project_with(250)
-    files = list(to_records(project))
-    with busy_writer(catalog), patch(f"{Catalog.__module__}.to_records", wraps=to_records) as read:
-        catalog.put_page(PageRecord("a", 1.0), render(project), project)
-        catalog.put_page_record(PageRecord("a", 2.0))
-        assert catalog.file(files[7].key, "a-7.tar.gz") == files[7]
-        read.assert_called_once_with(project, "a-7.tar.gz")
-    catalog.close()
-    with closing(Catalog(tmp_path / "catalog")) as again:
-        assert again.files("a") == files
+def test_file_stays_known_when_its_page_drops_it(catalog: Catalog) -> None:
+    put(catalog, page_of("a", 1, 2))
+    put(catalog, page_of("a", 2), at=2.0)
+    assert catalog.files_named("a", "a-1.tar.gz", listed=True) == []
+    assert catalog.file(key(1), "a-1.tar.gz") == next(to_records(page_of("a", 1)))
+    assert catalog.removed_hashes([Reason.DELETED], before=3.0) == {key(1)}
+    put(catalog.for_index(OTHER), page_of("a", 1))
+    assert catalog.removed_hashes([Reason.DELETED], before=3.0) == set()
 
 
-LARGE = project_with(5000)
-ARCHIVE = ArchiveRecord(f"{7:064}", "a-7.tar.gz", 1, None, "upstream", 1.0)
+def test_indexes_share_archives_but_no_pages_or_metadata(catalog: Catalog) -> None:
+    other = catalog.for_index(OTHER)
+    put(other, page_of("a", 1))
+    other.put_metadata(key(1), b"Name: forged").result(60)
+    other.put_archive(ArchiveRecord(key(1), "a-1.tar.gz", 1, None, "upstream", 1.0)).result(60)
+    assert (catalog.page("a"), catalog.listings(key(1)), catalog.metadata(key(1))) == (
+        None,
+        [],
+        None,
+    )
+    assert catalog.changed_since(0) == []
+    assert catalog.indexes() == catalog.indexes("a") == [OTHER]
+    assert catalog.stored_keys([key(1)]) == {key(1)}
 
 
-@pytest.fixture
-def installing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Catalog]:
-    """A catalog with an archive whose large page is still queued."""
-    monkeypatch.setattr("dpip.mirror.catalog.catalog.LONG_DELAY", 600)
-    monkeypatch.setattr("dpip.mirror.catalog.writer.MAX_DELAY", 600)
-    with closing(Catalog(tmp_path / "catalog")) as catalog:
-        reasons = {"a-3.tar.gz": (Reason.YANKED, "broken")}
-        catalog.put_page(PageRecord("a", 1.0, etag="1"), render(LARGE), LARGE, reasons, delay=1)
-        catalog.put_archive(ARCHIVE).result(60)
-        assert catalog.read("SELECT 1 FROM files") == []
-        yield catalog
-
-
-def test_the_page_of_a_stored_archive_is_on_disk_for_the_next_process(installing: Catalog) -> None:
-    with closing(Catalog(installing.path)) as other:
-        assert other.page_record("a") == PageRecord("a", 1.0, etag="1")
-        assert other.validator("a") == render(LARGE).etag
-        assert other.files("a") == list(to_records(LARGE))
-        assert other.read("SELECT filename, reason FROM tombstones") == [("a-3.tar.gz", "yanked")]
-        assert other.read("SELECT name FROM journal") == []
-
-
-@pytest.mark.parametrize("is_deleted", [False, True])
-def test_the_journal_does_not_bring_back_an_old_page(installing: Catalog, is_deleted: bool) -> None:
-    if is_deleted:
-        installing.put_page_record(PageRecord("a", 2.0, absent=True)).result(60)
-    else:
-        installing.put_page(PageRecord("a", 2.0), render(Project("a")), []).result(60)
-    with closing(Catalog(installing.path)) as other:
-        assert (other.confirmed_at("a"), other.files("a")) == (2.0, [])
-
-
-def test_statistics_leave_pages_in_the_queue(installing: Catalog) -> None:
-    SyncQueue(installing).set_statistics("traffic", "1").result(60)
-    assert SyncQueue(installing).get_mark("traffic") == "1"
-    assert installing.read("SELECT 1 FROM files") == []
-
-
-def test_a_damaged_journal_entry_is_dropped(installing: Catalog) -> None:
-    with closing(sqlite3.connect(installing.path)) as database, database:
-        database.execute("UPDATE journal SET entry=substr(entry, 1, 100)")
-    with closing(Catalog(installing.path)) as other:
-        assert (other.page("a"), other.read("SELECT name FROM journal")) == (None, [])
-
-
-def test_a_page_does_not_overtake_an_older_one_through_the_journal(installing: Catalog) -> None:
-    newer = project_with(5001)
-    installing.put_page(PageRecord("a", 2.0), render(newer), newer, delay=1)
-    installing.put_archive(ARCHIVE).result(60)
-    assert installing.read("SELECT confirmed_at FROM projects") == [(2.0,)]
-
-
-def test_a_journal_entry_that_cannot_be_stored_is_dropped(installing: Catalog) -> None:
-    project = Project("b", (File("b-1.tar.gz", "elsewhere", size=2**63),))
-    installing.put_page(PageRecord("b", 1.0), render(project), project, delay=1)
-    installing.put_archive(replace(ARCHIVE, filename="b-1.tar.gz")).result(60)
-    with closing(Catalog(installing.path)) as other:
-        assert (other.page("b"), other.read("SELECT name FROM journal")) == (None, [])
-
-
-def test_a_journal_entry_is_written_again_after_a_failed_commit(
-    installing: Catalog, monkeypatch: pytest.MonkeyPatch
+def test_response_is_stored_byte_for_byte_and_gains_the_hash_of_a_download(
+    catalog: Catalog,
 ) -> None:
-    monkeypatch.setattr("dpip.mirror.catalog.writer.LONGEST", 600)
-    project, archive = Project("b"), replace(ARCHIVE, filename="b-1.tar.gz")
-    installing.put_page(PageRecord("b", 1.0), render(project), project, delay=1)
+    body = b"<a href=../../a-1.tar.gz#md5=00 data-unknown>a</a>"
+    response = PageResponse(f"{OTHER}a/", 200, {"content-type": "text/html"}, body)
+    catalog.put_page(PageRecord("a", 1.0), response.decode("a"), None, response).result(60)
+    [file] = catalog.files("a")
+    assert (file.url, file.sha256, file.other_hashes) == (
+        "https://b.invalid/a-1.tar.gz",
+        None,
+        "md5=00",
+    )
+    catalog.put_archive(
+        ArchiveRecord(key(1), file.filename, 9, None, "upstream", 1.0), file
+    ).result()
+    assert [(each.key, each.size) for each in catalog.files("a")] == [(key(1), 9)]
+    assert catalog.coverage() == (1, 9, 1, 9)
+    assert catalog.response("a") == response
 
-    def fill_disk(connection: sqlite3.Connection) -> None:
-        connection.execute("ROLLBACK")
-        raise sqlite3.OperationalError("database or disk is full")
 
-    def in_one_transaction(_: sqlite3.Connection) -> None:
-        installing.put_archive(archive)
-        installing.write(fill_disk, first=True)
-
-    assert installing.write(in_one_transaction, first=True).exception(60)
-    installing.put_archive(archive).result(60)
-    with closing(Catalog(installing.path)) as other:
-        assert other.page("b") is not None
+def test_damaged_page_is_requested_again(catalog: Catalog) -> None:
+    catalog.put_page(PageRecord("a", 1.0, etag="1"), page_of("a", 1)).result(60)
+    with closing(sqlite3.connect(catalog.path)) as database, database:
+        database.execute("UPDATE pages SET value=substr(value, 1, 40)")
+    with closing(Catalog(catalog.path)) as other:
+        assert other.page("a") is None
+    assert catalog.page_record("a") == PageRecord("a", 0.0)

@@ -25,7 +25,7 @@ from dpip.ipfs.names.keys import PrivateKey
 from dpip.ipfs.names.records import DiskRecords
 from dpip.ipfs.traverse import walk
 from dpip.ipfs.unixfs.directory import Directory
-from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, PageRecord, to_records
+from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, PageRecord
 from dpip.mirror.files.content_store import opened
 from dpip.mirror.published import indexes, publish
 from dpip.mirror.published.indexes import (
@@ -37,7 +37,6 @@ from dpip.mirror.published.indexes import (
 )
 from dpip.mirror.published.publish import ProjectChange, project_changes
 from dpip.simple.model import File, Project
-from dpip.simple.render import render
 
 pytestmark = pytest.mark.process
 
@@ -81,7 +80,7 @@ def _project(catalog: Catalog, archives: LocalArchives, made: Archive) -> Future
     name, size = made.filename.partition("-")[0], len(made.content)
     file = File(made.filename, f"http://x.invalid/{name}", {"sha256": made.sha256}, size=size)
     page = Project(name, (file,))
-    catalog.put_page(PageRecord(name, 1.0), render(page), to_records(page))
+    catalog.put_page(PageRecord(name, 1.0), page)
     record = ArchiveRecord(made.sha256, made.filename, size, None, "upstream", 1.0)
     return catalog.put_archive(record)
 

@@ -13,7 +13,7 @@ from tests.mirror.fakes import BASE, FakeIndex
 
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.pages.store_page import render_and_store
+from dpip.mirror.pages.storing import store_page
 from dpip.mirror.published.merged import (
     MergedFiles,
     MergedPages,
@@ -24,7 +24,6 @@ from dpip.mirror.published.merged import (
 from dpip.mirror.published.subscribed import PublishedIndex
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.model import File, Project
-from dpip.simple.render import render
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 
@@ -134,9 +133,7 @@ def test_outage_does_not_bring_a_refused_file_back(both: BothSides) -> None:
 
 def test_new_head_during_an_outage_deletes_no_file(both: BothSides) -> None:
     before = both.fetch()
-    asyncio.run(
-        render_and_store(both.catalog, render, "demo", before, source=DEFAULT_SOURCE, now=1)
-    )
+    asyncio.run(store_page(both.catalog, "demo", before, source=DEFAULT_SOURCE, now=1))
     both.upstream.down = True
     added = both.index.add("demo", "demo-9.tar.gz", b"new")
     during = both.fetch(before)

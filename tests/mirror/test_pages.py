@@ -3,7 +3,6 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import json
-import sqlite3
 from typing import Any
 
 import pytest
@@ -11,15 +10,14 @@ from msgspec import structs
 from tests.mirror.conftest import Mirror
 from tests.mirror.fakes import busy_writer
 
-from dpip.mirror.catalog.catalog import FileRecord
+from dpip.mirror.catalog.file_records import FileRecord
 from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.filtered_source import FilteredPages
 from dpip.mirror.rules.filters import MirrorScope
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
 from dpip.simple.client.upstream import Fetched, Validators
-from dpip.simple.model import File, Namespace, Project
-from dpip.simple.render import render
+from dpip.simple.model import File, Project
 from dpip.simple.repository import ProjectNotFound, StoredPage, UpstreamUnavailable
 
 DATA = b"some bytes of an sdist"
@@ -94,32 +92,6 @@ def test_unchanged_page_is_not_rendered(mirror: Mirror) -> None:
 
     asyncio.run(story())
     assert mirror.index.asked["thing"] == 3
-
-
-def test_page_of_an_earlier_renderer_is_rendered_again(mirror: Mirror) -> None:
-    mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
-    new = dataclasses.replace(mirror.index.pages["thing"], namespaces=(Namespace("thing", True),))
-    mirror.index.pages["thing"] = new
-
-    def earlier(project: Project) -> StoredPage:
-        return render(dataclasses.replace(project, namespaces=None))
-
-    def downgrade(database: sqlite3.Connection) -> None:
-        database.execute("UPDATE projects SET renderer=0")
-
-    async def story() -> None:
-        before = mirror.pages()
-        before._render = earlier
-        assert b"namespaces" not in (await before.page("thing")).json
-        await asyncio.wrap_future(mirror.catalog.write(downgrade))
-        pages = mirror.pages()
-        mirror.clock.time += 301
-        assert b'"namespaces":[{"name":"thing","owned":true}]' in (await pages.page("thing")).json
-        record = mirror.catalog.page_record("thing")
-        assert record is not None
-        assert record.etag is not None, "the next request is conditional again"
-
-    asyncio.run(story())
 
 
 def test_validator_of_a_fresh_page(mirror: Mirror) -> None:
@@ -246,7 +218,6 @@ def test_project_list_falls_back_to_stored_names(mirror: Mirror) -> None:
     async def story() -> None:
         await asyncio.gather(pages.page("a"), pages.page("b"))
         assert await names() == ["a", "b", "c"]
-        await asyncio.wrap_future(mirror.catalog.flush())
         mirror.index.down = True
         assert await names() == ["a", "b"]
 

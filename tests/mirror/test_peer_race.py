@@ -14,7 +14,7 @@ from tests.mirror.conftest import Mirror
 from tests.mirror.fakes import BASE
 from tests.mirror.test_downloads import DATA, NAME, SHA256, listed, receive
 
-from dpip.mirror.catalog.catalog import FileRecord
+from dpip.mirror.catalog.file_records import FileRecord
 from dpip.mirror.files import hedging
 from dpip.mirror.files.hedging import PeerDownload, PeerProgress
 from dpip.simple.repository import ArrivingFile, FileNotFound, UpstreamUnavailable

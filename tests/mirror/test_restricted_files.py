@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 
 from dpip.ipfs.cid import CID, DAG_PB, RAW
-from dpip.mirror.catalog.catalog import Catalog, FileRecord, PageRecord
+from dpip.mirror.catalog.catalog import Catalog, PageRecord
+from dpip.mirror.catalog.file_records import FileRecord
 from dpip.mirror.files.content_store import opened
+from dpip.mirror.files.owner_files import OwnerFiles
 from dpip.mirror.files.restricted_files import PrivateFiles
-from dpip.simple.model import Project
-from dpip.simple.render import render
+from dpip.simple.model import File, Project
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 
 A, B, C = "a" * 64, "b" * 64, "c" * 64
@@ -28,18 +29,18 @@ def catalog(tmp_path: Path) -> Iterator[Catalog]:
 
 def lists(catalog: Catalog, project: str, *keys: str) -> None:
     """Add a page with these files to the catalog."""
-    files = [
-        FileRecord(key, f"{project}-{n}.tar.gz", project, "u", key) for n, key in enumerate(keys)
-    ]
-    page = render(Project(project))
-    catalog.put_page(PageRecord(project, 1.0), page, files).result()
+    files = (File(f"{project}-{n}.tar.gz", "u", {"sha256": key}) for n, key in enumerate(keys))
+    catalog.put_page(PageRecord(project, 1.0), Project(project, tuple(files))).result()
 
 
 def private_files_by(catalog: Catalog, home: Path, table: dict[str, str]) -> PrivateFiles:
     routes = Routes.from_patterns(table)
     with opened(home) as archives:
         private_files = PrivateFiles(
-            catalog, archives, lambda name: routes.source_of(name) != DEFAULT_SOURCE
+            catalog,
+            archives,
+            lambda name: routes.source_of(name) != DEFAULT_SOURCE,
+            OwnerFiles(home),
         )
     private_files.add_routes(routes)
     return private_files

@@ -11,7 +11,6 @@ from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
 from dpip.mirror.pages.sources import PRIVATE, PageSources, normalize_route
 from dpip.mirror.protocols import PageFetcher
-from dpip.simple.render import render
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import RoutedPages
 
@@ -26,7 +25,6 @@ def sources(mirror: Mirror, other: FakeIndex, table: dict[str, str]) -> PageSour
             upstream=asked[source],
             source=source,
             catalog=mirror.catalog,
-            render=render,
             policy=FreshnessPolicy(),
             now=mirror.clock,
         )

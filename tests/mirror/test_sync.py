@@ -10,7 +10,6 @@ from tests.mirror.follower import Follower
 
 from dpip.errors import DiskFull
 from dpip.mirror.catalog.catalog import PageRecord
-from dpip.mirror.catalog.tombstones import tombstones_of
 from dpip.mirror.sync.queue import coverage, failing, missing
 from dpip.simple.model import Project
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
@@ -107,7 +106,7 @@ def test_quarantine_and_yank(follower: Follower) -> None:
     assert b'"quarantined"' in page.json
     assert b".whl" not in page.json
     assert follower.gone("a") == {"a-1.0-py3-none-any.whl": "quarantined"}
-    [stone] = tombstones_of(follower.mirror.catalog, "b")
+    [stone] = follower.mirror.catalog.tombstones("b")
     assert (stone.reason.value, stone.detail) == ("yanked", "bad")
     assert follower.listed("b")
 

@@ -9,7 +9,7 @@ from msgspec import structs
 from tests.mirror.conftest import Mirror
 from tests.mirror.follower import Follower
 
-from dpip.mirror.catalog.tombstones import Reason, removed_hashes, tombstones_of
+from dpip.mirror.catalog.tombstones import Reason
 from dpip.mirror.sync.queue import coverage
 
 ONE, TWO = "a-1.0-py3-none-any.whl", "a-2.0-py3-none-any.whl"
@@ -49,7 +49,7 @@ def test_quarantine_and_its_end(follower: Follower) -> None:
         follower.sync()
         assert not follower.listed("a")
         assert follower.gone("a") == {ONE: "quarantined", TWO: "quarantined"}
-        assert {t.detail for t in tombstones_of(follower.mirror.catalog, "a")} <= {"malware?", ""}
+        assert {t.detail for t in follower.mirror.catalog.tombstones("a")} <= {"malware?", ""}
         assert coverage(follower.mirror.catalog).complete
     say(follower, status="active", status_reason=None, files=files)
     follower.sync()
@@ -115,12 +115,12 @@ def test_replaced_file_has_a_tombstone(follower: Follower) -> None:
     other = follower.mirror.index.add("a", ONE, b"other bytes" * 99)
     say(follower)
     rounds(follower, 1)
-    [stone] = tombstones_of(follower.mirror.catalog, "a")
+    [stone] = follower.mirror.catalog.tombstones("a")
     assert (stone.filename, stone.reason.value, stone.key) == (ONE, "replaced", one.sha256)
     assert stone.detail == f"sha256 {one.sha256} is now {other.sha256}"
     catalog, archives = follower.mirror.catalog, follower.mirror.archives
     assert {file.key for file in catalog.files("a")} == {other.sha256, two.sha256}
-    assert removed_hashes(catalog, [Reason.REPLACED], follower.mirror.clock() + 1) == {one.sha256}
+    assert catalog.removed_hashes([Reason.REPLACED], follower.mirror.clock() + 1) == {one.sha256}
     for file in (one, other):
         assert file.sha256 is not None
         assert archives.find(file.sha256, ONE) is not None
@@ -142,4 +142,4 @@ def test_tombstone_of_a_replaced_file_is_kept(follower: Follower) -> None:
     say(follower)
     follower.sync()
     assert follower.gone("a") == {ONE: "replaced"}
-    assert tombstones_of(follower.mirror.catalog, "a")[0].key == one.sha256
+    assert follower.mirror.catalog.tombstones("a")[0].key == one.sha256

@@ -9,13 +9,12 @@ import pytest
 from tests.simple.fixture_index import wheel
 
 from dpip.ipfs.disk.archives import Archives as Contents
-from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, FileRecord, PageRecord
+from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, PageRecord
 from dpip.mirror.check import verify
 from dpip.mirror.check.verify import Depth, Verifier
 from dpip.mirror.files.content_store import opened
 from dpip.mirror.sync.queue import SyncQueue
-from dpip.simple.model import Project
-from dpip.simple.render import render
+from dpip.simple.model import File, Project
 
 
 class Home:
@@ -37,8 +36,8 @@ class Home:
             archive.sha256, archive.filename, len(archive.content), None, "upstream", 0.0
         )
         self.catalog.put_archive(record).result()
-        file = FileRecord(archive.sha256, archive.filename, name, "", archive.sha256)
-        self.catalog.put_page(PageRecord(name, 0.0), render(Project(name)), [file]).result()
+        file = File(archive.filename, "", {"sha256": archive.sha256})
+        self.catalog.put_page(PageRecord(name, 0.0), Project(name, (file,))).result()
         return archive.sha256
 
     def path(self, sha256: str) -> Path:

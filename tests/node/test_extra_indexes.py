@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import sys
@@ -16,14 +17,12 @@ from tests.node.test_clients import PYPROJECT, TOOLS, Place, place  # noqa: F401
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
-from dpip.guard.catalogs import Guards
-from dpip.guard.policy import Guard, GuardPolicy
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.transport import Request, Transport
-from dpip.mirror.catalog.catalog import Catalog
-from dpip.node.endpoints.extra_indexes import ExtraIndex
-from dpip.node.tools.project_indexes import NamedIndex, extra_indexes, index_root
-from dpip.settings import Settings
+from dpip.http.urls import index_root
+from dpip.node.tools.project_indexes import NamedIndex, extra_indexes
+from dpip.node.tools.relay_protocol import RELAY, RelayContext
+from dpip.simple.client.upstream import Upstream
 from dpip.simple.repository import AccessDenied, ProjectNotFound
 
 DPIP = (sys.executable, "-m", "dpip")
@@ -139,39 +138,34 @@ def test_an_extra_index_is_for_its_owner_and_never_gets_private_names(
         assert extra.count("/simple/acme") == 0
 
         extra.requests.clear()
-        listed = {"dpip-extra-indexes": json.dumps([[extra.url], [], False])}
+        listed = {RELAY: json.dumps(RelayContext("http", indexes=(extra.url,)))}
         for path in (
             "/simple/demo/",
             f"/extra/{extra.url.encode().hex()}/simple/demo/",
             f"/upstream/{extra.url.removeprefix('http://')}demo/",
             f"/files/{SPECIAL.sha256}/{SPECIAL.filename}",
+            f"/ipfs/f01551220{SPECIAL.sha256}",
         ):
             with transport.send(Request(running.url + path, listed)) as response:
                 assert response.status != 200 or b"cpu" not in response.read(2**20), path
-        for path in ("/flush", f"/extra/{extra.url.encode().hex()}/login"):
-            with transport.send(Request(running.url + path)) as response:
-                assert response.status == 404
+        login = f"{running.url}/extra/{extra.url.encode().hex()}/login"
+        with transport.send(Request(login)) as response:
+            assert response.status == 404
         transport.close()
         assert extra.requests == []
 
 
 def test_a_403_means_not_found_only_on_indexes_known_for_it(
-    extra: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    extra: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fetch() -> None:
-        settings, catalog = Settings(home=tmp_path), Catalog(tmp_path / "catalog.sqlite3")
-        guards = Guards(tmp_path, Guard(GuardPolicy(settings), catalog, str))
-        index = ExtraIndex(extra.url, settings, ConnectionSettings(), guards)
-        try:
+        async with contextlib.aclosing(Upstream(extra.url, ConnectionSettings())) as index:
             await index.fetch("demo")
-        finally:
-            await index.aclose()
-            catalog.close()
 
     extra.switches.status = 403
     with pytest.raises(AccessDenied):
         asyncio.run(fetch())
-    monkeypatch.setattr("dpip.node.endpoints.extra_indexes.DENIES_UNKNOWN_NAMES", (extra.url,))
+    monkeypatch.setattr("dpip.simple.client.upstream.DENIES_UNKNOWN_NAMES", (extra.url,))
     with pytest.raises(ProjectNotFound):
         asyncio.run(fetch())
 

@@ -24,7 +24,7 @@ from dpip.cli.commands.packages.pip import environment_through_node
 from dpip.cli.main import main
 from dpip.errors import UsageError
 from dpip.node.mirroring.published_index import IndexComparison
-from dpip.node.tools.proxy import AS_UPSTREAM
+from dpip.node.tools.relay_protocol import RELAY
 from dpip.simple.model import File
 
 pytestmark = pytest.mark.process
@@ -138,6 +138,23 @@ def test_head_comes_from_a_peer_that_announced_it_earlier(head: Any, tmp_path: P
         assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
 
 
+def test_closed_index_wins_over_upstream_in_resolve_and_mirror_sync(
+    head: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = tmp_path / "home"
+    monkeypatch.setenv("DPIP_PORT", "0")
+    with node(tmp_path / "mirror") as publisher:
+        follow(home, "--only", f"{head['name']}@{publisher.url}")
+        try:
+            assert run(home, "resolve", "--no-annotate", "demo") == "demo==1.0\n"
+        finally:
+            run(home, "node", "stop")
+        run(home, "mirror", "init", "--allow", "demo")
+        run(home, "mirror", "sync")
+    with node(home, "--offline") as follower:
+        assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
+
+
 def test_verify_finds_forged_metadata() -> None:
     genuine, forged, unhashed = (
         File(LISTED.filename, "", {"sha256": LISTED.sha256}, core_metadata=hashes)
@@ -240,7 +257,7 @@ def test_closed_index_holds_for_lock_tools_and_during_an_outage(head: Any, tmp_p
         with node(home) as follower:
             public = json.loads(get(f"{follower.url}/upstream/"))["urls"][-1]
             url = f"{follower.url}/upstream/{public.partition('://')[2].rstrip('/')}/demo/"
-            request = urllib.request.Request(url, headers={AS_UPSTREAM: "1"})
+            request = urllib.request.Request(url, headers={RELAY: '["https"]'})
             with urllib.request.urlopen(request, timeout=60) as response:
                 assert NEW.sha256.encode() not in response.read()
             get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}")

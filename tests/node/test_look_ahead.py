@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -16,7 +17,8 @@ from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 
 from dpip.node.access.owner import Owner
 from dpip.node.tools.look_ahead import PipGuess, guess, look_ahead
-from dpip.node.tools.proxy import STARTED, NodeAccess
+from dpip.node.tools.proxy import NodeAccess
+from dpip.node.tools.relay_protocol import RELAY, RelayContext
 
 pytestmark = pytest.mark.process
 OURS, OTHER = "https://index.example/simple/", "https://other.example/simple/"
@@ -146,7 +148,12 @@ def test_installed_packages_are_not_requested(index: GatedIndex, running: NodePr
 def test_a_page_is_confirmed_once_for_an_install(index: GatedIndex, running: NodeProcess) -> None:
     def requests_after_asking(name: str, started: float) -> int:
         url = f"{running.url}/upstream/{index.url.removeprefix('http://')}{name}/"
-        headers = {"Cache-Control": "max-age=0", STARTED: str(started)}
+        headers = {
+            "Accept": "application/vnd.pypi.simple.v1+json",
+            "Authorization": f"Bearer {Owner(running.home).token()}",
+            "Cache-Control": "max-age=0",
+            RELAY: json.dumps(RelayContext("http", started=started)),
+        }
         with urlopen(Request(url, headers=headers)) as response:
             assert response.headers["Cache-Control"] == "no-store"
         return index.count(f"/simple/{name}/")

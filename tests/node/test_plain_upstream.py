@@ -11,7 +11,6 @@ from tests.simple.fixture_index import FixtureIndex, Switches, sdist, wheel
 from dpip import settings
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.catalog.tombstones import tombstones_of
 from dpip.mirror.sync.queue import Coverage
 from dpip.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.node.mirroring import mirror
@@ -71,7 +70,7 @@ def test_a_sync_of_it_is_complete_and_later_ones_take_what_changed(
     for archive in (NEW, SOURCE):
         file = told[archive.filename]
         assert (file.size, file.sha256) == (len(archive.content), archive.sha256)
-    assert [stone.filename for stone in tombstones_of(catalog, "plain")] == [OLD.filename]
+    assert [stone.filename for stone in catalog.tombstones("plain")] == [OLD.filename]
     assert catalog.page("other") is None
     catalog.close()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 from dataclasses import dataclass
@@ -21,7 +20,6 @@ from dpip.peers.news.publisher import NewsPublisher
 from dpip.peers.news.rids import KINDS, IpnsName
 from dpip.peers.news.trust import Trust, TrustPolicy
 from dpip.peers.state import PeerDatabase
-from dpip.simple.render import render
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from koinode import Cache, KnowledgeObject, KnowledgeSource
 from koinode.processor.default_handlers import coordinator_handlers
@@ -105,7 +103,6 @@ class Mirrors(Ring):
         return Pages(
             upstream=index,
             catalog=catalog,
-            render=render,
             policy=policy,
             now=lambda: self.clock().timestamp(),
         )
@@ -120,7 +117,6 @@ class Mirrors(Ring):
         with contextlib.suppress(ProjectNotFound, UpstreamUnavailable):
             await self.parts[number].pages.refresh(name)
         # News are made from what the catalog has stored.
-        await asyncio.wrap_future(self.parts[number].catalog.flush())
 
     def hears(self, number: int, sender: int, kobj: KnowledgeObject) -> None:
         """Send a single event from one mirror to another."""

@@ -27,7 +27,7 @@ from dpip.simple.server.page_responses import ONLY_STORED
 from dpip.simple.server.server import SimpleApplication
 
 if TYPE_CHECKING:
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
 
 
 class NothingTakenApart:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from dpip.mirror.catalog.catalog import FileRecord
+from dpip.mirror.catalog.file_records import FileRecord
 from dpip.peers.access import HEADER, MAX_AGE, RequestSignatures
 from dpip.peers.downloads.choose_peers import PeerGraph
 from koinode.testing import Ring

@@ -14,7 +14,7 @@ from tests.peers.processes import fetch
 from tests.peers.test_peer_downloads import RECORD
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.mirror.catalog.catalog import FileRecord
+from dpip.mirror.catalog.file_records import FileRecord
 from dpip.mirror.files.hedging import PeerProgress
 from dpip.peers.downloads.http_transfer import HttpTransfer
 from dpip.peers.downloads.peer_downloads import Attempt, Offer, PeerFailed

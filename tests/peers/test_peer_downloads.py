@@ -19,7 +19,7 @@ import pytest
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import Unavailable
-from dpip.mirror.catalog.catalog import FileRecord
+from dpip.mirror.catalog.file_records import FileRecord
 from dpip.mirror.files.hedging import PeerDownload, PeerProgress
 from dpip.peers.downloads import http_transfer, peer_downloads
 from dpip.peers.downloads.http_transfer import HttpTransfer

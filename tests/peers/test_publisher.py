@@ -2,7 +2,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,6 @@ from dpip.peers.news import publisher
 from dpip.peers.news.publisher import NewsPublisher
 from dpip.peers.state import PeerDatabase
 from dpip.simple.model import Project
-from dpip.simple.render import render
 from koinode import Cache, KnowledgeObject
 
 pytestmark = pytest.mark.process
@@ -45,8 +43,7 @@ def database(tmp_path: Path) -> Iterator[PeerDatabase]:
 
 def change(catalog: Catalog, *names: str) -> None:
     for name in names:
-        page = replace(render(Project(name)), name=name)
-        catalog.put_page(PageRecord(name, 1.0), page, []).result()
+        catalog.put_page(PageRecord(name, 1.0), Project(name)).result()
 
 
 def telling(

@@ -28,9 +28,10 @@ class PublicIndex(FixtureIndex):
     """A fixture index that answers as the hosts of the public index; `folder` is scratch space."""
 
     folder: Path = Path()
+    hosts: tuple[str, ...] = (PyPI.netloc, PyPI.file_storage_domain)
 
     def __enter__(self) -> Self:
-        certificate = certificate_for({PyPI.netloc, PyPI.file_storage_domain}, self.folder / "tls")
+        certificate = certificate_for(self.hosts, self.folder / "tls")
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.load_cert_chain(certificate)
         (self.folder / "trusted.pem").write_bytes(trusted("", certificate))

@@ -379,32 +379,51 @@ def find_default_index(node: str | None) -> DefaultIndex:
     Raises PipMissing, HomeNotWritable and the errors of starting a node.
     """
     from dpip import settings
-    from dpip.node.tools.pip_config import connection_settings, extra_index_urls, upstream_of
+    from dpip.node.tools.pip_config import (
+        command_index,
+        connection_settings,
+        extra_index_urls,
+        upstream_of,
+    )
 
     if node:
         return DefaultIndex(f"{node.rstrip('/')}/simple/", node, connection_settings())
     loaded = settings.load()
     extra = extra_index_urls(loaded.url, os.environ)
-    if node := running_node():
+    # A node has the user's index as its upstream, not that of one command.
+    own = None if loaded.index_url else command_index(loaded.url, os.environ)
+    if own and _needs_node(loaded):
+        raise UsageError(
+            f"the rules of this home do not apply to {without_credentials(own)}, which pip's"
+            " variables or the active environment name",
+            hint="make it the node's upstream with `dpip config set index_url URL`",
+        )
+    if not own and running_node():
+        # It may have been started with the variables of another command.
+        node = _start_node(loaded)
         # Extra indexes are read directly, which would bypass the rules.
         extra = () if extra and _needs_node(loaded) else extra
         return find_default_index(node)._replace(extra_index_urls=extra)
     if _needs_node(loaded):
-        from dpip.node import control
-
-        url = control.ensure_running(loaded).url
-        return find_default_index(running_node() or url)
+        return find_default_index(_start_node(loaded))
     found = upstream_of(loaded)
     return DefaultIndex(
         found.index_url, None, found.connection, extra, found.find_links, _home_routes()
     )
 
 
+def _start_node(loaded: Settings) -> str:
+    from dpip.node import control
+
+    url = control.ensure_running(loaded).url
+    return running_node() or url
+
+
 def _needs_node(loaded: Settings) -> bool:
-    """Return whether a home has a cooldown, blocks or the rules of a mirror."""
+    """Return whether a home has a cooldown, blocks, followed indexes or a mirror's rules."""
     from dpip.node.routes import is_guarded
 
-    return is_guarded(loaded) or Home(loaded.home).mirror_config.is_file()
+    return bool(loaded.index) or is_guarded(loaded) or Home(loaded.home).mirror_config.is_file()
 
 
 def own_index(words: CommandInputs, args: argparse.Namespace) -> str:

@@ -7,10 +7,9 @@ import contextlib
 import logging
 import threading
 import time
-import zlib
 from collections import Counter, deque
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -32,8 +31,8 @@ from dpip.guard.rules import (
     version_of,
 )
 from dpip.guard.store import RulingLog
-from dpip.mirror.catalog.arrivals import FIRST_STORED, arrivals_of, stored_arrivals
-from dpip.mirror.catalog.tombstones import QUARANTINED, Reason, tombstones_of
+from dpip.mirror.catalog.arrivals import FIRST_STORED
+from dpip.mirror.catalog.tombstones import QUARANTINED, Reason
 from dpip.mirror.pages.sources import PRIVATE
 from dpip.peers.access import NETWORK
 from dpip.peers.news.trust import key_hash
@@ -206,16 +205,15 @@ class Guard:
         with contextlib.suppress(DpipError):
             record = self.catalog.page_record(name)
             if record and record.source == self.source_of(name) and record.status == QUARANTINED:
-                status = (page := self.catalog.page(name)) and msgspec.json.decode(page.json)
-                reason = (status or {}).get("project-status", {}).get("reason", "")
-                return replace(rules, quarantine=reason)
+                project = self.catalog.project(name)
+                return replace(rules, quarantine=(project and project.status_reason) or "")
         return rules
 
     def decide(self, rules: ProjectRules, files: Sequence[ListedFile]) -> list[Notice]:
         """Return the decisions about files of a page."""
         now = self.now()
         if rules.cooldown and not all(file.upload_time for file in files):
-            rules = replace(rules, arrivals=arrivals_of(self.catalog, rules.name, now))
+            rules = replace(rules, arrivals=self.catalog.arrivals(rules.name))
         return rules.decide(files, now)
 
     def decisions(self, name: str) -> list[Notice]:
@@ -234,8 +232,8 @@ class Guard:
         if self.source_of(name) in {PRIVATE, NETWORK}:
             return []
         now = self.now()
-        arrivals = stored_arrivals(self.catalog, name)
-        gone = [each for each in tombstones_of(self.catalog, name) if each.reason in _VANISHED]
+        arrivals = self.catalog.arrivals(name)
+        gone = [each for each in self.catalog.tombstones(name) if each.reason in _VANISHED]
         found = [alarms.vanished(name, each.filename) for each in gone if self._is_from_index(name)]
         found += alarms.late_files(name, files, arrivals, arrivals.get(FIRST_STORED, now))
         if any(file.provenance for file in files):
@@ -266,18 +264,13 @@ class Guard:
         names: dict[tuple[str, str], tuple[str | None, str]] = {}
         sha256 = key
         with contextlib.suppress(DpipError):
-            rows = self.catalog.read(_LISTINGS, key) or self._unhashed_listings(key)
-            for project, listed, known, reason, detail in rows:
-                names[project, listed], sha256 = (reason, detail), known or sha256
-        record = None
-        with contextlib.suppress(DpipError):
-            if not names and (record := self.catalog.file(key, filename)) is None:
-                # Stored files are served under any name, and their page may still be queued.
-                names = dict.fromkeys(self.catalog.listings(key), (None, ""))
+            for file in self.catalog.files_with_hash(key):
+                names[file.project, file.filename] = self.catalog.tombstone(file)
+                sha256 = file.sha256 or sha256
         if not names:
-            project = record.project if record else project_from_filename(filename) or ""
+            project = project_from_filename(filename) or ""
             # Clients choose the file name, and must not learn from it which names are private.
-            names[project if record or self.is_public(project) else "", filename] = (None, "")
+            names[project if self.is_public(project) else "", filename] = (None, "")
         warning = None
         for (project, listed), (reason, detail) in names.items():
             rules = self.block_rules(project)
@@ -317,38 +310,24 @@ class Guard:
 
     def known_files(self, name: str) -> list[tuple[str, str, str]]:
         """Return (key, SHA-256 or key, file name) of all files that a project has or had."""
-        query = "SELECT key, ifnull(sha256, key), filename FROM files WHERE project=?"
-        listed = [(f.key, f.sha256 or f.key, f.filename) for f in self.catalog.files(name)]
-        return sorted({*listed, *self.catalog.read(query, name)}, key=lambda row: row[2])
+        known = ((f.key, f.sha256 or f.key, f.filename) for f in self.catalog.known_files(name))
+        return sorted(known, key=lambda row: row[2])
 
     def listings(self, sha256: str) -> list[tuple[str, str]]:
         """Return (project, file name) wherever a page lists or listed the file with a hash."""
-        return self.catalog.listings(sha256) or [row[:2] for row in self._unhashed_listings(sha256)]
-
-    def _unhashed_listings(self, sha256: str) -> list[tuple[Any, ...]]:
-        """Return `_LISTINGS` of a stored file that has another key, as its page gave no hash."""
-        if (archive := self.catalog.archive(sha256)) is None:
-            return []
-        query = "SELECT key FROM files WHERE project=? AND sha256=?"
-        keys = self.catalog.read(query, project_from_filename(archive.filename), sha256)
-        return [row for (key,) in keys for row in self.catalog.read(_LISTINGS, key)]
+        return [(file.project, file.filename) for file in self.catalog.files_with_hash(sha256)]
 
     def _publishers(self, name: str) -> dict[str, str]:
-        query = (
-            "SELECT filename, body FROM files JOIN provenance USING (key, filename) WHERE project=?"
-        )
         found = {}
-        for filename, body in self.catalog.read(query, name):
-            bundles = msgspec.json.decode(
-                zlib.decompress(body), type=Provenance
-            ).attestation_bundles
+        for file in self.catalog.known_files(name):
+            if not file.provenance or not (
+                body := self.catalog.provenance(file.key, file.filename)
+            ):
+                continue
+            bundles = msgspec.json.decode(body, type=Provenance).attestation_bundles
             names = {alarms.publisher_name(bundle.publisher) for bundle in bundles}
-            found[filename] = ", ".join(sorted(names))
+            found[file.filename] = ", ".join(sorted(names))
         return found
 
 
 _VANISHED = frozenset({Reason.DELETED, Reason.REPLACED})
-_LISTINGS = (
-    "SELECT project, filename, sha256, reason, detail FROM files"
-    " LEFT JOIN tombstones USING (project, filename, key) WHERE files.key=?"
-)

@@ -86,15 +86,15 @@ class GuardedPages:
 
     async def page(self, name: str) -> StoredPage:
         """Return a page."""
-        return await self._apply(await self._pages.page(name))
+        return await self.apply(await self._pages.page(name))
 
     async def confirmed(self, name: str) -> StoredPage:
         """Return a page as its source has it now."""
-        return await self._apply(await self._pages.confirmed(name))
+        return await self.apply(await self._pages.confirmed(name))
 
     async def only_stored(self, name: str) -> StoredPage:
         """Return a page with the files that are stored here."""
-        return await self._apply(await self._pages.only_stored(name))
+        return await self.apply(await self._pages.only_stored(name))
 
     async def validator(self, name: str) -> str | None:
         """Return the validator that `page` would have, if that is known without reading it."""
@@ -121,7 +121,8 @@ class GuardedPages:
             return page
         return replace(view.page, stale=True) if page.stale else view.page
 
-    async def _apply(self, page: StoredPage) -> StoredPage:
+    async def apply(self, page: StoredPage) -> StoredPage:
+        """Return a page without the files that the rules withhold."""
         await self._policy.wait_for_feeds()
         view = self._view(page.name, page.etag)
         if view is None:
@@ -354,13 +355,10 @@ class BlockedContent:
         catalog, policy = self._guard.catalog, self._guard.policy
         if self._feeds != policy.advisories.version:
             self._feeds, self._change, self._malicious = policy.advisories.version, 0, set()
-        if self._feeds and (queued := catalog.queued_names):
-            self._malicious |= policy.advisories.malicious_among(queued)
         while self._feeds and (changed := catalog.changed_since(self._change, 5000)):
             self._malicious |= policy.advisories.malicious_among([name for _, name in changed])
             self._change = changed[-1][0]
-        rows = catalog.read("SELECT DISTINCT project FROM tombstones WHERE reason='quarantined'")
-        quarantined = {name for (name,) in rows}
+        quarantined = catalog.quarantined()
         for name in {*policy.by_name, *self._malicious, *quarantined}:
             rules = self._guard.rules(name)
             for row in self._guard.known_files(name):

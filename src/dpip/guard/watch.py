@@ -71,8 +71,7 @@ class Watch:
     def review(self, activity: ClientActivity, touched: Iterable[str]) -> set[str]:
         """Save the activity and update the alarms; return the projects of downloaded files."""
         catalog = self._guard.catalog
-        query = "SELECT project FROM files WHERE key=?"
-        used = {name for key, _ in activity.downloads for (name,) in catalog.read(query, key)}
+        used = {name for key, _ in activity.downloads for name, _ in catalog.listings(key)}
         requests = dict.fromkeys(used, 0) | dict(activity.requests)
         if requests or activity.downloads:
             self.history.add(requests, activity.downloads)
@@ -101,8 +100,7 @@ class Watch:
 
     def who_has(self, subject: Subject) -> list[Holding]:
         """Return the copies in this home, in its environments, and at its clients."""
-        with self._guards.all() as guards:
-            found = [copy for guard in guards for copy in self._copies(guard, subject)]
+        found = [copy for guard in self._guards.all() for copy in self._copies(guard, subject)]
         return list(dict.fromkeys(found))
 
     def _copies(self, guard: Guard, subject: Subject) -> list[Holding]:
@@ -136,7 +134,7 @@ class Watch:
         A notice with a file name is about that file only, which may not be the installed one.
         """
         guard, hashes = self._guard, {}
-        for sha256, each in product(guard.policy.by_hash, self._guards.in_use()):
+        for sha256, each in product(guard.policy.by_hash, self._guards.all()):
             for name, filename in each.listings(sha256):
                 hashes[name, version_of(name, filename)] = filename, sha256
         found = []
@@ -149,8 +147,7 @@ class Watch:
     def explain(self, subject: Subject) -> dict[str, Any]:
         """Return what decides about each file of a subject, with alarms and vulnerabilities."""
         self._rank()
-        with self._guards.all() as guards:
-            report, *others = (self._explain(guard, subject) for guard in guards)
+        report, *others = (self._explain(guard, subject) for guard in self._guards.all())
         for other, part in product(others, ("files", "alarms")):
             report[part] += [row for row in other[part] if row not in report[part]]
         return report

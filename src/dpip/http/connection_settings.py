@@ -67,17 +67,35 @@ class ConnectionSettings(NamedTuple):
             raise Unreachable(f"{proxy} is not an HTTP proxy", permanent=True)
         return proxy, {"Proxy-Authorization": basic(*login)} if login else {}
 
+    def is_trusted(self, url: str) -> bool:
+        """Return whether the certificate of a URL's host is not checked."""
+        _, host, port = origin(url)
+        names = {host, f"{host}:{port}", f"[{host}]", f"[{host}]:{port}"}
+        return not names.isdisjoint(map(str.lower, self.trusted_hosts))
+
     def tls_context(self, url: str) -> ssl.SSLContext:
         """Return the TLS context for a host. Hosts with the same settings share one.
 
         Raises Unreachable if a certificate file cannot be read.
         """
-        _, host, port = origin(url)
-        names = {host, f"{host}:{port}", f"[{host}]", f"[{host}]:{port}"}
-        is_trusted = not names.isdisjoint(map(str.lower, self.trusted_hosts))
         # Threads that connect at the same time wait for one context.
         with _making_context:
-            return _context(self.certificates, self.client_certificate, is_trusted)
+            return _context(self.certificates, self.client_certificate, self.is_trusted(url))
+
+
+class Identity(NamedTuple):
+    """As whom a client connects to a host, and whether it checks the host's certificate."""
+
+    authorization: str | None
+    client_certificate: str = ""
+    is_verified: bool = True
+
+    @classmethod
+    def of(cls, authorization: str | None, connection: ConnectionSettings, url: str) -> Identity:
+        """Return the identity of a client of `url`."""
+        if not url.startswith("https:"):
+            return cls(authorization)
+        return cls(authorization, connection.client_certificate, not connection.is_trusted(url))
 
 
 def from_environment(environ: Mapping[str, str] | None = None) -> ConnectionSettings:

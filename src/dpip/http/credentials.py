@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip.http.urls import split_credentials
+from dpip.http.urls import origin, split_credentials
 
 if TYPE_CHECKING:
     import netrc
@@ -57,11 +57,6 @@ class Credentials:
         if own is None or not own[1]:
             own = self._of_host(bare) or own
         return basic(*own) if own else None
-
-    def replace(self, url: str, login: Login) -> None:
-        """Use a user name and a password for the host of a URL from now on."""
-        scheme, host = urlsplit(split_credentials(url)[0])[:2]
-        self._logins[scheme, host.lower()] = login
 
     def ask_keyring(self, url: str) -> str | None:
         """Ask the keyring for the host's password, and return the Authorization value."""
@@ -105,6 +100,20 @@ class Credentials:
             return netrc.netrc(str(path))
         except (netrc.NetrcParseError, OSError, UnicodeDecodeError):
             return None
+
+
+class FixedLogin:
+    """Credentials that are one Authorization value for the host of a URL, or none at all."""
+
+    def __init__(self, url: str, authorization: str | None) -> None:
+        self._origin = origin(url)
+        self._authorization = authorization
+
+    def find(self, url: str) -> str | None:
+        """Return the Authorization value of a URL."""
+        return self._authorization if origin(url) == self._origin else None
+
+    ask_keyring = find
 
 
 def basic(user: str, password: str) -> str:

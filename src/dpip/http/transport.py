@@ -19,7 +19,6 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec.structs import replace
 
-from dpip import __version__
 from dpip.http.connection_settings import ConnectionSettings, from_environment
 from dpip.http.credentials import Credentials
 from dpip.http.errors import BadAnswer, HttpFailure, Unreachable
@@ -27,6 +26,7 @@ from dpip.http.host_lookup import HostLookup
 from dpip.http.urls import (
     MAX_REDIRECTS,
     REDIRECTS,
+    USER_AGENT,
     origin,
     redirected,
     without_credentials,
@@ -47,7 +47,7 @@ LONGEST_PAUSE = 10.0
 IDLE_PER_ORIGIN = 64
 SMALL_REST = 16384
 """Maximum number of unread bytes that are discarded to reuse a connection."""
-_HEADERS = {"User-Agent": f"dpip/{__version__}", "Accept-Encoding": "identity"}
+_HEADERS = {"User-Agent": USER_AGENT, "Accept-Encoding": "identity"}
 
 
 class Request(msgspec.Struct, frozen=True):

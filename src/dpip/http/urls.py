@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
+import re
+from ipaddress import ip_address
 from urllib.parse import unquote, urljoin, urlsplit
 
+from dpip import __version__
 from dpip.http.errors import BadAnswer
 
 REDIRECTS = frozenset({301, 302, 303, 307, 308})
+_LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
+_HOST_NAME = re.compile(rf"(?!.{{254}})(?:{_LABEL}\.)*(?!\d+$){_LABEL}")
+"""One invalid name in the proxy's certificate would make tools reject it for all hosts."""
+USER_AGENT = f"dpip/{__version__} pip/compatible"
+"""Some indexes, such as devpi, have pages only for clients that they know as installers."""
 MAX_REDIRECTS = 10
 
 
@@ -44,3 +52,24 @@ def redirected(url: str, location: str) -> str:
     if scheme not in {"http", "https"} or not host:
         raise BadAnswer(f"{shown} redirects to {without_credentials(target)!r}, no HTTP address")
     return target
+
+
+def index_root(url: str) -> str | None:
+    """Return an index URL without credentials and with a final slash; None if it is invalid."""
+    try:
+        parts = urlsplit(url)
+        default_port = {"http": 80, "https": 443}[parts.scheme]
+        port = "" if parts.port in {None, default_port} else f":{parts.port}"
+        host = parts.hostname or ""
+        if not _HOST_NAME.fullmatch(host):
+            ip_address(host)
+    except (ValueError, KeyError):
+        return None
+    host = f"[{host}]" if ":" in host else host
+    root = f"{parts.scheme}://{host}{port}{parts.path.rstrip('/')}/"
+    return root if len(root) < 512 else None
+
+
+def location_of(url: str) -> str:
+    """Return a URL without its scheme, its query and its fragment."""
+    return url.partition("://")[2].partition("#")[0].partition("?")[0]

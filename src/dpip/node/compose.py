@@ -10,9 +10,11 @@ from typing import TYPE_CHECKING
 from dpip.guard.serving import GuardedBlockstore
 from dpip.home import Home
 from dpip.ipfs.names.dnslink import DnsLinks
+from dpip.mirror.catalog.file_records import OWN_INDEX
 from dpip.mirror.files.content_store import rebuild_archive
 from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
 from dpip.mirror.files.files import Files
+from dpip.mirror.files.owner_files import Audience
 from dpip.mirror.files.provenance import ProvenanceStore
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node import ipfs_content
@@ -22,11 +24,14 @@ from dpip.node.access.owner import OpenPage, Owner, is_owner
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.visitors import identify
 from dpip.node.background.fleet import Fleet
+from dpip.node.endpoints.as_upstream import UpstreamHosts
 from dpip.node.endpoints.extra_indexes import ExtraIndexes
 from dpip.node.endpoints.package_routes import packages
+from dpip.node.endpoints.relay import Relay
 from dpip.node.guarding import GuardApplication, Guarding, PeerQuestions
 from dpip.node.http.mounts import Dispatcher, LazyApplication
 from dpip.node.index import Index
+from dpip.node.indexes import CachedIndexes
 from dpip.node.lifecycle import Node
 from dpip.node.monitoring.history import TrafficHistory, sample
 from dpip.node.monitoring.metrics import Metrics, RequestMonitor, RequestStats
@@ -34,7 +39,7 @@ from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import Readiness, Status
 from dpip.node.monitoring.supervisor import Supervisor
 from dpip.node.network_settings import peer_config
-from dpip.node.peer_savings import SavedTotals, build_peer_downloader
+from dpip.node.peer_savings import SavedTotals, build_peer_downloader, counting_hits
 from dpip.node.stores import open_home, save_index_url
 from dpip.node.web.site import WEB_PATHS, WebSite
 from dpip.peers.access import PeerPrivateNames, PeerPrivatePages, RequestSignatures
@@ -48,7 +53,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import ArchiveStore
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.node.background.kubo import KuboConnection
     from dpip.node.http.mounts import Application
     from dpip.node.stores import Stores
@@ -74,6 +79,7 @@ class _CoreParts:
     totals: SavedTotals
     routing: ipfs_content.ContentRouting
     kubo: KuboConnection | None
+    hosts: UpstreamHosts
 
     def is_owner(self, scope: Scope) -> bool:
         return is_owner(self.owner, scope)
@@ -105,11 +111,11 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     core = _build_core(settings, open_home(settings.home, archives))
     downloads = _build_downloads(core)
     monitoring = _build_monitoring(core, downloads.fleet)
-    extra_indexes = ExtraIndexes(settings, core.index.routes, core.is_owner, core.guarding.guards)
+    package_mounts, relay = _package_mounts(core, downloads)
     mounts: dict[str, Application] = {
         "koi-net": core.koi_node,
         "fleet": downloads.fleet,
-        **_package_mounts(core, downloads, extra_indexes),
+        **package_mounts,
         **_ipfs_mounts(core),
         **_monitoring_mounts(core, downloads, monitoring),
     }
@@ -121,7 +127,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         ),
         stored=core.stored,
         index=core.index,
-        extra_indexes=extra_indexes,
+        relay=relay,
         downloader=downloads.downloader,
         koi_node=core.koi_node,
         guarding=core.guarding,
@@ -200,6 +206,7 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
             settings, stored.leaves, access.public_blocks, network.heads.is_followed
         ),
         kubo=kubo,
+        hosts=UpstreamHosts(index, stored.catalog, is_chosen=bool(settings.index_url)),
     )
 
 
@@ -210,6 +217,8 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
     provenances = ProvenanceStore(stored.catalog, index.files, offline=settings.offline)
 
     async def on_stored(record: FileRecord) -> None:
+        if record.index_url != OWN_INDEX:
+            return
         await files.check_metadata(record)
         await provenances.prefetch(record)
         if record.provenance:
@@ -229,6 +238,7 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         now=time.time,
         max_size=settings.max_file_size,
         check_delay=CHECK_DELAY,
+        audience=Audience(stored.owner_files, stored.catalog, core.hosts.is_public_index),
         on_stored=on_stored,
         on_invalid=index.forget_page,
         is_private=index.is_private,
@@ -276,8 +286,8 @@ def _build_monitoring(core: _CoreParts, fleet: Fleet) -> _MonitoringParts:
 
 
 def _package_mounts(
-    core: _CoreParts, downloads: _DownloadParts, extra_indexes: ExtraIndexes
-) -> dict[str, Application]:
+    core: _CoreParts, downloads: _DownloadParts
+) -> tuple[dict[str, Application], Relay]:
     """Build the applications for installers, uploaders and auditors."""
     mounts = packages(
         core.settings,
@@ -288,15 +298,29 @@ def _package_mounts(
         provenances=downloads.provenances,
         traffic=core.totals.savings.traffic,
         guarding=core.guarding,
+        hosts=core.hosts,
+    )
+    guards, settings = core.guarding.guards, core.settings
+    indexes = CachedIndexes(
+        core.index, guards, core.guarding.pages, downloads.files, offline=settings.offline
+    )
+    relay = Relay(
+        settings,
+        core.index,
+        indexes,
+        guards,
+        core.hosts,
+        own=mounts["upstream"],
+        is_owner=core.is_owner,
+        counted=partial(counting_hits, traffic=core.totals.savings.traffic),
     )
     return {
         **mounts,
-        "upstream": extra_indexes.before(mounts["upstream"]),
-        "extra": extra_indexes,
-        "flush": partial(extra_indexes.flush, core.stored.catalog),
+        "upstream": relay,
+        "extra": ExtraIndexes(core.index, indexes, core.is_owner),
         "guard": GuardApplication(core.guarding, core.access, downloads.provenances, core.is_owner),
         "osv": LazyApplication(core.guarding.audit),
-    }
+    }, relay
 
 
 def _ipfs_mounts(core: _CoreParts) -> dict[str, Application]:
@@ -328,7 +352,7 @@ def _gateway_mounts(core: _CoreParts) -> dict[str, Application]:
             other_url=file_url,
         )
 
-    full, public = gateway(core.stored.leaves), gateway(access.public_blocks)
+    full, public = gateway(access.reader_blocks), gateway(access.public_blocks)
     return {
         "ipfs": blocked.before(
             access.blocks(CompressedBlocks(full), CompressedBlocks(public), public.forget),

@@ -1,7 +1,14 @@
-"""Start, find and stop the node from another process."""
+"""Start, find and stop the node from another process.
+
+What a command installs must not depend on which command happened to start the node. So a node never
+inherits the settings of package tools, nor the active environment: it reads the user's own files.
+It does inherit `DPIP_*` settings, proxies and certificates, and remembers their digests. A command
+that has others restarts the node, unless another command is using it.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import signal
@@ -9,6 +16,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import (
@@ -20,11 +28,13 @@ from dpip.errors import (
     PortTaken,
     UsageError,
 )
-from dpip.home import Home
-from dpip.node.process import RunningNode, read_record, start_time
+from dpip.home import Home, prepare
+from dpip.node.process import STARTED_WITH, RunningNode, read_record, start_time, try_lock
+from dpip.node.tools.pip_config import NETWORK_VARIABLES, user_environment
+from dpip.settings import ENVIRONMENT_PREFIX, names
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
     from pathlib import Path
 
     from dpip.settings import Settings
@@ -35,6 +45,8 @@ _KNOWN: dict[str, type[DpipError]] = {
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 START_TIMEOUT = 15.0
 STOP_TIMEOUT = 15.0
+_HARMLESS = frozenset({"home", "host", "port", "name", "log_level"})
+"""Settings that do not change what a command gets from the node."""
 
 
 class StartFailed(DpipError):
@@ -52,6 +64,14 @@ class StopFailed(DpipError):
     exit_code = 8
 
 
+class NodeInUse(DpipError):
+    """Another command is using the node, with other `DPIP_*` variables."""
+
+    slug = "node-in-use"
+    exit_code = 5
+    default_hint = "wait until that command has ended, or use another home with DPIP_HOME"
+
+
 def running(home: Path) -> RunningNode:
     """Return the running node of a home. Raises NotRunning."""
     found = read_record(home)
@@ -61,20 +81,75 @@ def running(home: Path) -> RunningNode:
 
 
 def ensure_running(settings: Settings) -> RunningNode:
-    """Return the node of a home, starting it if necessary. Raises the same errors as `start`.
+    """Return a node that has the settings of this command, starting it if necessary.
 
     If the configured port is taken, for example by another user's node, a free one is used. But
-    after `dpip setup`, pip and uv would then ask a stranger, so PortTaken is raised.
+    after `dpip setup`, pip and uv would then ask a stranger, so PortTaken is raised. Raises
+    NodeInUse, and the errors of `start` and `stop`.
     """
-    found = _answering(settings.home)
-    if found is not None:
-        return found
+    variables = _inherited(os.environ)
+    with _as_user(settings.home) as has_other_users:
+        found = _answering(settings.home)
+        if found is None:
+            return _start_on_any_port(settings, variables)
+        if found.variables is None or found.variables == variables:
+            return found
+        if not has_other_users:
+            stop(settings.home)
+            return _start_on_any_port(settings, variables)
+    differing = {name for name, _ in found.variables.items() ^ variables.items()}
+    if own := sorted(name for name in differing if name.startswith(ENVIRONMENT_PREFIX)):
+        raise NodeInUse(f"another command is using the node with another {', '.join(own)}")
+    return found
+
+
+def _inherited(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return digests of the variables that change what a node serves; they may hold secrets."""
+    own = [ENVIRONMENT_PREFIX + name.upper() for name in names() if name not in _HARMLESS]
+    return {
+        name: sha256(os.fsencode(environ[name])).hexdigest()
+        for name in (*own, *NETWORK_VARIABLES)
+        if environ.get(name)
+    }
+
+
+@contextlib.contextmanager
+def _as_user(home: Path) -> Iterator[bool]:
+    """Register this process as a user of the node; yield whether there are others.
+
+    Only one process at a time is inside the block.
+    """
+    folder, own = Home(home).node_users, f"{os.getpid()}.pid"
+    deadline = time.monotonic() + START_TIMEOUT + STOP_TIMEOUT
+    with contextlib.ExitStack() as stack:
+        has_others = True
+        # A node also serves from a home that is full or read-only.
+        with contextlib.suppress(OSError, HomeNotWritable):
+            prepare(home)
+            folder.mkdir(exist_ok=True)
+            while True:
+                try:
+                    stack.callback(try_lock(folder / "users.lock"))
+                    break
+                except TimeoutError:
+                    if time.monotonic() > deadline:
+                        raise
+                    time.sleep(0.01)
+            for path in folder.glob("*.pid"):
+                if path.read_text() != start_time(int(path.stem)):
+                    path.unlink()
+            has_others = any(path.name != own for path in folder.glob("*.pid"))
+            (folder / own).write_text(start_time(os.getpid()) or "")
+        yield has_others
+
+
+def _start_on_any_port(settings: Settings, variables: dict[str, str]) -> RunningNode:
     try:
-        return start(settings)
+        return start(settings, variables=variables)
     except PortTaken:
         if needs_port(settings.home):
             raise
-        return start(settings, ["--port", "0"])
+        return start(settings, ["--port", "0"], variables=variables)
     except AlreadyRunning:
         # Another process is starting it at this moment.
         if (found := wait_for(settings.home)) is None:
@@ -100,11 +175,13 @@ def wait_for(home: Path) -> RunningNode | None:
     return None
 
 
-def start(settings: Settings, flags: Sequence[str] = ()) -> RunningNode:
+def start(
+    settings: Settings, flags: Sequence[str] = (), *, variables: dict[str, str] | None = None
+) -> RunningNode:
     """Start a node in the background and return once it answers.
 
-    `flags` are additional arguments of `dpip node run`. Raises the error that the node reported, or
-    StartFailed.
+    `flags` are additional arguments of `dpip node run`; for `variables` see `RunningNode`. Raises
+    the error that the node reported, or StartFailed.
     """
     command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json"]
     command += ["--home", str(settings.home), *flags]
@@ -116,6 +193,7 @@ def start(settings: Settings, flags: Sequence[str] = ()) -> RunningNode:
             stderr=errors,
             start_new_session=True,
             cwd=settings.home.anchor or None,
+            env={**user_environment(os.environ), STARTED_WITH: json.dumps(variables)},
         )
         assert child.stdout is not None
         with child.stdout:
@@ -129,7 +207,8 @@ def start(settings: Settings, flags: Sequence[str] = ()) -> RunningNode:
             raise error
         # Popen would warn about a child that outlives this process.
         child.returncode = 0
-    return RunningNode(child.pid, start_time(child.pid) or "", ready.split()[1])
+    started = start_time(child.pid) or ""
+    return RunningNode(child.pid, started, ready.split()[1], variables=variables)
 
 
 def stop(home: Path) -> RunningNode:

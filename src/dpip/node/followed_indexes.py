@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING
 from dpip.errors import DpipError
 from dpip.home import Home
 from dpip.ipfs.errors import IpfsError
+from dpip.mirror.published.indexes import ONLY
 from dpip.settings import from_file, load
+from dpip.simple.repository import ProjectNotFound
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -123,6 +125,15 @@ class FollowedIndexes:
             files = merged.MergedFiles(index, files, saved, timeout)
             self.publishers.append(files)
         return pages, files
+
+    async def has_closed(self, name: str) -> bool:
+        """Return whether a closed index has a project. Raises UpstreamUnavailable."""
+        for text, index in zip(self.settings.index, self.indexes, strict=True):
+            if text.startswith(ONLY):
+                with contextlib.suppress(ProjectNotFound):
+                    await index.fetch(name)
+                    return True
+        return False
 
     async def leaves(self, url: str) -> list[Extent]:
         """Return the leaves of the CID of the file at a URL; none unless an index lists it."""

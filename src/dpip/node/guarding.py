@@ -10,7 +10,7 @@ import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from itertools import islice, product
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
@@ -136,7 +136,7 @@ class Guarding:
             lambda name: index.routes().source_of(name),
             lambda: index.upstream.url,
         )
-        self.guards = Guards(settings.home, self.guard)
+        self.guards = Guards(self.guard)
         self.pages = GuardedPages(index.pages, self.guard)
         self.content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
         self.news = VerdictNews(self.policy, self.is_private)
@@ -175,11 +175,8 @@ class Guarding:
                 await asyncio.to_thread(self.news.publish, node)
 
     async def review(self) -> None:
-        """Bring the history and the alarms up to date, also about pages that are still queued."""
+        """Bring the history and the alarms up to date."""
         async with self._reviewing:
-            if self.guard.catalog.queued_names:
-                with contextlib.suppress(DpipError):
-                    await asyncio.wrap_future(self.guard.catalog.flush())
             activity, touched = self.guard.activity, self.touched
             if activity.requests or activity.downloads or touched or self.watch.is_behind:
                 self.guard.activity, self.touched = ClientActivity(), set()
@@ -217,12 +214,13 @@ class Guarding:
 
     def withheld(self, names: Iterable[str]) -> Notice | None:
         """Return why releases are withheld, for the first of these projects that has any."""
-        for name, guard in product(names, self.guards.in_use()):
-            found = {n.version: n for n in guard.decisions(name) if n.kind in WITHHELD}
-            if found:
-                newest, *others = reversed(found.values())
-                message = "; ".join(notice.message for notice in (*others[:2], newest))
-                return msgspec.structs.replace(newest, message=message)
+        for name in names:
+            for guard in self.guards.all(name):
+                found = {n.version: n for n in guard.decisions(name) if n.kind in WITHHELD}
+                if found:
+                    newest, *others = reversed(found.values())
+                    message = "; ".join(notice.message for notice in (*others[:2], newest))
+                    return msgspec.structs.replace(newest, message=message)
         return None
 
     def audit(self) -> Application:
@@ -251,7 +249,7 @@ class Guarding:
         for _ in range(MAX_DELAY):
             activity = self.guard.activity
             before, seen = seen, activity.requests.total() + len(activity.downloads)
-            if seen == before and not self.guard.catalog.queued_names:
+            if seen == before:
                 break
             await asyncio.sleep(1)
         await self.review()

@@ -17,7 +17,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
-from dpip.http.urls import without_credentials
+from dpip.http.urls import index_root, without_credentials
+from dpip.mirror.catalog.file_records import OWN_INDEX
 from dpip.mirror.files.restricted_files import PrivateFiles
 from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.pages.freshness import FreshnessPolicy
@@ -30,7 +31,6 @@ from dpip.node.mirroring.filtered_upstream import FilteredUpstream
 from dpip.node.routes import RoutingTable
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.peers.access import NETWORK, add_peer_routes
-from dpip.simple.render import render
 from dpip.simple.routing import DEFAULT_SOURCE, RoutedPages
 
 if TYPE_CHECKING:
@@ -39,7 +39,8 @@ if TYPE_CHECKING:
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.connections import Dial
     from dpip.ipfs.unixfs.files import Extent
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.pages.available import PeerFiles
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.node.followed_indexes import FollowedIndexes, Urls
@@ -100,10 +101,13 @@ class Index:
         """They stay open, because downloads may still use them."""
         self._closed_since = self.following.closed_since()
         self.filtered = FilteredUpstream(self.upstream, settings.home, stored.catalog)
-        self.private_files = PrivateFiles(stored.catalog, stored.contents, self.is_private)
+        self.private_files = PrivateFiles(
+            stored.catalog, stored.contents, self.is_private, stored.owner_files
+        )
         self.private_files.add(stored.private.all_hashes())
         self._network_check: asyncio.Task[None] | None = None
-        self._routed: dict[str, ConfiguredUpstream] = {}
+        self._clients: dict[str, ConfiguredUpstream] = {}
+        self._extra: dict[str, Pages] = {}
         self._default, files = self._with_followed()
         self.files = FilesByProject(files, self._index_of)
         self.sources = PageSources({}, self._pages)
@@ -166,6 +170,40 @@ class Index:
         """Return whether a normalized name is private or routed to another index."""
         return self.routes().source_of(name) != DEFAULT_SOURCE
 
+    async def may_ask(self, name: str, index_url: str) -> bool:
+        """Return whether the index at a URL may be asked for a name.
+
+        A name has one source: its route, else a closed index that has it. Others may come from any
+        index that the user's tools name. Raises UpstreamUnavailable if a closed index is down.
+        """
+        source = self.routes().source_of(name)
+        if source != DEFAULT_SOURCE:
+            return index_root(source) == index_url
+        return not await self.following.has_closed(name)
+
+    def client(self, url: str) -> ConfiguredUpstream:
+        """Return the client for another index than upstream."""
+        if url not in self._clients:
+            self._clients[url] = ConfiguredUpstream(replace(self._settings, index_url=url))
+        return self._clients[url]
+
+    def pages_of_extra(self, url: str) -> Pages:
+        """Return the pages of an index that is not part of the node's own."""
+        if url not in self._extra:
+            client = self.client(url)
+            self._extra[url] = self._pages_of(client, client, self._stored.catalog.for_index(url))
+        return self._extra[url]
+
+    def available_files(self, catalog: Catalog) -> AvailableFiles:
+        """Return what selects the files of an index that can be served during an outage."""
+        is_own = catalog.index_url == OWN_INDEX
+        return AvailableFiles(catalog, time.time, self._remote_files if is_own else None)
+
+    @property
+    def is_composed(self) -> bool:
+        """Whether followed indexes or the rules of a mirror change the pages of upstream."""
+        return bool(self.following.indexes) or self.filtered.has_rules
+
     def is_closed(self, name: str) -> bool:
         """Return whether the stored page of a project may come from a closed index."""
         urls = self._stored.catalog.file_urls(name).values() if self._closed_since else ()
@@ -197,11 +235,13 @@ class Index:
         if self._network_check is not None:
             self._network_check.cancel()
         await self.sources.close()
+        for pages in self._extra.values():
+            await pages.close()
 
     async def aclose(self) -> None:
         """Close every connection."""
         await self.upstream.aclose()
-        for other in self._routed.values():
+        for other in self._clients.values():
             await other.aclose()
         for following in (*self._followed_before, self.following):
             await following.aclose()
@@ -218,45 +258,43 @@ class Index:
         return found
 
     def _index_of(self, project: str) -> ConfiguredUpstream | None:
-        return self._routed.get(self.routes().source_of(project))
+        source = self.routes().source_of(project)
+        return None if source in {DEFAULT_SOURCE, PRIVATE, NETWORK} else self.client(source)
 
     def _pages(self, source: str) -> Pages:
         """Build the pages of one source of the routing table."""
-        if source == PRIVATE:
-            return self._new_pages(source, PrivatePages(self._stored.private), LOCAL)
-        if source == NETWORK:
-            return self._new_pages(source, self._peer_pages, LOCAL)
-        settings = self._settings
+        catalog = self._stored.catalog
+        if source == DEFAULT_SOURCE:
+            return self._pages_of(
+                self.upstream, self._default, catalog, valid_since=self._closed_since
+            )
+        own: dict[str, Any] = {"source": source, "on_files": self.private_files.add_page}
+        if source in {PRIVATE, NETWORK}:
+            pages = PrivatePages(self._stored.private) if source == PRIVATE else self._peer_pages
+            return Pages(upstream=pages, catalog=catalog, policy=LOCAL, now=time.time, **own)
+        return self._pages_of(self.client(source), self.client(source), catalog, **own)
+
+    def _pages_of(
+        self, client: ConfiguredUpstream, pages: PageFetcher, catalog: Catalog, **options: Any
+    ) -> Pages:
+        """Build the pages of the index of `client`, which `pages` may filter or add to."""
+        settings, is_upstream = self._settings, client is self.upstream
         policy = FreshnessPolicy(
             max_age=settings.page_max_age, first_delay=FIRST_PAUSE, offline=settings.offline
         )
-        upstream, source_pages = self.upstream, self._default
-        peers: PeerFiles | None = self._remote_files
-        if source != DEFAULT_SOURCE:
-            upstream = ConfiguredUpstream(replace(settings, index_url=source))
-            source_pages, peers = upstream, None
-            self._routed[source] = upstream
-        return self._new_pages(
-            source,
-            source_pages,
-            policy,
-            available=AvailableFiles(self._stored.catalog, time.time, peers),
-            is_down=lambda: upstream.failure is not None,
-            has_changed=upstream.has_changed,
-            prepare=upstream.prepare,
-            valid_since=self._closed_since if source == DEFAULT_SOURCE else 0.0,
-        )
-
-    def _new_pages(
-        self, source: str, fetcher: PageFetcher, policy: FreshnessPolicy, **options: Any
-    ) -> Pages:
+        # A home that was carried across an air gap has the pages of the index on the other side.
+        serves_any = settings.offline and not settings.index_url and is_upstream
         return Pages(
-            upstream=fetcher,
-            source=source,
-            catalog=self._stored.catalog,
-            render=render,
+            upstream=pages,
+            catalog=catalog,
             policy=policy,
             now=time.time,
-            on_files=None if source == DEFAULT_SOURCE else self.private_files.add_page,
+            available=AvailableFiles(
+                catalog, time.time, self._remote_files if is_upstream else None
+            ),
+            is_down=lambda: client.failure is not None,
+            has_changed=client.has_changed,
+            prepare=client.prepare,
+            index_url=lambda: "" if serves_any else client.root,
             **options,
         )

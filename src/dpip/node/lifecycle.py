@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from dpip.mirror.files.downloads import Downloader
     from dpip.node.background.fleet import Fleet
     from dpip.node.background.kubo import KuboConnection
-    from dpip.node.endpoints.extra_indexes import ExtraIndexes
+    from dpip.node.endpoints.relay import Relay
     from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
@@ -66,7 +66,7 @@ class Node:
     application: Application
     stored: Stores
     index: Index
-    extra_indexes: ExtraIndexes
+    relay: Relay
     downloader: Downloader
     koi_node: KoiNode
     guarding: Guarding
@@ -136,7 +136,7 @@ class Node:
         await self.peer_downloads.aclose()
         self.totals.save()
         await self.index.aclose()
-        await self.extra_indexes.aclose()
+        await self.relay.aclose()
         if self.kubo is not None:
             await asyncio.to_thread(self.kubo.close)
         await asyncio.to_thread(self.koi_node.close)

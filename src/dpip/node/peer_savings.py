@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.ipfs.blockstore import Blockstore
-    from dpip.mirror.catalog.catalog import Catalog, FileRecord
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.node.http.mounts import Application
     from dpip.peers.downloads.choose_peers import PeerGraph
     from dpip.peers.downloads.peer_downloads import Sign
@@ -67,7 +68,7 @@ class SavedTotals:
         """Write the totals to the catalog if they have changed."""
         for mark, text in self._encoded().items():
             if text != self._saved[mark]:
-                self._worklist.set_statistics(mark, text)
+                self._worklist.set_mark(mark, text)
                 self._saved[mark] = text
 
 

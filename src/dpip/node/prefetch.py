@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import re
 import time
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from pathlib import Path
@@ -25,14 +25,14 @@ from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.credentials import basic
 from dpip.http.errors import HttpFailure
 from dpip.http.transport import Request, Transport
-from dpip.http.urls import without_credentials
+from dpip.http.urls import index_root, without_credentials
 from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.files.content_store import extra_index_folder, ipfs_errors, opened
+from dpip.mirror.files.content_store import ipfs_errors, opened
 from dpip.node import control
 from dpip.node.access.owner import Owner
-from dpip.node.tools.project_indexes import MAX_INDEXES, index_root
+from dpip.node.tools.project_indexes import MAX_INDEXES
 from dpip.node.tools.projects import build_requires, read
-from dpip.node.tools.proxy import INDEX_AUTHORIZATION
+from dpip.node.tools.relay_protocol import INDEX_AUTHORIZATION
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.fetch.cache_directory import default_directory
@@ -218,14 +218,9 @@ class StoredPackages:
 @contextmanager
 def _stored_packages(home: Path, extra: Iterable[str]) -> Iterator[StoredPackages]:
     """Open the stores of upstream and extra indexes. Raises HomeNotWritable and StoreDamaged."""
-    folders = {UPSTREAM: home} | {url: extra_index_folder(home, url) for url in extra}
-    with ExitStack() as stack:
-        indexes = {}
-        for index, folder in folders.items():
-            archives = stack.enter_context(opened(folder))
-            catalog = stack.enter_context(closing(Catalog(Home(folder).catalog)))
-            indexes[index] = StoredIndex(index, catalog, archives)
-        yield StoredPackages(indexes)
+    with opened(home) as archives, closing(Catalog(Home(home).catalog)) as catalog:
+        views = {UPSTREAM: catalog} | {url: catalog.for_index(url) for url in extra}
+        yield StoredPackages({url: StoredIndex(url, view, archives) for url, view in views.items()})
 
 
 def _key(url: str) -> str:
@@ -433,10 +428,6 @@ class PrefetchClient:
         requests = (Request(f"{file.url}.metadata") for file in wheels)
         in_parallel([partial(self._try, request) for request in requests], MAX_TRANSFERS)
 
-    def flush(self) -> None:
-        """Wait until the node has written the pages that it has sent."""
-        self._try(Request(f"{self.url}/flush"))
-
     def _try(self, request: Request) -> None:
         """Send a request for its effect. If that is missing, a later step reports it."""
         with suppress(DpipError), self._transport.send(request) as response:
@@ -504,7 +495,6 @@ def prefetch(
         # What a build needs is known only when its source archive is here.
         while True:
             plans = [planner.plan(task) for task in tasks]
-            node.flush()
             files = {file.url: file for plan in plans for file in plan.files if file not in failed}
             missing = stored.missing(_by_name(files.values()))
             if dry_run or not missing:
@@ -532,7 +522,8 @@ def check(tasks: Sequence[InstallTask], home: Path) -> list[list[str]]:
     """Return for each project what it lacks to be installed offline."""
     if not Home(home).catalog.exists():
         return [["nothing is stored yet"] for _ in tasks]
-    extra = _extra_indexes(tasks, lambda url: extra_index_folder(home, url).exists())
+    with closing(Catalog(Home(home).catalog)) as catalog:
+        extra = _extra_indexes(tasks, catalog.indexes().__contains__)
     with _stored_packages(home, extra) as stored:
         return [
             plan.problems

@@ -22,15 +22,22 @@ from dpip.home import Home, prepare
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+STARTED_WITH = "DPIP_STARTED_WITH"
+"""Variable that hands `RunningNode.variables` to a new node, as JSON."""
+
 
 @dataclass(frozen=True, slots=True)
 class RunningNode:
-    """A node's process. `started` tells it from other processes that had the same ID."""
+    """A node's process. `started` tells it from other processes that had the same ID.
+
+    `variables` is None unless a command has started the node for itself, see `control.py`.
+    """
 
     pid: int
     started: str
     url: str
     version: str = __version__
+    variables: dict[str, str] | None = None
 
 
 @contextlib.contextmanager
@@ -38,7 +45,7 @@ def home_lock(home: Path) -> Iterator[None]:
     """Lock a home for one node. Raises AlreadyRunning and HomeNotWritable."""
     try:
         prepare(home)
-        release = _lock(Home(home).node_lock)
+        release = try_lock(Home(home).node_lock)
     except TimeoutError:
         found = read_record(home)
         where = f" at {found.url} (process {found.pid})" if found else ""
@@ -51,7 +58,7 @@ def home_lock(home: Path) -> Iterator[None]:
         release()
 
 
-def _lock(path: Path) -> Callable[[], None]:
+def try_lock(path: Path) -> Callable[[], None]:
     """Lock a file and return the function that releases it. Raises TimeoutError if it is held."""
     if os.name == "posix":
         # Importing filelock would cost each node 20 ms and 0.7 MB.
@@ -76,7 +83,8 @@ def _lock(path: Path) -> Callable[[], None]:
 def node_record(home: Path, url: str) -> Iterator[None]:
     """Write `node.json`, and delete it at the end."""
     path = Home(home).node_record
-    record = RunningNode(os.getpid(), start_time(os.getpid()) or "", url)
+    variables = json.loads(os.environ.get(STARTED_WITH, "null"))
+    record = RunningNode(os.getpid(), start_time(os.getpid()) or "", url, variables=variables)
     temporary = path.with_suffix(".tmp")
     try:
         temporary.write_text(json.dumps(asdict(record)) + "\n")
@@ -101,10 +109,10 @@ def read_record(home: Path) -> RunningNode | None:
         try:
             found = json.loads(Home(place).node_record.read_text())
             # Another version may have more fields.
-            record = RunningNode(*(found[field.name] for field in fields(RunningNode)))
-        except (LookupError, OSError, TypeError, ValueError):
+            record = RunningNode(*(found.get(field.name) for field in fields(RunningNode)))
+        except (AttributeError, OSError, ValueError):
             continue
-        if start_time(record.pid) == record.started:
+        if record.pid and record.started and start_time(record.pid) == record.started:
             return record
     return None
 

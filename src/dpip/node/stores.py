@@ -18,6 +18,7 @@ from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.store import INDEX
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.catalog.totals import totals
+from dpip.mirror.check.old_extra_indexes import import_extra_indexes
 from dpip.mirror.check.rebuild import rebuild_catalog, relist_uploads
 from dpip.mirror.files import disk_reserve
 from dpip.mirror.files.content_store import (
@@ -25,6 +26,7 @@ from dpip.mirror.files.content_store import (
     open_archives,
     open_blocks,
 )
+from dpip.mirror.files.owner_files import OwnerFiles
 from dpip.mirror.pages.private import PrivatePackages
 from dpip.mirror.pages.routes import restore_routes
 from dpip.mirror.pages.sources import PRIVATE
@@ -57,6 +59,7 @@ class Stores:
     """All archives; complete files are in `contents.files`."""
     leaves: ArchiveBlockstore
     """All blocks, including those inside complete archives."""
+    owner_files: OwnerFiles
 
     def close(self) -> None:
         """Commit and close everything."""
@@ -78,12 +81,15 @@ def open_home(home: Path, archives: ArchiveStore | None = None) -> Stores:
     private = PrivatePackages(Home(home).private, repair=True)
     blocks, remade = open_blocks(home, most=REINDEXED_AT_START)
     contents = Archives(blocks, archives)
-    stored = Stores(catalog, private, blocks, contents, ArchiveBlockstore(contents))
+    stored = Stores(
+        catalog, private, blocks, contents, ArchiveBlockstore(contents), OwnerFiles(home)
+    )
     if remade:
         log.warning(
             "%s could not be read and was rebuilt", Home(home).blocks / INDEX, extra=DAMAGED
         )
     _restore_catalog(home, stored)
+    import_extra_indexes(home, catalog, archives, stored.owner_files)
     _restore_private(home, stored, was_empty=was_empty)
     restore_routes(catalog, private)
     disk_reserve.refill(home, was_full=was_full)
@@ -102,7 +108,7 @@ def _restore_catalog(home: Path, stored: Stores) -> None:
         )
     elif any(totals(catalog).values()) or next(iter(archives), None) is None:
         return
-    found = rebuild_catalog(catalog, archives, now=time.time())
+    found = rebuild_catalog(catalog, archives, time.time(), stored.owner_files)
     log.warning("%s lacked %d stored archives", Home(home).catalog, found, extra=DAMAGED)
 
 

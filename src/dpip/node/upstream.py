@@ -19,9 +19,11 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
 from dpip.errors import DpipError
-from dpip.http.urls import origin, without_credentials
+from dpip.http.async_transport import accepts_connections
+from dpip.http.connection_settings import Identity
+from dpip.http.urls import index_root, without_credentials
 from dpip.node.tools.pip_config import upstream_of
-from dpip.simple.client.upstream import Upstream
+from dpip.simple.client.upstream import TEMPORARY_STATUSES, Upstream
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.repository import NoResponse, NotStored, UpstreamInvalid, UpstreamUnavailable
 
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
     from dpip.simple.client.changelog import Changelog
     from dpip.simple.client.upstream import Fetched, FileStream, PageExchange, Range, Validators
     from dpip.simple.model import ProjectEntry
+    from dpip.simple.response import PageResponse
 
 log = logging.getLogger(__name__)
 FIRST_PAUSE = 1.0
@@ -52,6 +55,10 @@ class Probe:
 
     project: str | None = None
     repeat: Callable[[Upstream], Awaitable[object]] | None = None
+
+
+class _ServerError(UpstreamUnavailable):
+    """Upstream counts as down, though its response is relayed."""
 
 
 class ConfiguredUpstream:
@@ -113,6 +120,34 @@ class ConfiguredUpstream:
         with self._noting(Probe(name, lambda upstream: upstream.fetch(name))):
             return await (await self.upstream()).fetch(name, known, insist=insist, peers=peers)
 
+    async def relay(
+        self, client: Upstream, url: str, name: str, known: Validators | None
+    ) -> PageResponse:
+        """Return the response to a tool's request for a page, which `client` sends."""
+        peers = await self.exchange() if self.exchange else None
+        response = None
+        with (
+            contextlib.suppress(_ServerError),
+            self._noting(Probe(name, lambda upstream: upstream.fetch(name))),
+        ):
+            response = await client.page_response(url, name, known, peers, follow=False)
+            if response.status in TEMPORARY_STATUSES:
+                raise _ServerError(f"{url} returned {response.status}")
+        assert response is not None
+        return response
+
+    @property
+    def root(self) -> str:
+        """`url` in the form that identifies an index."""
+        return index_root(self.url) or ""
+
+    def identity(self) -> Identity | None:
+        """Return as whom the node connects to upstream; None until that is known."""
+        asked = self._asked
+        if asked is None or not asked.done() or _failed(asked) or self._connection is None:
+            return None
+        return Identity.of(asked.result().authorization, self._connection, self.url)
+
     def has_changed(self, name: str) -> bool:
         """Return whether upstream has announced a new page that has not arrived yet."""
         asked = self._asked
@@ -162,14 +197,10 @@ class ConfiguredUpstream:
         """Return whether upstream, or the proxy for it, can be reached. Sends no request."""
         try:
             await self.upstream()
-            assert self._connection is not None, "it is set with the URL"
-            _, host, port = origin(self._connection.proxy_for(self.url)[0] or self.url)
-            async with asyncio.timeout(PROBE_TIMEOUT):
-                _, writer = await asyncio.open_connection(host, port)
-        except (OSError, ValueError, DpipError):
+        except DpipError:
             return False
-        writer.close()
-        return True
+        assert self._connection is not None, "it is set with the URL"
+        return await accepts_connections(self.url, self._connection)
 
     async def watch(self) -> None:
         """Find the URL of upstream; while upstream is down, check whether it answers again."""

@@ -137,6 +137,7 @@ def _to_file(filename: str, url: str, fragment: str, attributes: Mapping[str, st
         url=url,
         hashes=dict(_hash(fragment)),
         requires_python=attributes.get("data-requires-python") or None,
+        upload_time=attributes.get("data-upload-time") or None,
         # `data-yanked` without a value means yanked without a reason.
         yanked=attributes.get("data-yanked"),
         core_metadata=_metadata(attributes),
@@ -191,6 +192,7 @@ def _attributes(file: File) -> Iterator[tuple[str, str | None]]:
     yield "href", file.url + _fragment(file.hashes)
     yield "data-requires-python", file.requires_python
     yield "data-yanked", file.yanked
+    yield "data-upload-time", file.upload_time
     if file.core_metadata is not None:
         value = _fragment(file.core_metadata)[1:] or "true"
         yield "data-core-metadata", value

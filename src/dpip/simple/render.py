@@ -2,7 +2,7 @@
 
 File URLs are relative to the page, `../../files/<key>/<filename>`, so they work under any host
 name. The key is the file's SHA-256. If the index does not provide it, the key is
-`url-<SHA-256 of the URL>`, and the node maps it back.
+`url-<SHA-256 of the URL and the other hashes>`, and the node maps it back.
 """
 
 from __future__ import annotations
@@ -25,13 +25,10 @@ if TYPE_CHECKING:
 
     from dpip.simple.model import File, Project
 
-RENDERER_VERSION = 1
-"""Increase it when pages get a new field: stored pages are then requested and rendered again."""
 GZIP_LEVEL = 3
 """Takes half the time of level 5, for pages that are 7 % larger."""
 
 _SHA256 = re.compile(r"[0-9a-f]{64}")
-_PLAIN = re.compile(r"[0-9a-f]{64}/[A-Za-z0-9._~-]+")
 _HEX = b"0123456789abcdef"
 _UNRESERVED = f"{ascii_letters}{digits}._~-".encode()
 _KEY = re.compile(r"(?:url-)?[0-9a-f]{64}")
@@ -42,7 +39,17 @@ def file_key(file: File) -> str:
     sha256 = file.sha256
     if sha256 is not None and _SHA256.fullmatch(sha256):
         return sha256
-    return f"url-{hashlib.sha256(file.url.encode()).hexdigest()}"
+    # Signatures in a query change, while a hash identifies the file.
+    identity = f"{file.url.partition('?')[0]} {sorted(file.hashes.items())}"
+    return f"url-{hashlib.sha256((identity if file.hashes else file.url).encode()).hexdigest()}"
+
+
+def file_keys(files: Sequence[File]) -> list[str]:
+    """Return `file_key` of each file. All are checked at once, which is several times faster."""
+    keys = [file.hashes.get("sha256", "") for file in files]
+    if set(map(len, keys)) == {64} and _consist_of(keys, _HEX):
+        return keys
+    return [file_key(file) for file in files]
 
 
 def is_file_key(text: str) -> bool:
@@ -50,21 +57,12 @@ def is_file_key(text: str) -> bool:
     return _KEY.fullmatch(text) is not None
 
 
-def served_url(file: File) -> str:
-    """Return the file's URL on the node, relative to the project page."""
-    place = f"{file.hashes.get('sha256')}/{file.filename}"
-    if not _PLAIN.fullmatch(place):
-        place = f"{file_key(file)}/{quote(file.filename)}"
-    return f"../../files/{place}"
-
-
 def _served_urls(files: Sequence[File]) -> list[str]:
-    """Return `served_url` of each file. All are checked at once, which is several times faster."""
-    keys = [file.hashes.get("sha256", "") for file in files]
+    """Return the URLs of files on the node, relative to the project page."""
     names = [file.filename for file in files]
-    if set(map(len, keys)) == {64} and _consist_of(keys, _HEX) and _consist_of(names, _UNRESERVED):
-        return [f"../../files/{key}/{name}" for key, name in zip(keys, names, strict=True)]
-    return [served_url(file) for file in files]
+    if not _consist_of(names, _UNRESERVED):
+        names = list(map(quote, names))
+    return [f"../../files/{key}/{name}" for key, name in zip(file_keys(files), names, strict=True)]
 
 
 def _consist_of(texts: Sequence[str], characters: bytes) -> bool:

@@ -66,7 +66,6 @@ def _collect(args: argparse.Namespace) -> int:
         delete_partial_downloads,
         limit_of,
         opened,
-        trim_extra_indexes,
     )
 
     config = settings.load()
@@ -88,11 +87,6 @@ def _collect(args: argparse.Namespace) -> int:
             if not args.dry_run:
                 limit.forget(file.sha256)
                 archives.files.delete(file.sha256)
-        if args.cache:
-            before = archives.store.clock() - grace
-            sizes = trim_extra_indexes(config.home, 0, before, dry_run=args.dry_run)
-            done.archives += len(sizes)
-            done.size += sum(sizes)
         answer = asdict(done) | {"dry_run": args.dry_run, "freed": 0}
         if not args.dry_run:
             answer["freed"] = size_limit.trim(archives, config.hot_size).freed
@@ -138,13 +132,13 @@ def _released(
 
     from dpip.ipfs.disk.archives import PIN
     from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.catalog.tombstones import Reason, removed_hashes
+    from dpip.mirror.catalog.tombstones import Reason
 
     if not Home(home).catalog.exists():
         return set()
     reasons = {Reason.FILTERED, *([Reason.DELETED, Reason.REPLACED] if deleted else [])}
     with closing(Catalog(Home(home).catalog)) as catalog:
-        hashes = removed_hashes(catalog, reasons, time.time() - grace) - limit.private
+        hashes = catalog.removed_hashes(reasons, time.time() - grace) - limit.private
     found = filter(None, map(archives.find, hashes))
     return {(archive.root, PIN) for archive in found}
 

@@ -1,51 +1,72 @@
-"""The catalog: an SQLite database of pages, files and stored archives.
+"""The catalog: an SQLite database of the pages of all indexes, and of the stored archives.
 
-Reads run on the caller's thread and take tens of microseconds (WAL mode); all writes go through one
-writer thread. Queued pages are visible at once (`queued_pages.py`). Pages are stored compressed,
-exactly as they are sent, and decompressed once, when they enter the memory cache.
+A page is one value, keyed by index and project (`page_values.py`). A large page lists ten thousand
+files, of which an install needs one, so there is no row for each. Two tables lead to files:
+
+    listings   the start of the key of each listed file, and its page
+    files      a full row for each file that was downloaded, or that its page no longer lists
+
+Looking up any other file decodes its page. All three change in one transaction.
+
+Reads run on the caller's thread (WAL mode); all writes go through one writer thread.
 """
 
 from __future__ import annotations
 
-import contextlib
-import gzip
+import copy
 import hashlib
 import json
+import secrets
 import sqlite3
 import zlib
-from dataclasses import dataclass, replace
-from functools import partial
-from itertools import chain
-from operator import itemgetter
-from typing import TYPE_CHECKING, Any, NamedTuple
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
-import msgspec
-
-from dpip.errors import DpipError
-from dpip.mirror.catalog import schema, tombstones
-from dpip.mirror.catalog.arrivals import record_arrivals
+from dpip.mirror.catalog import arrivals, schema, tombstones
 from dpip.mirror.catalog.database import handle_sqlite_error
-from dpip.mirror.catalog.queued_pages import LONG_DELAY, JournalEntry, QueuedPage, QueuedPages
+from dpip.mirror.catalog.file_records import (
+    OWN_INDEX,
+    PREFIX_LENGTH,
+    UNREADABLE,
+    FileRecord,
+    key_prefix,
+    to_record,
+    to_records,
+    with_known_facts,
+)
+from dpip.mirror.catalog.page_values import (
+    DecodedPage,
+    DecodedPages,
+    encode_value,
+    offered,
+    project_in,
+    response_in,
+)
 from dpip.mirror.catalog.read_pool import ReadPool
-from dpip.mirror.catalog.tombstones import QUARANTINED, Reason, RemovalReasons
-from dpip.mirror.catalog.writer import NotStorable, Writer
-from dpip.simple.filenames import project_from_filename
+from dpip.mirror.catalog.tombstones import QUARANTINED, Reason, RemovalReasons, Tombstone
+from dpip.mirror.catalog.writer import Writer
 from dpip.simple.model import Project
-from dpip.simple.render import RENDERER_VERSION, add_gzip, file_key, render
-from dpip.simple.repository import StoredPage
+from dpip.simple.render import file_keys
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator
     from concurrent.futures import Future
     from pathlib import Path
 
     from dpip.mirror.catalog.writer import Write
+    from dpip.simple.model import File
+    from dpip.simple.repository import StoredPage
+    from dpip.simple.response import PageResponse
 
 
 @dataclass(frozen=True, slots=True)
 class PageRecord:
-    """The last response of an index about a page. `confirmed_at` is seconds since the epoch."""
+    """The last response of an index about a page. `confirmed_at` is seconds since the epoch.
+
+    `source` is the project's entry in the routing table, `origin` the URL of the index that has
+    answered, if known. An `absent` page has the `http_status` and `location` of that answer.
+    """
 
     name: str
     confirmed_at: float
@@ -55,29 +76,17 @@ class PageRecord:
     serial: int | None = None
     status: str = "active"
     source: str = DEFAULT_SOURCE
+    origin: str = ""
+    http_status: int = 404
+    location: str = ""
+
+    def is_from(self, index_url: str) -> bool:
+        """Return whether the page is from the index at a URL, as far as both are known."""
+        return not (self.origin and index_url) or self.origin == index_url
 
     def has_serial(self, serial: int | None) -> bool:
         """Return whether the page has this serial; False if either is unknown."""
         return serial is not None and serial == self.serial
-
-
-class FileRecord(NamedTuple):
-    """A file on a page. `key` is its SHA-256, or derived from its URL if the index gives no hash.
-
-    `sha256` is None until the index gives it or the file was downloaded. `sidecar`: upstream offers
-    a metadata file (PEP 658); `metadata_sha256` is its hash if upstream gives one. `provenance` is
-    the URL of its attestations (PEP 740).
-    """
-
-    key: str
-    filename: str
-    project: str
-    url: str
-    sha256: str | None = None
-    size: int | None = None
-    metadata_sha256: str | None = None
-    sidecar: bool = False
-    provenance: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,33 +101,20 @@ class ArchiveRecord:
     stored_at: float
 
 
-UNREADABLE = ""
-"""Stored instead of a metadata hash if the metadata of a wheel cannot be read reliably."""
-_FILE = "key, filename, project, url, sha256, size, metadata_sha256, sidecar, provenance"
+_RECORD = (
+    "name, confirmed_at, absent, etag, last_modified, serial, status, source, origin, http_status,"
+    " location"
+)
+_FILE = ", ".join(FileRecord._fields)
 _ARCHIVE = "sha256, filename, size, cid, origin, stored_at"
-
-
-def to_records(project: Project, filename: str | None = None) -> Iterator[FileRecord]:
-    """Yield the catalog rows of a page, or those with one name. File URLs must be absolute."""
-    for file in project.files:
-        if filename is not None and file.filename != filename:
-            continue
-        yield FileRecord(
-            file_key(file),
-            file.filename,
-            project.name,
-            file.url,
-            file.sha256,
-            file.size,
-            UNREADABLE if file.unreadable else (file.core_metadata or {}).get("sha256"),
-            file.core_metadata is not None,
-            file.provenance,
-        )
+_OF_PAGE = "WHERE index_url=? AND name=?"
+_OF_PROJECT = "WHERE index_url=? AND project=?"
 
 
 class Catalog:
     """The catalog of a home. Close it after use.
 
+    Pages and files are those of the node's own index; `for_index` gives those of another one.
     `set_aside` is the new path of a damaged database that was replaced on opening, else None.
     """
 
@@ -128,14 +124,8 @@ class Catalog:
         self._readers = ReadPool(path)
         self._writing = writing
         self._writer = Writer(writing, path)
-        self._queued = QueuedPages()
-        # If the home is full, read-only or locked, the journal stays for the next attempt.
-        with contextlib.suppress(DpipError):
-            for (name,) in self._all("SELECT name FROM journal"):
-                try:
-                    self._writer.submit(partial(_replay, name=name)).result()
-                except NotStorable:
-                    self._execute("DELETE FROM journal WHERE name=?", (name,)).result()
+        self._decoded = DecodedPages()
+        self.index_url = OWN_INDEX
 
     def close(self) -> None:
         """Commit queued writes and close the database."""
@@ -143,132 +133,185 @@ class Catalog:
         self._readers.close()
         self._writing.close()
 
+    # Indexes
+
+    def for_index(self, url: str) -> Catalog:
+        """Return this catalog with the pages and files of another index. It needs no closing."""
+        view = copy.copy(self)
+        view.index_url = url
+        return view
+
+    def indexes(self, name: str | None = None) -> list[str]:
+        """Return the URLs of the other indexes; with a name, of those that have this project."""
+        query = "SELECT DISTINCT index_url FROM projects WHERE index_url>''"
+        rows = self._all(query) if name is None else self._all(_INDEXES_OF, name)
+        return [url for (url,) in rows]
+
     # Pages
 
     def page_record(self, name: str) -> PageRecord | None:
-        """Return the last response of the index about a project's page.
-
-        A page of another renderer has no validators, so that upstream sends it again.
-        """
-        if (queued := self._queued.get(name)) is not None:
-            return queued.record
-        row = self._one(
-            "SELECT renderer, name, confirmed_at, absent, etag, last_modified, serial, status,"
-            " source FROM projects WHERE name=?",
-            name,
-        )
-        if row is None:
-            return None
-        record = PageRecord(row[1], row[2], bool(row[3]), *row[4:])
-        is_current = row[0] == RENDERER_VERSION
-        return record if is_current else replace(record, etag=None, last_modified=None)
+        """Return the last response of the index about a project's page."""
+        row = self._one(f"SELECT {_RECORD} FROM projects {_OF_PAGE}", self.index_url, name)
+        return None if row is None else PageRecord(row[0], row[1], bool(row[2]), *row[3:])
 
     def confirmed_at(self, name: str) -> float:
         """Return when the index last responded about a page; 0 if it never did."""
         record = self.page_record(name)
         return record.confirmed_at if record else 0.0
 
+    def response(self, name: str) -> PageResponse | None:
+        """Return a page as its index has sent it, if it is stored in that form."""
+        row = self._one(f"SELECT value FROM pages {_OF_PAGE}", self.index_url, name)
+        return response_in(row[0]) if row else None
+
+    def project(self, name: str) -> Project | None:
+        """Return a page with the URLs of its index, and with what downloads have shown."""
+        decoded = self._decode(name)
+        return decoded.project if decoded else None
+
     def page(self, name: str) -> StoredPage | None:
-        """Return the stored page of a project."""
-        queued = self._queued.get(name)
-        if queued is not None and queued.replaces_page:
-            return queued.page
-        row = self._one("SELECT etag, serial, json_gzip FROM pages WHERE name=?", name)
-        if row is None:
-            return None
-        etag, serial, compressed = row
-        return StoredPage(name, gzip.decompress(compressed), etag, serial, json_gzip=compressed)
+        """Return a page as the node serves it."""
+        decoded = self._decode(name)
+        return self._decoded.render(decoded) if decoded else None
 
     def validator(self, name: str) -> str | None:
-        """Return the ETag of a project's stored page."""
-        queued = self._queued.get(name)
-        if queued is not None and queued.replaces_page:
-            return None if queued.page is None else queued.page.etag
-        row = self._one("SELECT etag FROM pages WHERE name=?", name)
-        return row[0] if row else None
+        """Return the ETag of `page`, mostly without decoding it."""
+        revision = self._revision(name)
+        if revision is not None and (etag := self._decoded.etag(revision)):
+            return etag
+        page = self.page(name)
+        return page.etag if page else None
+
+    def with_known_facts(self, project: Project) -> Project:
+        """Return a page as `project` will return it once it is stored."""
+        return with_known_facts(offered(project), self._rows_of(project.name))
+
+    def _revision(self, name: str) -> int | None:
+        row = self._one(f"SELECT revision FROM pages {_OF_PAGE}", self.index_url, name)
+        return int(row[0]) if row else None
+
+    def _decode(self, name: str) -> DecodedPage | None:
+        page = self.index_url, name
+        if (decoded := self._decoded.get(page, self._revision(name))) is not None:
+            return decoded
+        row = self._one(f"SELECT value, revision FROM pages {_OF_PAGE}", *page)
+        if row is None:
+            return None
+        if (project := project_in(row[0], name)) is None:
+            # The value is damaged; the index sends it again.
+            self._execute(f"{_EXPIRE} {_OF_PAGE}", page)
+            return None
+        decoded = DecodedPage(self.with_known_facts(project), row[1])
+        self._decoded.put(page, decoded)
+        return decoded
 
     def page_names(self, after: str = "") -> list[tuple[str, int | None, str]]:
         """Return (name, serial, source) of up to 1000 pages after the name `after`, sorted."""
         rows = self._all(
-            "SELECT name, serial, source FROM projects WHERE name>? AND NOT absent"
+            "SELECT name, serial, source FROM projects WHERE index_url=? AND name>? AND NOT absent"
             " ORDER BY name LIMIT 1000",
-            after,
-        )
+            self.index_url, after,
+        )  # fmt: skip
         return [(row[0], row[1], row[2]) for row in rows]
 
     def put_page(
         self,
         record: PageRecord,
-        page: StoredPage,
-        files: Iterable[FileRecord] | Project,
+        project: Project,
         reasons: RemovalReasons | None = None,
-        *,
-        delay: float = 0.0,
+        response: PageResponse | None = None,
     ) -> Future[None]:
-        """Replace a page and its files in one transaction, and write tombstones for removed files.
+        """Replace a page, and write tombstones for the files that it no longer lists.
 
-        Files that the page no longer lists stay in the catalog: lock files may refer to them.
-        `files` may be the project that `page` was rendered from.
-        `delay` is that of `Writer.submit`.
+        These files stay known, because lock files may refer to them. `response` is what `project`
+        was decoded from. If the page cannot be stored, it stays in memory for some time.
         """
-        queued = _queued_page(record, page, files, reasons or {})
-        before = self._queued.get(record.name)
-        if before is not None and not before.may_be_overtaken_by(page):
-            queued.journal_entry = None
-        write = partial(_write_page, queued=queued, reasons=reasons or {})
-        return self._submit_page(queued, write, delay)
-
-    def put_page_record(
-        self,
-        record: PageRecord,
-        *,
-        reason: Reason = Reason.DELETED,
-        detail: str = "",
-        delay: float = 0.0,
-    ) -> Future[None]:
-        """Record that a page is unchanged (304), or absent: then the stored page is deleted."""
-        queued = QueuedPage(record, None, ())
-        before = self._queued.get(record.name)
-        if before is not None and not record.absent:
-            queued = QueuedPage(record, before.page, before.source, before.journal_entry)
+        page = self.index_url, record.name
 
         def write(connection: sqlite3.Connection) -> None:
-            _write_record(connection, record)
-            if record.absent:
-                connection.execute("DELETE FROM pages WHERE name=?", (record.name,))
-                connection.execute("DELETE FROM journal WHERE name=?", (record.name,))
-                before = _write_files(connection, record.name, {})
-                reasons: RemovalReasons = dict.fromkeys(before, (reason, detail))
-                tombstones.update_tombstones(
-                    connection, record.name, before, {}, reasons, now=record.confirmed_at
-                )
-                connection.execute(_CHANGED, (record.name,))
+            self._write_record(connection, record)
+            value = encode_value(project, response)
+            decoded = self._write_page(connection, record, project, value, reasons or {})
+            self._decoded.put(page, decoded)
 
-        return self._submit_page(queued, write, delay)
+        def on_done(done: Future[None]) -> None:
+            unsaved = None
+            if done.exception() is not None:
+                unsaved = DecodedPage(with_known_facts(offered(project), ()), _new_revision())
+            self._decoded.set_unsaved(page, unsaved)
 
-    def _submit_page(self, queued: QueuedPage, write: Write, delay: float) -> Future[None]:
-        self._queued.add(queued)
-        if delay and self._queued.is_long:
-            delay = LONG_DELAY
-        done = self._writer.submit(write, delay=0.0 if self.is_behind else delay)
-        done.add_done_callback(
-            lambda done: self._queued.remove(queued, failed=done.exception() is not None)
-        )
+        done = self._writer.submit(write)
+        done.add_done_callback(on_done)
         return done
 
-    def flush(self) -> Future[None]:
-        """Write all queued pages now."""
-        return self._writer.submit(lambda _: None)
+    def put_page_record(
+        self, record: PageRecord, *, reason: Reason = Reason.DELETED, detail: str = ""
+    ) -> Future[None]:
+        """Record that a page is unchanged (304), or absent: then the stored page is deleted."""
+        page = self.index_url, record.name
 
-    @property
-    def queued_names(self) -> list[str]:
-        """The projects whose pages are waiting to be written."""
-        return self._queued.names()
+        def write(connection: sqlite3.Connection) -> None:
+            self._write_record(connection, record)
+            if record.absent:
+                self._decoded.set_unsaved(page, None)
+                empty = Project(record.name)
+                self._write_page(connection, record, empty, b"", {}, default=(reason, detail))
+                connection.execute(f"DELETE FROM pages {_OF_PAGE}", page)
 
-    @property
-    def is_behind(self) -> bool:
-        """Whether so many pages are waiting to be written that requests should wait, too."""
-        return self._queued.is_full
+        return self._writer.submit(write)
+
+    def _write_record(self, connection: sqlite3.Connection, record: PageRecord) -> None:
+        values = [getattr(record, column) for column in _RECORD.split(", ")]
+        connection.execute(
+            f"REPLACE INTO projects (index_url, {_RECORD}) VALUES (?{',?' * len(values)})",
+            (self.index_url, *values),
+        )
+
+    def _write_page(
+        self,
+        connection: sqlite3.Connection,
+        record: PageRecord,
+        project: Project,
+        value: bytes,
+        reasons: RemovalReasons,
+        *,
+        default: tuple[Reason, str] | None = None,
+    ) -> DecodedPage:
+        """Replace a page with all that derives from it. `default` is why other files are gone."""
+        name, now, page = record.name, record.confirmed_at, (self.index_url, record.name)
+        query = f"SELECT {_FILE} FROM files {_OF_PROJECT}"
+        rows = [FileRecord(*row) for row in connection.execute(query, page)]
+        stored = connection.execute(f"SELECT value FROM pages {_OF_PAGE}", page).fetchone()
+        old = with_known_facts((stored and project_in(stored[0], name)) or Project(name), rows)
+        new = DecodedPage(with_known_facts(offered(project), rows), _new_revision())
+        before, after = _by_key_and_name(old), _by_key_and_name(new.project)
+        ((number,),) = connection.execute(_PUT_PAGE, (*page, new.revision, value)).fetchall()
+        gone = [file for pair, file in before.items() if pair not in after]
+        prefixes = json.dumps([key_prefix(key) for key, _ in before.keys() - after.keys()])
+        connection.execute(_UNLIST, (number, prefixes))
+        # Files that stay are listed again only if one of the same content may be gone.
+        added = after if gone else {pair: after[pair] for pair in after.keys() - before.keys()}
+        sizes = sorted((key_prefix(key), file.size or 0) for (key, _), file in added.items())
+        connection.execute(_LIST, (number, json.dumps(sizes)))
+        current = [after[row[:2]] for row in rows if row[:2] in after]
+        changed = (to_record(name, file, self.index_url) for file in (*gone, *current))
+        connection.executemany(_PUT_FILE, changed)
+        known = [(row.filename, row.sha256) for row in rows]
+        known += [(file.filename, file.sha256) for file in old.files]
+        if not record.absent:
+            arrivals.record_arrivals(connection, page, known, new.project.files, now)
+        is_quarantined = record.status == QUARANTINED
+        tombstones.update_tombstones(
+            connection,
+            page,
+            {filename: key for key, filename in before},
+            {filename: key for key, filename in after},
+            reasons,
+            now=now,
+            default=default or (Reason.QUARANTINED if is_quarantined else Reason.DELETED, ""),
+        )
+        _note_change(connection, *page)
+        return new
 
     @property
     def epoch(self) -> int:
@@ -278,8 +321,8 @@ class Catalog:
     def changed_since(self, seq: int, limit: int = 500) -> list[tuple[int, str]]:
         """Return (sequence, name) of up to `limit` projects that changed after `seq`, oldest first.
 
-        Each project appears once, with its latest change: to the page, the files or a stored
-        archive.
+        Each project of the node's own index appears once, with its latest change: to the page, the
+        files or a stored archive.
         """
         rows = self._all(
             "SELECT seq, name FROM changes WHERE seq>? ORDER BY seq LIMIT ?", seq, limit
@@ -291,115 +334,164 @@ class Catalog:
         return int(self._all("SELECT coalesce(max(seq), 0) FROM changes")[0][0])
 
     def expire_all_pages(self) -> Future[None]:
-        """Expire all pages and drop their validators, so that upstream sends each one again."""
+        """Expire the pages of all indexes and drop their validators: they are sent again."""
 
         def write(connection: sqlite3.Connection) -> None:
             connection.execute(
-                "INSERT OR IGNORE INTO projects (name, absent, confirmed_at, status, source)"
-                f" SELECT name, 0, 0, 'active', '{DEFAULT_SOURCE}' FROM pages"
+                "INSERT OR IGNORE INTO projects (index_url, name, absent, confirmed_at)"
+                " SELECT index_url, name, 0, 0 FROM pages"
             )
             connection.execute(
-                "UPDATE projects SET confirmed_at=0, etag=NULL, last_modified=NULL, absent="
-                "  name NOT IN (SELECT name FROM pages)"
+                f"{_EXPIRE}, absent=(index_url, name) NOT IN (SELECT index_url, name FROM pages)"
             )
 
         return self._writer.submit(write)
+
+    def expire_page_of(self, file: FileRecord) -> Future[None]:
+        """Expire the page that lists a file, because its entry for the file is wrong."""
+        return self._execute(f"{_EXPIRE} {_OF_PAGE}", (file.index_url, file.project))
 
     # Files
 
     def file(self, key: str, filename: str) -> FileRecord | None:
         """Return a file by the key and name in its URL."""
-        if (queued := self._queued.file(key, filename)) is not None:
-            return queued
-        row = self._one(f"SELECT {_FILE} FROM files WHERE key=? AND filename=?", key, filename)
-        return FileRecord(*row) if row else self._queued.search_file(key, filename)
+        found = [file for file in self.files_with_key(key) if file.filename == filename]
+        if len(found) > 1:
+            # A public page may list any name and hash, so it must not take over a private file.
+            found.sort(key=lambda file: self._source_of(file.project) == DEFAULT_SOURCE)
+        return found[0] if found else None
+
+    def files_with_key(self, key: str) -> list[FileRecord]:
+        """Return the files with this key that any page lists or listed."""
+        query = f"SELECT {_FILE} FROM files WHERE key=? AND index_url=?"
+        found = [FileRecord(*row) for row in self._all(query, key, self.index_url)]
+        others = self._listing(key) - {file.project for file in found}
+        return found + [file for name in sorted(others) for file in self._listed(name, key)]
+
+    def files_with_hash(self, sha256: str) -> list[FileRecord]:
+        """Return `files_with_key`, and downloaded files with this hash that have another key."""
+        query = f"SELECT {_FILE} FROM files WHERE sha256=? AND key!=sha256 AND index_url=?"
+        others = [FileRecord(*row) for row in self._all(query, sha256, self.index_url)]
+        return self.files_with_key(sha256) + others
 
     def listings(self, key: str) -> list[tuple[str, str]]:
         """Return (project, file name) wherever a page lists or listed a file with this key."""
-        queued = [(file.project, file.filename) for file in self._queued.files() if file.key == key]
-        return queued + self._all("SELECT project, filename FROM files WHERE key=?", key)
+        return [(file.project, file.filename) for file in self.files_with_key(key)]
 
     def files_with_prefix(self, prefix: str) -> list[FileRecord]:
-        """Return the files whose key starts with a long prefix."""
-        queued = [file for file in self._queued.files() if file.key.startswith(prefix)]
-        query = f"SELECT {_FILE} FROM files WHERE key BETWEEN ? AND ? LIMIT 8"
-        return queued[:8] + [FileRecord(*row) for row in self._all(query, prefix, prefix + "g")]
+        """Return the listed files whose key starts with a long prefix."""
+        names = sorted(self._listing(prefix))[:8]
+        return [file for name in names for file in self._listed(name, prefix)][:8]
 
     def file_keys(self, first: str, last: str) -> set[str]:
         """Return the keys and SHA-256 hashes of files of the projects from `first` to `last`."""
-        queued = [
-            (file.key, file.sha256)
-            for file in self._queued.files()
-            if first <= file.project <= last
-        ]
-        stored = self._all(
-            "SELECT key, sha256 FROM files WHERE project>=? AND project<=?", first, last
+        span = self.index_url, first, last
+        rows = self._all(
+            "SELECT key, sha256 FROM files WHERE index_url=? AND project BETWEEN ? AND ?", *span
         )
-        return {key for row in queued + stored for key in row if key}
+        names = self._all(
+            "SELECT name FROM pages WHERE index_url=? AND name BETWEEN ? AND ?", *span
+        )
+        names += [(name,) for name in self._decoded.unsaved(span[0]) if first <= name <= last]
+        listed = {file.key for (name,) in names for file in self.files(name)}
+        return listed | {key for row in rows for key in row if key}
 
     def files(self, project: str) -> list[FileRecord]:
         """Return the files on a project's page."""
-        queued = self._queued.get(project)
-        if queued is not None and queued.replaces_page:
-            return list(queued.files.values())
-        rows = self._all(f"SELECT {_FILE} FROM files WHERE project=? AND listed=1", project)
-        return [FileRecord(*row) for row in sorted(rows)]
+        page = self.project(project)
+        return sorted(to_records(page, None, self.index_url), key=_pair) if page else []
+
+    def known_files(self, project: str) -> list[FileRecord]:
+        """Return the files that a project's page lists or listed."""
+        found = (*self._rows_of(project), *self.files(project))
+        return list({_pair(file): file for file in found}.values())
 
     def file_urls(self, project: str) -> dict[str, str]:
-        """Return the URLs of the files on a project's page by name, much faster than `files`."""
-        queued = self._queued.get(project)
-        if queued is not None and queued.replaces_page:
-            return queued.file_urls()
-        ((text,),) = self._all(
-            "SELECT json_group_object(filename, url) FROM files WHERE project=? AND listed=1",
-            project,
-        )
-        return dict(json.loads(text))
+        """Return the URLs of the files on a project's page by name."""
+        page = self.project(project)
+        return {file.filename: file.url for file in page.files} if page else {}
 
     def files_named(self, project: str, filename: str, *, listed: bool) -> list[FileRecord]:
         """Return the files of a project with this name, those on its page first.
 
         With `listed`, leave out those that the page does not list any more.
         """
-        queued = self._queued.get(project)
-        if queued is not None and queued.replaces_page:
-            found = queued.named(filename)
-            if found or listed:
-                return found
+        query = f"SELECT {_FILE} FROM files {_OF_PROJECT} AND filename=?"
+        rows = [FileRecord(*row) for row in self._all(query, self.index_url, project, filename)]
+        found = [] if listed else [row for row in rows if project in self._listing(row.key)]
+        if not found and (page := self.project(project)):
+            found = list(to_records(page, filename, self.index_url))
+        keys = {file.key for file in found}
+        return found if listed else found + [row for row in rows if row.key not in keys]
+
+    def was_downloaded(self, file: FileRecord) -> bool:
+        """Return whether a file has been downloaded from the URL that it has on its page."""
+        query = f"SELECT 1 FROM files {_OF_PROJECT} AND key=? AND downloaded_from=?"
+        values = file.index_url, file.project, file.key, file.url.partition("?")[0]
+        return bool(self._all(query, *values))
+
+    def arrivals(self, project: str) -> dict[str, float]:
+        """Return when files appeared on a project's page, by name; see `arrivals.py`."""
+        query = f"SELECT filename, at FROM arrivals {_OF_PROJECT}"
+        return dict(self._all(query, self.index_url, project))
+
+    def tombstones(self, project: str) -> list[Tombstone]:
+        """Return the tombstones of a project."""
         rows = self._all(
-            f"SELECT {_FILE} FROM files WHERE project=? AND filename=? AND listed>=?"
-            " ORDER BY listed DESC",
-            project, filename, int(listed),
+            f"SELECT project, filename, key, reason, detail, since FROM tombstones {_OF_PROJECT}"
+            " ORDER BY filename",
+            self.index_url, project,
         )  # fmt: skip
+        return [Tombstone(row[0], row[1], row[2], Reason(row[3]), *row[4:]) for row in rows]
+
+    def tombstone(self, file: FileRecord) -> tuple[Reason | None, str]:
+        """Return the reason and detail of a file's tombstone; None if it has none."""
+        query = f"SELECT reason, detail FROM tombstones {_OF_PROJECT} AND filename=? AND key=?"
+        row = self._one(query, file.index_url, file.project, file.filename, file.key)
+        return (Reason(row[0]), row[1]) if row else (None, "")
+
+    def quarantined(self) -> set[str]:
+        """Return the projects that have files in quarantine."""
+        query = (
+            "SELECT DISTINCT project FROM tombstones WHERE reason='quarantined' AND +index_url=?"
+        )
+        return {name for (name,) in self._all(query, self.index_url)}
+
+    def removed_hashes(self, reasons: Iterable[Reason], before: float) -> set[str]:
+        """Return the hashes of files removed for these reasons that no page of any index lists.
+
+        Only those removed before the time `before`, in seconds since the epoch.
+        """
+        rows = self._all(
+            "SELECT DISTINCT coalesce(sha256, key) FROM tombstones"
+            " JOIN files USING (index_url, project, filename, key)"
+            " WHERE since<? AND reason IN (SELECT value FROM json_each(?))",
+            before, json.dumps(list(reasons)),
+        )  # fmt: skip
+        listed = "SELECT 1 FROM listings WHERE prefix=? LIMIT 1"
+        return {key for (key,) in rows if not self._one(listed, key_prefix(key))}
+
+    def _rows_of(self, project: str) -> list[FileRecord]:
+        rows = self._all(f"SELECT {_FILE} FROM files {_OF_PROJECT}", self.index_url, project)
         return [FileRecord(*row) for row in rows]
 
-    def metadata_hashes(self, project: str) -> dict[tuple[str, str], str]:
-        """Return the known SHA-256 hashes of metadata files by (key, file name) of the wheel."""
-        rows = self._all(
-            "SELECT key, filename, metadata_sha256 FROM files"
-            " WHERE project=? AND metadata_sha256 IS NOT NULL",
-            project,
-        )
-        return {(key, filename): sha256 for key, filename, sha256 in rows}
+    def _listing(self, key: str) -> set[str]:
+        """Return the projects whose pages may list a key."""
+        rows = self._all(_LISTING, key_prefix(key), self.index_url)
+        return {name for (name,) in rows}.union(self._decoded.unsaved(self.index_url))
 
-    def expire_page_of(self, key: str, filename: str) -> Future[None]:
-        """Expire the page that lists a file, because its entry for the file is wrong."""
-        return self._writer.submit(lambda connection: _expire_page_of(connection, key, filename))
+    def _listed(self, project: str, start: str) -> list[FileRecord]:
+        """Return the files on a page whose key begins with `start`."""
+        files = page.files if (page := self.project(project)) else ()
+        return [
+            to_record(project, file, self.index_url)
+            for key, file in zip(file_keys(files), files, strict=True)
+            if key.startswith(start) and len(start) >= PREFIX_LENGTH
+        ]
 
-    def set_sha256(self, key: str, filename: str, sha256: str, size: int) -> Future[None]:
-        """Store the hash of a file for which the index gives none.
-
-        Its page is expired, so that it is rendered again with the hash.
-        """
-
-        def write(connection: sqlite3.Connection) -> None:
-            connection.execute(
-                "UPDATE files SET sha256=?, size=? WHERE key=? AND filename=?",
-                (sha256, size, key, filename),
-            )
-            _file_changed(connection, key, filename)
-
-        return self._writer.submit(write)
+    def _source_of(self, name: str) -> str:
+        record = self.page_record(name)
+        return record.source if record else DEFAULT_SOURCE
 
     # Archives
 
@@ -423,18 +515,48 @@ class Catalog:
         query = f"SELECT {_ARCHIVE} FROM archives WHERE sha256 BETWEEN ? AND ? LIMIT 8"
         return [ArchiveRecord(*row) for row in self._all(query, prefix, prefix + "g")]
 
+    def is_known(self, sha256: str) -> bool:
+        """Return whether a page of any index lists or listed a file with this hash."""
+        query = "SELECT 1 FROM files WHERE key=? UNION ALL SELECT 1 FROM listings WHERE prefix=?"
+        return bool(self._one(f"{query} LIMIT 1", sha256, key_prefix(sha256)))
+
+    def coverage(self) -> tuple[int, int, int, int]:
+        """Return number and size of the listed files, and of those that are stored."""
+        row = self._one(
+            "SELECT count(*), total(coalesce(archives.size, listings.size)), count(sha256),"
+            f" total(archives.size) FROM {_WITH_ARCHIVES}",
+            self.index_url,
+        )
+        assert row is not None
+        return row[0], int(row[1]), row[2], int(row[3])
+
+    def missing_files(self, limit: int) -> list[FileRecord]:
+        """Return up to `limit` listed files that are not stored."""
+        query = f"SELECT DISTINCT name FROM {_WITH_ARCHIVES} AND sha256 IS NULL LIMIT ?"
+        found: list[FileRecord] = []
+        for (name,) in sorted(self._all(query, self.index_url, limit)):
+            if len(found) < limit:
+                files = self.files(name)
+                stored = self.stored_keys(file.key for file in files)
+                found += [file for file in files if file.key not in stored]
+        return found[:limit]
+
     def stored_keys(self, keys: Iterable[str]) -> set[str]:
         """Return those of the file keys whose archives are stored."""
         rows = self._all(
             "SELECT value FROM json_each(?)"
             " WHERE EXISTS (SELECT 1 FROM archives WHERE sha256=value) OR value LIKE 'url-%'"
-            " AND EXISTS (SELECT 1 FROM files JOIN archives USING (sha256) WHERE files.key=value)",
-            json.dumps(list(keys)),
-        )
+            " AND EXISTS (SELECT 1 FROM files JOIN archives USING (sha256)"
+            "  WHERE files.key=value AND index_url=?)",
+            json.dumps(list(keys)), self.index_url,
+        )  # fmt: skip
         return {key for (key,) in rows}
 
-    def put_archive(self, record: ArchiveRecord) -> Future[None]:
-        """Record an archive. An existing record keeps its origin and gets the CID."""
+    def put_archive(self, record: ArchiveRecord, file: FileRecord | None = None) -> Future[None]:
+        """Record an archive, and the `file` on a page as which it was downloaded.
+
+        An existing record keeps its origin and gets the CID.
+        """
 
         def write(connection: sqlite3.Connection) -> None:
             connection.execute(
@@ -443,66 +565,53 @@ class Catalog:
                 (record.sha256, record.filename, record.size, record.cid, record.origin,
                  record.stored_at),
             )  # fmt: skip
-            rows = connection.execute("SELECT project FROM files WHERE key=?", (record.sha256,))
-            connection.executemany(_CHANGED, {row[0]: row for row in rows.fetchall()}.values())
+            if file is not None:
+                _write_download(connection, file, record)
+            listing = connection.execute(_LISTING, (key_prefix(record.sha256), OWN_INDEX))
+            for (name,) in listing.fetchall():
+                _note_change(connection, OWN_INDEX, name)
 
-        # A stored file is of no use offline without its page, so the page is committed with it.
-        name = project_from_filename(record.filename) or ""
-        queued = self._queued.get(name)
-        if queued is None or queued.page is None:
-            return self._writer.submit(write, first=True)
-        entry = queued.journal_entry
-        if entry is None or not self._queued.is_long:
-            return self._writer.submit(write)
-
-        def write_with_journal(connection: sqlite3.Connection) -> None:
-            # If the page has been written meanwhile, nothing would delete its entry.
-            if entry.is_needed:
-                row = (name, msgspec.msgpack.encode((entry.record, entry.project, entry.reasons)))
-                connection.execute("REPLACE INTO journal VALUES (?,?)", row)
-            write(connection)
-
-        def on_done(done: Future[None]) -> None:
-            if done.exception() is None:
-                entry.is_needed = False
-
-        done = self._writer.submit(write_with_journal, first=True)
-        done.add_done_callback(on_done)
-        return done
+        return self._writer.submit(write)
 
     def drop_archive(self, sha256: str) -> Future[None]:
         """Delete the record of an archive that is missing on disk or damaged."""
-        return self._execute("DELETE FROM archives WHERE sha256=?", (sha256,), first=True)
+        return self._execute("DELETE FROM archives WHERE sha256=?", (sha256,))
 
-    # Metadata files
+    # Metadata files. Each index has its own, because any index can claim any hash.
 
-    def metadata(self, sha256: str) -> bytes | None:
-        """Return the METADATA bytes of the wheel with this hash (or file key)."""
-        row = self._one("SELECT body FROM metadata WHERE sha256=?", sha256)
+    def metadata(self, key: str) -> bytes | None:
+        """Return the METADATA bytes of the wheel with this key."""
+        query = "SELECT body FROM metadata WHERE index_url=? AND key=?"
+        row = self._one(query, self.index_url, key)
         return zlib.decompress(row[0]) if row else None
 
-    def put_metadata(self, sha256: str, body: bytes) -> Future[None]:
+    def put_metadata(self, key: str, body: bytes) -> Future[None]:
         """Store the METADATA bytes of a wheel."""
-        row = (sha256, zlib.compress(body))
-        return self._execute("REPLACE INTO metadata VALUES (?,?)", row, first=True)
+        return self._execute(_PUT_METADATA, (self.index_url, key, zlib.compress(body)))
 
-    def correct_metadata(self, key: str, filename: str, body: bytes | None) -> Future[None]:
+    def provenance(self, key: str, filename: str) -> bytes | None:
+        """Return the stored provenance object of a file (PEP 740)."""
+        row = self._one("SELECT body FROM provenance WHERE key=? AND filename=?", key, filename)
+        return zlib.decompress(row[0]) if row else None
+
+    def put_provenance(self, key: str, filename: str, body: bytes) -> Future[None]:
+        """Store the provenance object of a file of the node's own index."""
+        row = (key, filename, zlib.compress(body))
+        return self._execute("REPLACE INTO provenance VALUES (?,?,?)", row)
+
+    def correct_metadata(self, file: FileRecord, body: bytes | None) -> Future[None]:
         """Store the metadata read from a wheel if its page has another hash; None if unreadable.
 
-        The page is expired, so that it is rendered with the right hash. Clients use the hash to
-        notice that their copy is outdated.
+        The page gets the right hash, by which clients notice that their copy is outdated.
         """
 
         def write(connection: sqlite3.Connection) -> None:
             sha256 = UNREADABLE
             if body is not None:
                 sha256 = hashlib.sha256(body).hexdigest()
-                _run(connection, "REPLACE INTO metadata VALUES (?,?)", (key, zlib.compress(body)))
-            connection.execute(
-                "UPDATE files SET metadata_sha256=? WHERE key=? AND filename=?",
-                (sha256, key, filename),
-            )
-            _file_changed(connection, key, filename)
+                connection.execute(_PUT_METADATA, (file.index_url, file.key, zlib.compress(body)))
+            connection.execute(_PUT_FILE, file._replace(metadata_sha256=sha256))
+            _revise_page(connection, file)
 
         return self._writer.submit(write)
 
@@ -531,20 +640,19 @@ class Catalog:
 
     # Tables of other modules
 
-    def write(self, work: Write, *, first: bool = False) -> Future[None]:
+    def write(self, work: Write) -> Future[None]:
         """Queue a write to a table of another module; see `Writer.submit`."""
-        return self._writer.submit(work, first=first)
+        return self._writer.submit(work)
 
     def read(self, query: str, *values: Any) -> list[tuple[Any, ...]]:
         """Return the rows of a query on a table of another module."""
         return self._all(query, *values)
 
-    def _execute(
-        self, statement: str, values: tuple[Any, ...], *, first: bool = False
-    ) -> Future[None]:
-        return self._writer.submit(
-            lambda connection: _run(connection, statement, values), first=first
-        )
+    def _execute(self, statement: str, values: tuple[Any, ...]) -> Future[None]:
+        def write(connection: sqlite3.Connection) -> None:
+            connection.execute(statement, values)
+
+        return self._writer.submit(write)
 
     def _one(self, query: str, *values: Any) -> tuple[Any, ...] | None:
         rows = self._all(query, *values)
@@ -557,129 +665,79 @@ class Catalog:
             raise handle_sqlite_error(error, self._path) from None
 
 
-_CHANGED = "REPLACE INTO changes (name) VALUES (?)"
-# A public page may list any name and hash, so it must not take over a private project's file.
-_UPSERT = f"""
-INSERT INTO files (key, filename, project, url, sha256, size, metadata_sha256, sidecar, provenance,
-  listed)
-VALUES {{rows}}
-ON CONFLICT (key, filename) DO UPDATE SET project=excluded.project, url=excluded.url,
-  sha256=coalesce(excluded.sha256, sha256), size=coalesce(excluded.size, size),
-  metadata_sha256=excluded.metadata_sha256, sidecar=excluded.sidecar,
-  provenance=excluded.provenance, listed=1
-WHERE project=excluded.project OR NOT EXISTS (
-  SELECT 1 FROM projects WHERE name=files.project AND source!='{DEFAULT_SOURCE}')
+_EXPIRE = "UPDATE projects SET confirmed_at=0, etag=NULL, last_modified=NULL"
+_INDEXES_OF = "SELECT index_url FROM pages WHERE name=? AND index_url!=''"
+_LISTING = "SELECT name FROM listings JOIN pages ON id=page WHERE prefix=? AND +index_url=?"
+_WITH_ARCHIVES = f"""
+listings CROSS JOIN pages ON id=page LEFT JOIN archives
+  ON sha256 BETWEEN printf('%0{PREFIX_LENGTH}x', prefix) AND printf('%0{PREFIX_LENGTH}xg', prefix)
+WHERE index_url=?
 """
-_ROW, _ROWS_AT_ONCE = "(?,?,?,?,?,?,?,?,?,1)", 100
-_UPSERT_FILE = _UPSERT.format(rows=_ROW)
-_UPSERT_FILES = _UPSERT.format(rows=",".join([_ROW] * _ROWS_AT_ONCE))
+_PUT_METADATA = "REPLACE INTO metadata VALUES (?,?,?)"
+_PUT_PAGE = """
+INSERT INTO pages (index_url, name, revision, value) VALUES (?,?,?,?)
+ON CONFLICT (name, index_url) DO UPDATE SET revision=excluded.revision, value=excluded.value
+RETURNING id
+"""
+# One statement for a whole page: each one takes Python's global lock from the event loop.
+_LIST = """
+REPLACE INTO listings (page, prefix, size)
+SELECT ?, json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?)
+"""
+_UNLIST = "DELETE FROM listings WHERE page=? AND prefix IN (SELECT value FROM json_each(?))"
+_PUT_FILE = f"""
+INSERT INTO files ({_FILE}) VALUES ({",".join("?" * len(FileRecord._fields))})
+ON CONFLICT (index_url, project, filename, key) DO UPDATE SET url=excluded.url,
+  sha256=coalesce(excluded.sha256, sha256), size=coalesce(excluded.size, size),
+  metadata_sha256=coalesce(excluded.metadata_sha256, metadata_sha256), sidecar=excluded.sidecar,
+  provenance=excluded.provenance, other_hashes=excluded.other_hashes
+"""
 
 
-def _queued_page(
-    record: PageRecord,
-    page: StoredPage,
-    files: Iterable[FileRecord] | Project,
-    reasons: RemovalReasons,
-) -> QueuedPage:
-    if not isinstance(files, Project):
-        return QueuedPage(record, page, files)
-    entry = JournalEntry(record, files, reasons)
-    return QueuedPage(record, page, partial(to_records, files), entry)
-
-
-def _replay(connection: sqlite3.Connection, name: str) -> None:
-    """Write a page from the journal, unless another process has done that."""
-    rows = connection.execute("SELECT entry FROM journal WHERE name=?", (name,)).fetchall()
-    connection.execute("DELETE FROM journal WHERE name=?", (name,))
-    for (entry,) in rows:
-        # A damaged entry is dropped: upstream still has the page.
-        with contextlib.suppress(msgspec.DecodeError):
-            record, project, reasons = msgspec.msgpack.decode(
-                entry, type=tuple[PageRecord, Project, RemovalReasons]
-            )
-            queued = QueuedPage(record, render(project), to_records(project))
-            _write_page(connection, queued, reasons)
-
-
-def _write_page(
-    connection: sqlite3.Connection, queued: QueuedPage, reasons: RemovalReasons
+def _write_download(
+    connection: sqlite3.Connection, file: FileRecord, archive: ArchiveRecord
 ) -> None:
-    record, page = queued.record, queued.page
-    assert page is not None
-    add_gzip(page)
-    _write_record(connection, record)
-    connection.execute(
-        "REPLACE INTO pages (name, etag, serial, html_gzip, json_gzip) VALUES (?,?,?,x'',?)",
-        (page.name, page.etag, page.last_serial, page.json_gzip),
-    )
-    record_arrivals(connection, record.name, queued.files.values(), record.confirmed_at)
-    before = _write_files(connection, record.name, queued.files)
-    tombstones.update_tombstones(
-        connection,
-        record.name,
-        before,
-        {filename: key for key, filename in queued.files},
-        reasons,
-        now=record.confirmed_at,
-        default=Reason.QUARANTINED if record.status == QUARANTINED else Reason.DELETED,
-    )
-    connection.execute(_CHANGED, (record.name,))
-    connection.execute("DELETE FROM journal WHERE name=?", (record.name,))
-    if queued.journal_entry is not None:
-        queued.journal_entry.is_needed = False
+    """Write the row of a downloaded file, and let its page have the hash and size it lacked."""
+    page, sha256 = (file.index_url, file.project), archive.sha256
+    query = f"SELECT sha256 FROM files {_OF_PROJECT} AND filename=? AND key=?"
+    earlier = connection.execute(query, (*page, file.filename, file.key)).fetchone()
+    for key in {file.key, sha256}:
+        connection.execute(_PUT_FILE, file._replace(key=key, sha256=sha256, size=archive.size))
+        connection.execute(
+            f"UPDATE files SET downloaded_from=? {_OF_PROJECT} AND filename=? AND key=?",
+            (file.url.partition("?")[0], *page, file.filename, key),
+        )
+    if file.key != sha256:
+        connection.execute(
+            "UPDATE OR REPLACE listings SET prefix=? WHERE prefix=?"
+            f" AND page=(SELECT id FROM pages {_OF_PAGE})",
+            (key_prefix(sha256), key_prefix((earlier and earlier[0]) or file.key), *page),
+        )
+    if file.key != sha256 or file.size is None:
+        _revise_page(connection, file)
 
 
-def _write_files(
-    connection: sqlite3.Connection, project: str, files: Mapping[tuple[str, str], FileRecord]
-) -> dict[str, str]:
-    """Write what has changed in the list of a project's files; return {name: key} of the old one.
-
-    Rows go in by the order of their keys, which is several times faster.
-    """
-    listed = connection.execute(
-        f"SELECT {_FILE} FROM files WHERE project=? AND listed=1", (project,)
-    ).fetchall()
-    known = set(listed)
-    gone = [row[:2] for row in listed if row[:2] not in files]
-    connection.executemany("UPDATE files SET listed=0 WHERE key=? AND filename=?", gone)
-    new = [file for file in files.values() if file not in known]
-    new.sort(key=itemgetter(0))
-    # Each statement takes Python's global lock from the event loop, so there are few of them.
-    for start in range(0, len(new), _ROWS_AT_ONCE):
-        rows = new[start : start + _ROWS_AT_ONCE]
-        if len(rows) == _ROWS_AT_ONCE:
-            connection.execute(_UPSERT_FILES, list(chain.from_iterable(rows)))
-        else:
-            connection.executemany(_UPSERT_FILE, rows)
-    return {row[1]: row[0] for row in listed}
+def _revise_page(connection: sqlite3.Connection, file: FileRecord) -> None:
+    """Give the page of a file a new revision, because more is known about the file now."""
+    page = file.index_url, file.project
+    connection.execute(f"UPDATE pages SET revision=? {_OF_PAGE}", (_new_revision(), *page))
+    _note_change(connection, *page)
 
 
-def _file_changed(connection: sqlite3.Connection, key: str, filename: str) -> None:
-    """Expire the page of a file and record a change, since more is known about the file now."""
-    _expire_page_of(connection, key, filename)
-    connection.execute(
-        "REPLACE INTO changes (name) SELECT project FROM files WHERE key=? AND filename=?",
-        (key, filename),
-    )
+def _note_change(connection: sqlite3.Connection, index_url: str, name: str) -> None:
+    if index_url == OWN_INDEX:
+        connection.execute("REPLACE INTO changes (name) VALUES (?)", (name,))
 
 
-def _expire_page_of(connection: sqlite3.Connection, key: str, filename: str) -> None:
-    """Expire the page that lists a file."""
-    connection.execute(
-        "UPDATE projects SET confirmed_at=0, etag=NULL, last_modified=NULL WHERE name IN"
-        " (SELECT project FROM files WHERE key=? AND filename=?)",
-        (key, filename),
-    )
+def _new_revision() -> int:
+    # Random, because other processes write pages too.
+    return secrets.randbits(62)
 
 
-def _run(connection: sqlite3.Connection, statement: str, values: tuple[Any, ...]) -> None:
-    connection.execute(statement, values)
+def _pair(file: FileRecord) -> tuple[str, str]:
+    return file.key, file.filename
 
 
-def _write_record(connection: sqlite3.Connection, record: PageRecord) -> None:
-    connection.execute(
-        "REPLACE INTO projects (name, absent, confirmed_at, etag, last_modified, serial, status,"
-        " source, renderer) VALUES (?,?,?,?,?,?,?,?,?)",
-        (record.name, record.absent, record.confirmed_at, record.etag, record.last_modified,
-         record.serial, record.status, record.source, RENDERER_VERSION),
-    )  # fmt: skip
+def _by_key_and_name(project: Project) -> dict[tuple[str, str], File]:
+    keys = file_keys(project.files)
+    return {(key, file.filename): file for key, file in zip(keys, project.files, strict=True)}

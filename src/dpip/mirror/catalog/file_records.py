@@ -1,60 +1,117 @@
-"""Prepare an index page for the catalog, adding hashes that the index does not give.
+"""The files on a page, with what downloads have shown about them.
 
-A file without a SHA-256 is first served under a key derived from its URL. The first download
-determines its hash; from then on the page has it, and all clients get the same bytes. The same
-applies to the metadata of a wheel if upstream gives a wrong hash or none.
+A file without a SHA-256 is first known by a key that is derived from its URL. Its download
+determines the hash; from then on the node's pages have it. The same applies to the size, and to the
+metadata of a wheel if the index gives no hash for it.
 """
 
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip.mirror.catalog.catalog import UNREADABLE
 from dpip.simple.filenames import are_safe_filenames, is_safe_filename
 from dpip.simple.render import file_key
 
 if TYPE_CHECKING:
-    from dpip.mirror.catalog.catalog import Catalog
+    from collections.abc import Iterable, Iterator
+
     from dpip.simple.model import File, Project
 
-
-def prepare_page(project: Project, catalog: Catalog) -> Project:
-    """Return the page with known hashes added, and without files that have unsafe names."""
-    safe = list(project.files)
-    if not are_safe_filenames([file.filename for file in safe]):
-        safe = [file for file in safe if is_safe_filename(file.filename)]
-    lacks_hashes = any(not file.core_metadata and file.is_wheel for file in safe)
-    if lacks_hashes and (known := catalog.metadata_hashes(project.name)):
-        safe = [_with_metadata(file, known) for file in safe]
-    files = [
-        file if "sha256" in file.hashes and file.size else _with_known_hash(file, catalog)
-        for file in safe
-    ]
-    return dataclasses.replace(project, files=tuple(files))
+OWN_INDEX = ""
+"""In place of a URL: the index that the node serves, in which each name has one source."""
+UNREADABLE = ""
+"""Stored instead of a metadata hash if the metadata of a wheel cannot be read reliably."""
+PREFIX_LENGTH = 15
+"""Hexadecimal digits of a key that fit in an integer of SQLite."""
 
 
-def _with_metadata(file: File, known: dict[tuple[str, str], str]) -> File:
-    sha256 = known.get((file_key(file), file.filename))
-    if file.core_metadata or sha256 is None:
+class FileRecord(NamedTuple):
+    """A file on a page. `key` is its SHA-256, or derived from its URL if the index gives no hash.
+
+    `sha256` is None until the index gives it or the file was downloaded. `sidecar`: the index
+    offers a metadata file (PEP 658); `metadata_sha256` is its hash if known. `provenance` is the
+    URL of its attestations (PEP 740). `other_hashes` are words such as `md5=DIGEST`.
+    """
+
+    key: str
+    filename: str
+    project: str
+    url: str
+    sha256: str | None = None
+    size: int | None = None
+    metadata_sha256: str | None = None
+    sidecar: bool = False
+    provenance: str | None = None
+    other_hashes: str = ""
+    index_url: str = OWN_INDEX
+
+
+def to_records(
+    project: Project, filename: str | None = None, index_url: str = OWN_INDEX
+) -> Iterator[FileRecord]:
+    """Yield the files of a page, or those with one name. File URLs must be absolute."""
+    for file in project.files:
+        if filename is None or file.filename == filename:
+            yield to_record(project.name, file, index_url)
+
+
+def to_record(project: str, file: File, index_url: str = OWN_INDEX) -> FileRecord:
+    """Return the record of a file on the page of a project."""
+    others = sorted(f"{name}={digest}" for name, digest in file.hashes.items() if name != "sha256")
+    return FileRecord(
+        file_key(file),
+        file.filename,
+        project,
+        file.url,
+        file.sha256,
+        file.size if (file.size or 0) < 2**63 else None,
+        UNREADABLE if file.unreadable else (file.core_metadata or {}).get("sha256"),
+        file.core_metadata is not None,
+        file.provenance,
+        " ".join(others),
+        index_url,
+    )
+
+
+def key_prefix(key: str) -> int:
+    """Return the start of a key as a number; -1 for text that is no key."""
+    try:
+        return int(key.removeprefix("url-")[:PREFIX_LENGTH], 16)
+    except ValueError:
+        return -1
+
+
+def with_known_facts(project: Project, known: Iterable[FileRecord]) -> Project:
+    """Return a page with what the `known` records add, and without files with unsafe names."""
+    files = project.files
+    if not are_safe_filenames([file.filename for file in files]):
+        files = tuple(file for file in files if is_safe_filename(file.filename))
+    by_name: dict[str, dict[str, FileRecord]] = {}
+    for record in known:
+        by_name.setdefault(record.filename, {})[record.key] = record
+    if by_name:
+        files = tuple(
+            _completed(file, by_name[file.filename]) if file.filename in by_name else file
+            for file in files
+        )
+    return dataclasses.replace(project, files=files)
+
+
+def _completed(file: File, known: dict[str, FileRecord]) -> File:
+    record = known.get(file_key(file))
+    if record is None:
         return file
-    if sha256 == UNREADABLE:
+    if record.sha256 is not None:
+        hashes = {**file.hashes, "sha256": record.sha256}
+        file = replace(file, hashes=hashes, size=file.size or record.size)
+    # Clients may have asked for the metadata by either key.
+    metadata = known.get(record.sha256 or "", record).metadata_sha256
+    metadata = record.metadata_sha256 if metadata is None else metadata
+    if file.core_metadata or metadata is None:
+        return file
+    if metadata == UNREADABLE:
         return replace(file, unreadable=file.core_metadata is None)
-    return replace(file, core_metadata={"sha256": sha256})
-
-
-def _with_known_hash(file: File, catalog: Catalog) -> File:
-    sha256, size = file.sha256, file.size
-    if sha256 is None:
-        known = catalog.file(file_key(file), file.filename)
-        if known is None or known.sha256 is None:
-            return file
-        sha256, size = known.sha256, size or known.size
-    if size is None:
-        stored = catalog.archive(sha256)
-        size = stored.size if stored is not None else None
-    if (sha256, size) == (file.sha256, file.size):
-        return file
-    return replace(file, hashes={**file.hashes, "sha256": sha256}, size=size)
+    return replace(file, core_metadata={"sha256": metadata})

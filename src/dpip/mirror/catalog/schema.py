@@ -12,42 +12,47 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from dpip.home import Home
-from dpip.ipfs.database import DatabaseFormat, columns
-from dpip.mirror.catalog import totals
+from dpip.ipfs.database import DatabaseFormat
+from dpip.mirror.catalog import totals, upgrade
 from dpip.mirror.catalog.database import open_database
 
-VERSION = 9
+VERSION = 10
 TABLES = (
-    "projects", "pages", "files", "archives", "metadata", "changes", "routes",
-    "tombstones", "followed", "marks", "provenance", "arrivals", "journal",
+    "projects", "pages", "listings", "files", "archives", "metadata", "changes", "routes",
+    "tombstones", "followed", "marks", "provenance", "arrivals",
 )  # fmt: skip
 
-# `html_gzip` is empty since version 7, because HTML is made from the JSON. Without the column, the
-# table would have to be written anew.
-# Keys of `files` are random. With row IDs, the rows of a page stay together, and are written in
-# two thirds of the time. Catalogs that were created before version 9 have none.
 _DDL = """
 CREATE TABLE IF NOT EXISTS projects (
-  name TEXT PRIMARY KEY, absent INTEGER NOT NULL, confirmed_at REAL NOT NULL,
-  etag TEXT, last_modified TEXT, serial INTEGER, status TEXT NOT NULL,
-  source TEXT NOT NULL DEFAULT 'upstream', renderer INTEGER NOT NULL DEFAULT 0
+  index_url TEXT NOT NULL, name TEXT NOT NULL, absent INTEGER NOT NULL, confirmed_at REAL NOT NULL,
+  etag TEXT, last_modified TEXT, serial INTEGER, status TEXT NOT NULL DEFAULT 'active',
+  source TEXT NOT NULL DEFAULT 'upstream', origin TEXT NOT NULL DEFAULT '',
+  http_status INTEGER NOT NULL DEFAULT 404, location TEXT NOT NULL DEFAULT '',
+  PRIMARY KEY (index_url, name)
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS pages (
-  name TEXT PRIMARY KEY, etag TEXT NOT NULL, serial INTEGER,
-  html_gzip BLOB NOT NULL, json_gzip BLOB NOT NULL
+  id INTEGER PRIMARY KEY, index_url TEXT NOT NULL, name TEXT NOT NULL, revision INTEGER NOT NULL,
+  value BLOB NOT NULL, UNIQUE (name, index_url)
 );
+CREATE TABLE IF NOT EXISTS listings (
+  prefix INTEGER NOT NULL, page INTEGER NOT NULL, size INTEGER NOT NULL, PRIMARY KEY (prefix, page)
+) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS files (
-  key TEXT NOT NULL, filename TEXT NOT NULL, project TEXT NOT NULL, sha256 TEXT, size INTEGER,
-  url TEXT NOT NULL, metadata_sha256 TEXT, sidecar INTEGER NOT NULL, listed INTEGER NOT NULL,
-  provenance TEXT, PRIMARY KEY (key, filename)
+  index_url TEXT NOT NULL, project TEXT NOT NULL, filename TEXT NOT NULL, key TEXT NOT NULL,
+  sha256 TEXT, size INTEGER, url TEXT NOT NULL, metadata_sha256 TEXT, sidecar INTEGER NOT NULL,
+  provenance TEXT, other_hashes TEXT NOT NULL DEFAULT '', downloaded_from TEXT,
+  UNIQUE (index_url, project, filename, key)
 );
-CREATE INDEX IF NOT EXISTS files_by_project ON files (project);
+CREATE INDEX IF NOT EXISTS files_by_key ON files (key, index_url);
+CREATE INDEX IF NOT EXISTS files_by_hash ON files (sha256, index_url) WHERE key!=sha256;
 CREATE TABLE IF NOT EXISTS archives (
   sha256 TEXT PRIMARY KEY, filename TEXT NOT NULL, size INTEGER NOT NULL, cid TEXT,
   origin TEXT NOT NULL, stored_at REAL NOT NULL
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS archives_without_cid ON archives (sha256) WHERE cid IS NULL;
-CREATE TABLE IF NOT EXISTS metadata (sha256 TEXT PRIMARY KEY, body BLOB NOT NULL);
+CREATE TABLE IF NOT EXISTS metadata (
+  index_url TEXT NOT NULL, key TEXT NOT NULL, body BLOB NOT NULL, PRIMARY KEY (index_url, key)
+);
 CREATE TABLE IF NOT EXISTS provenance (
   key TEXT NOT NULL, filename TEXT NOT NULL, body BLOB NOT NULL, PRIMARY KEY (key, filename)
 );
@@ -56,29 +61,22 @@ CREATE TABLE IF NOT EXISTS changes (
 );
 CREATE TABLE IF NOT EXISTS routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS tombstones (
-  project TEXT NOT NULL, filename TEXT NOT NULL, key TEXT NOT NULL, reason TEXT NOT NULL,
-  detail TEXT NOT NULL, since REAL NOT NULL, PRIMARY KEY (project, filename)
+  index_url TEXT NOT NULL, project TEXT NOT NULL, filename TEXT NOT NULL, key TEXT NOT NULL,
+  reason TEXT NOT NULL, detail TEXT NOT NULL, since REAL NOT NULL,
+  PRIMARY KEY (index_url, project, filename)
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS quarantined ON tombstones (project) WHERE reason='quarantined';
 CREATE TABLE IF NOT EXISTS arrivals (
-  project TEXT NOT NULL, filename TEXT NOT NULL, at REAL NOT NULL, PRIMARY KEY (project, filename)
+  index_url TEXT NOT NULL, project TEXT NOT NULL, filename TEXT NOT NULL, at REAL NOT NULL,
+  PRIMARY KEY (index_url, project, filename)
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS followed (
   name TEXT PRIMARY KEY, serial INTEGER, checked_at REAL NOT NULL, listed INTEGER NOT NULL,
   due_at REAL, failures INTEGER NOT NULL, problem TEXT NOT NULL
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS followed_due ON followed (due_at) WHERE due_at IS NOT NULL;
-CREATE TABLE IF NOT EXISTS journal (name TEXT PRIMARY KEY, entry BLOB NOT NULL);
 CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 """
-
-
-_LATER = {
-    ("projects", "source"): "TEXT NOT NULL DEFAULT 'upstream'",
-    ("files", "provenance"): "TEXT",
-    ("projects", "renderer"): "INTEGER NOT NULL DEFAULT 0",
-}
-"""Columns that were added after the first version."""
 
 
 def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
@@ -91,13 +89,13 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
 
 
 def _upgrade(connection: sqlite3.Connection, version: int) -> str:
-    """Return the SQL that upgrades a catalog. All versions so far only added tables and columns."""
-    made = f"{_DDL} {_added(connection)} {totals.DDL}"
-    if version == 0:
-        ((_, _, file),) = connection.execute("PRAGMA database_list").fetchall()
-        made += f"PRAGMA application_id={secrets.randbelow(2**31)};"
-        made += _routes(Path(file).with_name(Home.private.name))
-    return made
+    """Return the SQL that creates a catalog, or upgrades one of the last format."""
+    made = f"{_DDL} {totals.DDL}"
+    if version:
+        return upgrade.from_version_9(connection, made)
+    ((_, _, file),) = connection.execute("PRAGMA database_list").fetchall()
+    made += f"PRAGMA application_id={secrets.randbelow(2**31)};"
+    return made + _routes(Path(file).with_name(Home.private.name))
 
 
 def _routes(private: Path) -> str:
@@ -114,16 +112,6 @@ def _routes(private: Path) -> str:
         ):
             rows = database.execute("SELECT quote(pattern), quote(source) FROM routes").fetchall()
     return "".join(f"INSERT INTO routes VALUES ({name},{source});" for name, source in rows)
-
-
-def _added(connection: sqlite3.Connection) -> str:
-    """Return SQL that adds missing columns to existing tables."""
-    statements = ""
-    for (table, column), kind in _LATER.items():
-        there = columns(connection, table)
-        if there and column not in there:
-            statements += f"ALTER TABLE {table} ADD COLUMN {column} {kind};"
-    return statements
 
 
 FORMAT = DatabaseFormat(VERSION, _upgrade, TABLES)

@@ -15,9 +15,8 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping
 
-    from dpip.mirror.catalog.catalog import Catalog
     from dpip.simple.model import Project
 
 
@@ -68,61 +67,40 @@ def removal_reasons(project: Project, left_out: Mapping[str, str]) -> RemovalRea
 
 def update_tombstones(
     connection: sqlite3.Connection,
-    project: str,
+    page: tuple[str, str],
     before: Mapping[str, str],
     after: Mapping[str, str],
     reasons: RemovalReasons,
     *,
     now: float,
-    default: Reason = Reason.DELETED,
+    default: tuple[Reason, str],
 ) -> None:
-    """Write and delete tombstones for a changed page, inside its transaction.
+    """Write and delete tombstones for a changed page, by index and project, inside its transaction.
 
     `before` and `after` map the names of listed files to their keys. `default` is the reason for
     files that are missing in `reasons`.
     """
     removed: RemovalReasons = {
-        filename: reasons.get(filename, (default, ""))
+        filename: reasons.get(filename, default)
         for filename in before
         if filename not in after or filename in reasons
     }
     removed |= {name: reasons[name] for name in after.keys() - before.keys() if name in reasons}
     removed |= _replaced(before, after, reasons)
-    lie = connection.execute("SELECT filename FROM tombstones WHERE project=?", (project,))
-    back = [(project, name) for (name,) in lie if name in after and name not in removed]
+    of_page = "WHERE index_url=? AND project=?"
+    existing = connection.execute(f"SELECT filename FROM tombstones {of_page}", page)
+    back = [(*page, name) for (name,) in existing if name in after and name not in removed]
     connection.executemany(
-        "DELETE FROM tombstones WHERE project=? AND filename=? AND reason!='replaced'", back
+        f"DELETE FROM tombstones {of_page} AND filename=? AND reason!='replaced'", back
     )
     keys = {**after, **before}
     connection.executemany(
-        "INSERT INTO tombstones (project, filename, key, reason, detail, since)"
-        " SELECT ?, ?, coalesce(?, (SELECT key FROM files WHERE project=? AND filename=?), ''),"
-        "  ?, ?, ?"
-        " WHERE true ON CONFLICT (project, filename) DO UPDATE SET"
+        "INSERT INTO tombstones VALUES (?,?,?,?,?,?,?)"
+        " ON CONFLICT (index_url, project, filename) DO UPDATE SET"
         "  since=CASE WHEN reason=excluded.reason THEN since ELSE excluded.since END,"
         "  reason=excluded.reason, detail=excluded.detail, key=excluded.key",
-        [
-            (project, name, keys.get(name), project, name, reason, detail, now)
-            for name, (reason, detail) in removed.items()
-        ],
+        [(*page, name, keys[name], *why, now) for name, why in removed.items()],
     )
-
-
-def removed_hashes(catalog: Catalog, reasons: Iterable[Reason], before: float) -> set[str]:
-    """Return the hashes of files removed for these reasons that no page lists now.
-
-    Only those removed before the time `before`, in seconds since the epoch.
-    """
-    wanted = list(reasons)
-    rows = catalog.read(
-        "SELECT DISTINCT coalesce(was.sha256, was.key) AS hash FROM tombstones AS gone"
-        " JOIN files AS was ON was.key = gone.key AND was.filename = gone.filename"
-        f" WHERE gone.since < ? AND gone.reason IN ({','.join('?' * len(wanted))})"
-        " AND NOT EXISTS (SELECT 1 FROM files WHERE files.key IN (hash, gone.key) AND listed)",
-        before,
-        *wanted,
-    )
-    return {row[0] for row in rows}
 
 
 def _replaced(
@@ -136,13 +114,3 @@ def _replaced(
         if name in after and name not in reasons and len(after[name]) == SHA256_HEX
         if after[name] != key
     }
-
-
-def tombstones_of(catalog: Catalog, project: str) -> list[Tombstone]:
-    """Return the tombstones of a project."""
-    rows = catalog.read(
-        "SELECT project, filename, key, reason, detail, since FROM tombstones"
-        " WHERE project=? ORDER BY filename",
-        project,
-    )
-    return [Tombstone(row[0], row[1], row[2], Reason(row[3]), *row[4:]) for row in rows]

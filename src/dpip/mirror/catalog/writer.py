@@ -26,8 +26,6 @@ if TYPE_CHECKING:
 
 LONGEST = 0.05
 """Seconds after which a transaction is committed, even if more writes are waiting."""
-MAX_DELAY = 10.0
-"""Maximum number of seconds by which delayed writes are postponed."""
 
 
 class NotStorable(DpipError):
@@ -44,34 +42,18 @@ class Writer:
         self._connection = connection
         self._path = path
         self._changed = threading.Condition()
-        self._ordered: deque[Queued] = deque()
-        self._first: deque[Queued] = deque()
-        self._due = self._latest = 0.0
-        """When to start with `_ordered`, and until when delayed writes can postpone that."""
-        self._delay = 0.0
+        self._queue: deque[Queued] = deque()
         self._closed = False
         self._thread = threading.Thread(target=self._run, name="catalog-writer", daemon=True)
         self._thread.start()
 
-    def submit(self, write: Write, *, delay: float = 0.0, first: bool = False) -> Future[None]:
-        """Queue a write; the future ends when it is committed, or with a DpipError.
-
-        Writes are executed in order, except those with `first`, which must be independent of all
-        others. Those with `delay` wait until nothing was submitted for so many seconds.
-        """
+    def submit(self, write: Write) -> Future[None]:
+        """Queue a write; the future ends when it is committed, or with a DpipError."""
         done: Future[None] = Future()
         # Nobody can cancel it: the write happens, whether the caller still waits or not.
         done.set_running_or_notify_cancel()
         with self._changed:
-            now = time.monotonic()
-            if not first:
-                if not delay:
-                    self._latest = now
-                elif not self._ordered:
-                    self._latest = now + MAX_DELAY
-                self._delay = delay
-            self._due = min(now + self._delay, self._latest)
-            (self._first if first else self._ordered).append((write, done))
+            self._queue.append((write, done))
             self._changed.notify()
         return done
 
@@ -83,20 +65,12 @@ class Writer:
         self._thread.join()
 
     def _run(self) -> None:
-        while (queue := self._next_queue()) is not None:
-            self._commit(queue)
-
-    def _next_queue(self) -> deque[Queued] | None:
-        """Wait for writes that are due; return None when all are done after `close`."""
-        with self._changed:
-            while not self._first:
-                pause = self._due - time.monotonic() if self._ordered else None
-                if self._ordered and (self._closed or pause is None or pause <= 0):
-                    return self._ordered
-                if self._closed:
-                    return None
-                self._changed.wait(pause)
-            return self._first
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._queue or self._closed)
+            if not self._queue:
+                return
+            self._commit(self._queue)
 
     def _commit(self, queue: deque[Queued]) -> None:
         outcome: list[tuple[Future[None], DpipError | None]] = []

@@ -9,14 +9,13 @@ from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.mirror.catalog.catalog import ArchiveRecord, PageRecord, to_records
+from dpip.mirror.catalog.catalog import ArchiveRecord, PageRecord
 from dpip.mirror.check.differences import Difference
 from dpip.mirror.files.soundness import hash_archive
 from dpip.mirror.pages.sources import PRIVATE
 from dpip.simple.filenames import project_from_filename, release_of
 from dpip.simple.json_codec import decode_project
 from dpip.simple.model import File, Project
-from dpip.simple.render import render
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Iterator
@@ -29,11 +28,13 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 
-def rebuild_catalog(catalog: Catalog, archives: ArchiveStore, now: float) -> int:
+def rebuild_catalog(
+    catalog: Catalog, archives: ArchiveStore, now: float, unlisted: Container[str] = ()
+) -> int:
     """Record every archive on disk that the catalog lacks; return their number.
 
     Projects without a page get one that lists the stored files, so that they install without
-    upstream.
+    upstream. The `unlisted` hashes are left off these pages: they are from other indexes.
     """
     catalog.expire_all_pages().result()
     lost: dict[str, list[StoredArchive]] = defaultdict(list)
@@ -42,7 +43,8 @@ def rebuild_catalog(catalog: Catalog, archives: ArchiveStore, now: float) -> int
         if catalog.archive(stored.sha256) is None:
             catalog.put_archive(_record(stored, now)).result()
             found += 1
-        if (name := project_from_filename(stored.filename)) and catalog.page(name) is None:
+        name = None if stored.sha256 in unlisted else project_from_filename(stored.filename)
+        if name and catalog.project(name) is None:
             lost[name].append(stored)
     for name, files in lost.items():
         _page_of_stored(catalog, name, files)
@@ -116,15 +118,7 @@ def _page_of_stored(catalog: Catalog, name: str, stored: list[StoredArchive]) ->
     )
     project = Project(name=name, files=files)
     record = PageRecord(name=name, confirmed_at=0.0)
-    catalog.put_page(record, render(project), to_records(project)).result()
-
-
-CHUNK = 500
-_QUERY = """
-SELECT sha256, filename FROM archives WHERE sha256>?
-  AND NOT EXISTS (SELECT 1 FROM files WHERE files.key=archives.sha256)
-ORDER BY sha256 LIMIT ?
-"""
+    catalog.put_page(record, project).result()
 
 
 def unlisted_archives(catalog: Catalog, uploaded: Container[str]) -> Iterator[Difference]:
@@ -132,12 +126,9 @@ def unlisted_archives(catalog: Catalog, uploaded: Container[str]) -> Iterator[Di
 
     Files that were listed before have a tombstone, and are not a difference.
     """
-    last = ""
-    while rows := catalog.read(_QUERY, last, CHUNK):
-        for sha256, filename in rows:
-            if sha256 not in uploaded:
-                release = release_of(filename)
-                name = release[0] if release else ""
-                why = "stored, but no page lists it"
-                yield Difference("extra", name, filename, None, None, sha256, why)
-        last = rows[-1][0]
+    for archive in catalog.archives():
+        if archive.sha256 not in uploaded and not catalog.is_known(archive.sha256):
+            release = release_of(archive.filename)
+            name = release[0] if release else ""
+            why = "stored, but no page lists it"
+            yield Difference("extra", name, archive.filename, None, None, archive.sha256, why)

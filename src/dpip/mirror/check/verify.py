@@ -114,8 +114,7 @@ class Verifier:
             self._contents.files.delete(one.sha256)
             self._contents.remove(one.sha256)
             self._catalog.drop_archive(one.sha256).result()
-            rows = self._catalog.read("SELECT project FROM files WHERE key=?", one.sha256)
-            projects |= {row[0] for row in rows}
+            projects |= {file.project for file in self._catalog.files_with_key(one.sha256)}
         self._queue.add([SyncItem(name) for name in sorted(projects)], now).result()
         return len(projects)
 

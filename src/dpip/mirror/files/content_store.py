@@ -8,7 +8,6 @@ rebuilt, and compacts the packs.
 from __future__ import annotations
 
 import errno
-import hashlib
 import os
 import time
 from collections import deque
@@ -167,51 +166,15 @@ def opened(home: Path) -> Iterator[Archives]:
             store.close()
 
 
-def extra_index_folder(home: Path, url: str) -> Path:
-    """Return the folder with the catalog and the archives of an extra index."""
-    return Home(home).extra_indexes / hashlib.sha256(url.encode()).hexdigest()[:32]
-
-
-def extra_index_archives(folder: Path) -> ArchiveStore:
-    """Open the archives of an extra index. They may be private, so they stay on this machine."""
-    with disk_errors(folder):
-        folder.parent.mkdir(0o700, exist_ok=True)
-        return LocalArchives(Home(folder).archives)
-
-
-def trim_extra_indexes(home: Path, size: int, before: float, *, dry_run: bool = False) -> list[int]:
-    """Delete the oldest archives of extra indexes until `size` bytes are left; return their sizes.
-
-    Only archives that were stored before the time `before` are deleted.
-    """
-    from dpip.mirror.catalog.catalog import Catalog
-
-    folders = [path.parent for path in Home(home).extra_indexes.glob(f"*/{Home.catalog}")]
-    stores = {folder: extra_index_archives(folder) for folder in folders}
-    files = [(file, folder) for folder, store in stores.items() for file in store]
-    excess, deleted = sum(file.size for file, _ in files) - size, []
-    for file, folder in sorted(files, key=lambda pair: pair[0].modified):
-        if excess <= 0 or file.modified > before:
-            break
-        if not dry_run:
-            with closing(Catalog(Home(folder).catalog)) as catalog:
-                catalog.drop_archive(file.sha256).result()
-            stores[folder].delete(file.sha256)
-        excess -= file.size
-        deleted.append(file.size)
-    return deleted
-
-
 def delete_partial_downloads(home: Path, now: float) -> int:
     """Delete the interrupted downloads that were not continued in time; return their size."""
     size = 0
-    for folder in (home, *Home(home).extra_indexes.glob("*")):
-        for path in Home(folder).partial_downloads.glob("*.part"):
-            with suppress(OSError):
-                if (found := path.stat()).st_mtime < now - PARTIAL_AGE:
-                    path.unlink()
-                    size += found.st_size
-                    path.with_suffix(".sums").unlink()
+    for path in Home(home).partial_downloads.glob("*.part"):
+        with suppress(OSError):
+            if (found := path.stat()).st_mtime < now - PARTIAL_AGE:
+                path.unlink()
+                size += found.st_size
+                path.with_suffix(".sums").unlink()
     return size
 
 

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from dpip.errors import DpipError
 from dpip.home import disk_errors
 from dpip.ipfs.disk.archive_store import SharedArchiveStore
-from dpip.mirror.catalog.catalog import ArchiveRecord, FileRecord
+from dpip.mirror.catalog.catalog import ArchiveRecord
 from dpip.mirror.files.hedging import update_rate
 from dpip.mirror.files.partial_download import (
     Editions,
@@ -31,6 +31,7 @@ from dpip.mirror.files.partial_download import (
     read_from,
 )
 from dpip.mirror.files.peer_race import FleetResult, PeerRace
+from dpip.mirror.files.soundness import is_sound, wrong_hash
 from dpip.mirror.files.traffic import MissReason, Traffic
 from dpip.mirror.protocols import fetcher_for
 from dpip.simple.client.upstream import Validators, is_retryable
@@ -47,6 +48,8 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
+    from dpip.mirror.files.owner_files import Audience
     from dpip.mirror.files.peer_race import FleetSource, PeerSource
     from dpip.mirror.protocols import FileFetcher
     from dpip.simple.client.upstream import FileStream
@@ -118,6 +121,7 @@ class Downloader:
         fleet: FleetSource | None = None,
         traffic: Traffic | None = None,
         offline: bool = False,
+        audience: Audience | None = None,
         on_stored: Callable[[FileRecord], Coroutine[None, None, None]] | None = None,
         on_invalid: Callable[[str], None] = lambda _: None,
         is_private: Callable[[str], bool] = lambda _: True,
@@ -136,6 +140,7 @@ class Downloader:
         self._unshared: set[str] = set()
         self._traffic = traffic or Traffic()
         self._offline = offline
+        self._audience = audience
         self._on_stored = on_stored
         self._on_invalid = on_invalid
         self._is_private = is_private
@@ -181,6 +186,8 @@ class Downloader:
         """
         download = self._running.get(record.key)
         if download is None:
+            if self._audience is not None:
+                self._audience.before_download(record)
             self._origins[record.key] = origin or fetcher_for(self._upstream, record)
             if not shareable:
                 self._unshared.add(record.key)
@@ -316,7 +323,7 @@ class Downloader:
 
         Its page is expired as well: the file may have been replaced.
         """
-        await asyncio.wrap_future(self._catalog.expire_page_of(record.key, record.filename))
+        await asyncio.wrap_future(self._catalog.expire_page_of(record))
         self._on_invalid(record.project)
         before = self._invalid.pop(record.key, None)
         times = before.times + 1 if before else 1
@@ -455,12 +462,21 @@ class Downloader:
                 retry_after=0,
                 fault="wrong-hash",
             )
-        if record.sha256 is None and not await asyncio.to_thread(_is_sound, part):
+        if record.sha256 is None and not await asyncio.to_thread(is_sound, part):
             raise UpstreamInvalid(
                 f"{record.filename} is damaged, and the index gives no hash; it was not stored",
                 retry_after=0,
             )
+        if record.other_hashes and (name := await asyncio.to_thread(wrong_hash, part, record)):
+            raise UpstreamInvalid(
+                f"{record.filename}: hash mismatch: its {name} differs from the index; the file was"
+                " not stored",
+                retry_after=0,
+                fault="wrong-hash",
+            )
         self._invalid.pop(record.key, None)
+        if self._audience is not None:
+            self._audience.before_storing(record, sha256)
         with disk_errors(part):
             whole = await self._put(record, sha256)
         await self._record(record, whole, cid, origin)
@@ -479,10 +495,7 @@ class Downloader:
         stored = ArchiveRecord(
             file.sha256, record.filename, file.size, cid=cid, origin=origin, stored_at=self._now()
         )
-        await asyncio.wrap_future(self._catalog.put_archive(stored))
-        if record.sha256 is None:
-            updated = self._catalog.set_sha256(record.key, record.filename, file.sha256, file.size)
-            await asyncio.wrap_future(updated)
+        await asyncio.wrap_future(self._catalog.put_archive(stored, record))
 
     async def _download_once(
         self, record: FileRecord, download: PartialDownload, writer: PartWriter
@@ -587,13 +600,6 @@ class Downloader:
                 f"{record.filename} is larger than {self._max_size} bytes",
                 hint="increase the setting max_file_size to allow it",
             )
-
-
-def _is_sound(path: Path) -> bool:
-    # Most indexes give hashes, so most nodes never load zipfile.
-    from dpip.mirror.files.soundness import is_sound
-
-    return is_sound(path)
 
 
 def _is_same(known: Validators | None, stream: FileStream) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import hashlib
 import logging
 import time
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.ipfs.archive.zips import TAIL
 from dpip.ipfs.disk.archive_store import RemoteStoreError
+from dpip.mirror.catalog.file_records import OWN_INDEX
 from dpip.mirror.files.archive_metadata import NotAWheel, read_remote_metadata, read_wheel_metadata
 from dpip.mirror.files.content_store import StoreDamaged
 from dpip.mirror.protocols import fetcher_for
@@ -32,7 +34,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable
 
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
-    from dpip.mirror.catalog.catalog import Catalog, FileRecord
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.downloads import Downloader
     from dpip.mirror.files.partial_download import Editions, PartialDownload
     from dpip.mirror.protocols import FileFetcher
@@ -72,11 +75,31 @@ class Files:
         self._rebuild_archive = rebuild_archive
         self._on_use = on_use
         self._on_new_hashes = on_new_hashes
+        self._requested: FileRecord | None = None
+        self._must_download = False
         self._store_paused_until = 0.0
         self._sizes: dict[str, int] = {}
         self._verified: set[str] = set()
         """Keys of wheels whose metadata is verified: by the hash on their page, or by the wheel."""
         self._metadata: dict[str, asyncio.Task[bytes]] = {}
+
+    def for_index(
+        self, catalog: Catalog, upstream: FileFetcher, on_new_hashes: Callable[[str], None]
+    ) -> Files:
+        """Return the files of another index, with the same store and downloader."""
+        files = copy.copy(self)
+        files._catalog, files._upstream, files._on_new_hashes = catalog, upstream, on_new_hashes
+        files._verified, files._metadata = set(), {}
+        return files
+
+    def for_file(self, record: FileRecord, origin: FileFetcher, *, download: bool = False) -> Files:
+        """Return these files for one request: `record` comes from `origin`.
+
+        With `download`, a stored copy is not used.
+        """
+        files = copy.copy(self)
+        files._requested, files._upstream, files._must_download = record, origin, download
+        return files
 
     def whole(self, key: str, filename: str) -> WholeFile | None:
         """Return a file if it is stored, and mark it as used."""
@@ -90,13 +113,15 @@ class Files:
         return WholeFile(found, self._downloader.editions.get(key))
 
     def _find_stored(self, key: str, filename: str) -> StoredArchive | None:
+        if self._must_download:
+            return None
         found = self._archives.find(key, filename)
         if found is not None:
             return found
-        record = self._catalog.file(key, filename)
-        if record is None or record.sha256 in {None, key}:
+        record = self._find(key, filename) if key.startswith("url-") else None
+        if record is None or record.sha256 is None:
             return None
-        return self._archives.find(record.sha256 or "", filename)
+        return self._archives.find(record.sha256, filename)
 
     def _size(self, found: StoredArchive) -> int:
         """Return the expected size of a stored file: the catalog's, if it has one."""
@@ -172,7 +197,7 @@ class Files:
         is_paused = time.monotonic() < self._store_paused_until
         if not is_paused and await self._is_readable(whole.archive):
             return whole
-        reason, record = "the object store is unavailable", self._catalog.file(key, filename)
+        reason, record = "the object store is unavailable", self._find(key, filename)
         if record is not None and "://" in record.url and not self._offline:
             with contextlib.suppress(FileNotFound, UpstreamUnavailable):
                 return await self._stream_unstored(record, reason)
@@ -221,7 +246,7 @@ class Files:
         """Return whether stored metadata must still be compared with the wheel on disk."""
         if key in self._verified:
             return False
-        record = self._catalog.file(key, filename)
+        record = self._find(key, filename)
         if record is not None and _is_of(stored, record.metadata_sha256):
             self._mark_verified(key)
             return False
@@ -237,6 +262,7 @@ class Files:
         key = record.key
         if record.sha256 is None and (found := self._find_stored(key, record.filename)) is not None:
             key = found.sha256
+        if record.sha256 is None or record.size is None:
             self._on_new_hashes(record.project)
         if record.filename.endswith(".whl") and self._catalog.metadata(record.key) is not None:
             try:
@@ -245,7 +271,7 @@ class Files:
                 log.warning("metadata of %s: %s", record.filename, error.message)
 
     async def _rebuild(self, record: FileRecord) -> StoredArchive | None:
-        if record.sha256 is None:
+        if record.sha256 is None or self._must_download:
             return None
         try:
             found = await asyncio.to_thread(self._rebuild_archive, record.sha256)
@@ -262,10 +288,17 @@ class Files:
     def _fetch(self, record: FileRecord) -> PartialDownload:
         if self._offline and not self._downloader.has_peers:
             raise NotStored(f"{record.filename} is not stored, and the node is offline")
-        return self._downloader.fetch(record)
+        origin, is_own = fetcher_for(self._upstream, record), record.index_url == OWN_INDEX
+        return self._downloader.fetch(record, origin=origin, shareable=is_own)
+
+    def _find(self, key: str, filename: str) -> FileRecord | None:
+        requested = self._requested
+        if requested is not None and requested[:2] == (key, filename):
+            return requested
+        return self._catalog.file(key, filename)
 
     def _record(self, key: str, filename: str) -> FileRecord:
-        record = self._catalog.file(key, filename)
+        record = self._find(key, filename)
         if record is None:
             # `node/access/private_packages.py` sends the same text for private files.
             raise FileNotListed(f"no page lists a file {filename!r} with that hash")
@@ -280,11 +313,11 @@ class Files:
 
     async def _withdraw_metadata(self, key: str, filename: str) -> None:
         """Stop offering a metadata file, because installers fail if a promised file is missing."""
-        record = self._catalog.file(key, filename)
+        record = self._find(key, filename)
         if record is None or record.metadata_sha256 is not None:
             return
         with contextlib.suppress(DiskFull, HomeNotWritable):
-            await asyncio.wrap_future(self._catalog.correct_metadata(key, filename, None))
+            await asyncio.wrap_future(self._catalog.correct_metadata(record, None))
             self._on_new_hashes(record.project)
 
     async def metadata_of(self, record: FileRecord) -> bytes:
@@ -336,7 +369,7 @@ class Files:
             await self._store_metadata(key, body)
         elif stored != body:
             log.warning("%s: the index serves other metadata than the wheel contains", filename)
-            await asyncio.wrap_future(self._catalog.correct_metadata(key, filename, body))
+            await asyncio.wrap_future(self._catalog.correct_metadata(record(), body))
             self._on_new_hashes(record().project)
         self._mark_verified(key)
         return body
@@ -354,7 +387,9 @@ class Files:
             is_offered = record.sidecar and not self._offline
             return await self._fetch_sidecar(record) if is_offered else None
 
-        if (body := await self._downloader.metadata(record, download)) is not None:
+        is_own = record.index_url == OWN_INDEX
+        body = await (self._downloader.metadata(record, download) if is_own else download())
+        if body is not None:
             return body
         if self._offline:
             return await self._metadata_from_file(record)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import zlib
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -19,9 +18,8 @@ from dpip.simple.provenance import Provenance
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid
 
 if TYPE_CHECKING:
-    import sqlite3
-
-    from dpip.mirror.catalog.catalog import Catalog, FileRecord
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.protocols import FileFetcher
 
 log = logging.getLogger(__name__)
@@ -29,12 +27,6 @@ MAX_SIZE = 4 * 2**20
 """Maximum size of an object in bytes; most have about 10 kB."""
 
 _decoder = msgspec.json.Decoder(Provenance)
-
-
-def stored_provenance(catalog: Catalog, key: str, filename: str) -> bytes | None:
-    """Return the provenance of a file if the catalog has it."""
-    rows = catalog.read("SELECT body FROM provenance WHERE key=? AND filename=?", key, filename)
-    return zlib.decompress(rows[0][0]) if rows else None
 
 
 class ProvenanceStore:
@@ -47,7 +39,7 @@ class ProvenanceStore:
 
     def stored(self, key: str, filename: str) -> bytes | None:
         """Return the stored provenance of a file, or None."""
-        return stored_provenance(self._catalog, key, filename)
+        return self._catalog.provenance(key, filename)
 
     async def get(self, key: str, filename: str) -> bytes:
         """Return the provenance of a listed file.
@@ -74,12 +66,7 @@ class ProvenanceStore:
             _decoder.decode(body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise UpstreamInvalid(f"{url} is not a provenance object: {error}") from None
-        row = (record.key, record.filename, zlib.compress(body))
-
-        def write(connection: sqlite3.Connection) -> None:
-            connection.execute("REPLACE INTO provenance VALUES (?,?,?)", row)
-
-        await asyncio.wrap_future(self._catalog.write(write, first=True))
+        await asyncio.wrap_future(self._catalog.put_provenance(record.key, record.filename, body))
         return body
 
     async def prefetch(self, record: FileRecord) -> None:

@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archives import Archives
-    from dpip.mirror.catalog.catalog import Catalog, FileRecord
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
+    from dpip.mirror.files.owner_files import OwnerFiles
     from dpip.mirror.protocols import FileFetcher
     from dpip.simple.routing import Routes
 
@@ -49,8 +51,14 @@ class PrivateFiles:
     """
 
     def __init__(
-        self, catalog: Catalog, archives: Archives, is_private: Callable[[str], bool]
+        self,
+        catalog: Catalog,
+        archives: Archives,
+        is_private: Callable[[str], bool],
+        owner_files: OwnerFiles,
     ) -> None:
+        self.owner_files = owner_files
+        """They are private too, and not even for readers."""
         self._catalog = catalog
         self._archives = archives
         self._is_private_project = is_private
@@ -73,7 +81,7 @@ class PrivateFiles:
 
     def __bool__(self) -> bool:
         """Return whether there may be private files."""
-        return bool(self._keys) or self._everything
+        return bool(self._keys or self.owner_files) or self._everything
 
     def add(self, keys: Iterable[str]) -> None:
         """Add private files by key or SHA-256."""
@@ -103,10 +111,22 @@ class PrivateFiles:
 
     def is_private(self, key: str) -> bool:
         """Return whether the file with this key or SHA-256 is private."""
-        return (key in self._keys or self._everything) and not self._is_public(key)
+        is_candidate = key in self._keys or self._everything
+        return key in self.owner_files or (is_candidate and not self._is_public(key))
+
+    def is_owner_block(self, cid: CID) -> bool:
+        """Return whether a block is the root of a file that only the owner may read."""
+        if not self.owner_files:
+            return False
+        archive = self._archives.published_as(cid)
+        sha256 = archive.sha256 if archive else self._roots.get(cid.multihash)
+        # A small file is a single block.
+        return (sha256 or cid.multihash.removeprefix(_SHA256).hex()) in self.owner_files
 
     def is_private_block(self, cid: CID) -> bool:
         """Return whether a block is known to belong only to private files."""
+        if self.is_owner_block(cid):
+            return True
         sha256 = self._roots.get(cid.multihash)
         if sha256 is None and self._everything:
             archive = self._archives.published_as(cid)
@@ -131,7 +151,7 @@ class PrivateFiles:
     @property
     def version(self) -> int:
         """A number that grows with every private file or block that becomes known."""
-        return len(self._keys) + len(self._roots) + len(self._parts)
+        return len(self._keys) + len(self.owner_files) + len(self._roots) + len(self._parts)
 
     @property
     def is_scanned(self) -> bool:
@@ -144,10 +164,10 @@ class PrivateFiles:
         Costs one query if the store is unchanged. Otherwise one for each private file not found
         yet, and reading the tree of each new one.
         """
-        now = (self._archives.newest(), len(self._keys))
+        now = (self._archives.newest(), len(self._keys) + len(self.owner_files))
         if now == self._scanned:
             return
-        for sha256 in tuple(self._keys):
+        for sha256 in (*self._keys, *self.owner_files):
             archive = None if sha256 in self._found else self._archives.find(sha256)
             if archive is None:
                 continue
@@ -172,10 +192,12 @@ class PrivateFiles:
 
     def public_listing(self, key: str) -> FileRecord | None:
         """Return a file as a public page lists it, or None."""
-        for project, filename in self._catalog.listings(key):
-            if not self._is_private_project(project):
-                return self._catalog.file(key, filename)
-        return None
+        files = self._catalog.files_with_key(key)
+        return next((file for file in files if not self._is_private_project(file.project)), None)
+
+    def any_listing(self, key: str) -> FileRecord | None:
+        """Return a file as a page of the node's own index lists it, or None."""
+        return self.public_listing(key) or next(iter(self._catalog.files_with_key(key)), None)
 
     async def mark_public(self, key: str) -> None:
         """Remember that a public index has the content of a file."""
@@ -221,7 +243,16 @@ class PublicCopies:
 
     async def is_public(self, key: str) -> bool:
         """Return whether a private file is also public. Raises the errors of the download."""
-        record = self._private_files.public_listing(key)
+        if not await self._has_copy(key, self._private_files.public_listing(key)):
+            return False
+        await self._private_files.mark_public(key)
+        return True
+
+    async def release(self, key: str) -> bool:
+        """Return whether the node's own index has a file of the owner too, and unmark it if so."""
+        return await self._has_copy(key, self._private_files.any_listing(key))
+
+    async def _has_copy(self, key: str, record: FileRecord | None) -> bool:
         # Files of a subscribed IPFS index may come from our own blocks, which proves nothing.
         is_remote = record is not None and record.url.startswith(("https://", "http://"))
         if record is None or not is_remote or self._offline or not is_sha256(key):
@@ -243,4 +274,4 @@ class PublicCopies:
                     raise UpstreamInvalid(f"{record.filename} is too large")
         if digest.hexdigest() != record.key:
             raise UpstreamInvalid(f"{record.filename}: the SHA-256 differs from the index")
-        await self._private_files.mark_public(record.key)
+        self._private_files.owner_files.discard(record.key)

@@ -6,7 +6,8 @@ import gzip
 import hashlib
 import zipfile
 import zlib
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from dpip.ipfs.unixfs.importer import FileHasher
 
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from typing import IO
 
     from dpip.ipfs.disk.archive_store import StoredArchive
+    from dpip.mirror.catalog.file_records import FileRecord
 
 PIECE = 2**20
 LARGEST = 2**30
@@ -35,7 +37,7 @@ def hash_archive(archive: StoredArchive) -> tuple[str, str]:
 
 
 def is_sound(path: Path) -> bool:
-    """Return False for an empty file, and for a zip or gzip file that is damaged or cut short."""
+    """Return False for an empty file, a web page, and a zip or gzip file that is damaged."""
     with path.open("rb") as file:
         begin = file.read(4)
     try:
@@ -46,7 +48,23 @@ def is_sound(path: Path) -> bool:
                 _read(stream, LARGEST)
     except _ERRORS:
         return False
-    return bool(begin)
+    # Indexes behind a login page send that with the status 200.
+    return bool(begin.strip()) and not begin.lstrip().startswith((b"<", b"{"))
+
+
+def wrong_hash(path: Path, record: FileRecord) -> str | None:
+    """Return the name of a hash besides SHA-256 that a file should have, but has not."""
+    for word in record.other_hashes.split():
+        name, _, expected = word.partition("=")
+        if name in hashlib.algorithms_guaranteed and not name.startswith("shake"):
+            options: dict[str, Any] = {"usedforsecurity": False}
+            if name == "blake2b" and len(expected) == 64:
+                options["digest_size"] = 32
+            with path.open("rb") as file:
+                digest = hashlib.file_digest(file, partial(hashlib.new, name, **options))
+            if digest.hexdigest() != expected:
+                return name
+    return None
 
 
 def _read_zip(path: Path) -> None:

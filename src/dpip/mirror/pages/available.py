@@ -11,7 +11,7 @@ import asyncio
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from dpip.mirror.catalog.catalog import to_records
+from dpip.mirror.catalog.file_records import to_records
 from dpip.mirror.pages.page_cache import PageCache
 from dpip.simple.json_codec import decode_project
 from dpip.simple.model import version_in, versions_of
@@ -20,7 +20,8 @@ from dpip.simple.render import encode_page
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Set
 
-    from dpip.mirror.catalog.catalog import Catalog, FileRecord
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.simple.model import File, Project
     from dpip.simple.repository import StoredPage
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.mirror.catalog.catalog import PageRecord
+from dpip.mirror.catalog.file_records import to_records
 from dpip.mirror.catalog.tombstones import QUARANTINED
 from dpip.mirror.pages.freshness import (
     FreshnessDecision,
@@ -25,10 +26,11 @@ from dpip.mirror.pages.freshness import (
     retry_after,
 )
 from dpip.mirror.pages.page_cache import PageCache
-from dpip.mirror.pages.store_page import WRITE_DELAY, log_failure, render_and_store
+from dpip.mirror.pages.storing import store_page
 from dpip.mirror.protocols import PageFilter
 from dpip.simple.client.upstream import Validators
 from dpip.simple.model import ProjectEntry
+from dpip.simple.render import render
 from dpip.simple.repository import (
     ProjectNotFound,
     StoredPage,
@@ -40,7 +42,8 @@ from dpip.simple.routing import DEFAULT_SOURCE
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
-    from dpip.mirror.catalog.catalog import Catalog, FileRecord
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.pages.available import AvailableFiles
     from dpip.mirror.protocols import PageFetcher
     from dpip.simple.client.upstream import Fetched
@@ -59,13 +62,14 @@ class Pages:
     """The pages of one source; `simple.routing.RoutedPages` combines several.
 
     `source` is its name in the routing table: stored pages of other sources are ignored. `now`
-    returns seconds since the epoch. `render` renders upstream's page. `max_wait` is the longest
+    returns seconds since the epoch. `max_wait` is the longest
     time in seconds to wait for upstream if a page is stored.
 
     `available` selects the files that are listed during an outage; None lists all. While `is_down`
     is true, because another request to upstream failed, fresh pages are checked as well. `prepare`
     does what the first request needs, for which upstream must not be blamed; it never raises.
-    Pages that were last confirmed before `valid_since` are ignored, even during an outage.
+    Pages that were last confirmed before `valid_since` are ignored, even during an outage. So are
+    those of another index than that at `index_url`, if it returns one.
     `has_changed` returns whether upstream has announced a new page that has not arrived yet.
     """
 
@@ -75,7 +79,6 @@ class Pages:
         upstream: PageFetcher,
         source: str = DEFAULT_SOURCE,
         catalog: Catalog,
-        render: Callable[[Project], StoredPage],
         policy: FreshnessPolicy,
         now: Callable[[], float],
         max_wait: float = 5.0,
@@ -85,11 +88,12 @@ class Pages:
         has_changed: Callable[[str], bool] = lambda _: False,
         prepare: Callable[[], Awaitable[None]] | None = None,
         valid_since: float = 0.0,
+        index_url: Callable[[], str] = str,
     ) -> None:
         self._upstream = upstream
         self._source = source
         self._catalog = catalog
-        self._render = render
+        self._index_url = index_url
         self.policy = policy
         self._now = now
         self._max_wait = max_wait
@@ -141,6 +145,8 @@ class Pages:
         return self.policy.for_confirmed_pages() if self._is_down() else self.policy
 
     async def _page(self, name: str, policy: FreshnessPolicy, max_wait: float) -> StoredPage:
+        if self._prepare is not None and not (self._index_url() or policy.offline):
+            await self._prepare()
         known = self._state(name)
         match decide(known, self._now(), policy):
             case FreshnessDecision.FRESH:
@@ -221,7 +227,7 @@ class Pages:
         assert fetched.project is not None, "news contain a page"
         if _is_outdated(self._record_of(name), fetched.project):
             raise UpstreamUnavailable(f"the page of {name!r} is older than the stored one")
-        page = await self._render_new(name, fetched, at, on_rendered)
+        page = await self._store(name, fetched, at, on_rendered)
         self._expired.discard(name)
         # Offline no page is fresh: each request selects the files that can be served.
         self._cache.put(page, at, 0.0 if self.policy.offline else self.policy.max_age)
@@ -278,6 +284,8 @@ class Pages:
         record = self._catalog.page_record(name)
         if record is None or record.source != self._source:
             return None
+        if not record.is_from(self._index_url()):
+            return None
         return None if record.confirmed_at < self._valid_since else record
 
     def _state(self, name: str) -> PageState:
@@ -303,10 +311,13 @@ class Pages:
         """Return whether a stored page was filtered by the current rules."""
         return not isinstance(self._upstream, PageFilter) or self._upstream.is_current(etag)
 
-    def _load(self, name: str, known: PageState) -> StoredPage:
+    def _read(self, name: str) -> StoredPage | None:
         page = self._cache.get(name)
-        if page is None or page.etag != self._catalog.validator(name):
-            page = self._catalog.page(name)
+        is_current = page is not None and page.etag == self._catalog.validator(name)
+        return page if is_current else self._catalog.page(name)
+
+    def _load(self, name: str, known: PageState) -> StoredPage:
+        page = self._read(name)
         if page is None:
             raise ProjectNotFound(f"there is no project {name!r}")
         confirmed_at = known.confirmed_at or 0.0
@@ -429,7 +440,8 @@ class Pages:
             if upstream is not self._upstream:
                 return await self._fetch(name)
             self._cache.drop(name)
-            self._store_record(PageRecord(name, self._now(), absent=True, source=self._source))
+            absent = PageRecord(name, self._now(), absent=True, source=self._source)
+            await self._store_record(dataclasses.replace(absent, origin=self._index_url()))
             raise
         if upstream is not self._upstream:
             return await self._fetch(name)
@@ -443,14 +455,14 @@ class Pages:
                 f"upstream's page of {name!r} is older than the stored one", retry_after=0
             )
         if fetched.project is None and before is not None:
-            self._store_record(dataclasses.replace(before, confirmed_at=now))
-            page = self._cache.get(name) or self._catalog.page(name)
+            await self._store_record(dataclasses.replace(before, confirmed_at=now))
+            page = self._read(name)
         if page is None:
             if fetched.project is None:
                 raise UpstreamUnavailable(
                     f"upstream answers 304 for {name!r}, which is not stored", retry_after=0
                 )
-            page = await self._render_new(name, fetched, now, wait=False)
+            page = await self._store(name, fetched, now)
         is_expired = fetched.stale or now < self._expired_before
         self._cache.put(page, now, 0.0 if is_expired else self.policy.max_age)
         if not fetched.stale:
@@ -459,31 +471,41 @@ class Pages:
         self._expired.add(name)
         return dataclasses.replace(page, stale=True)
 
-    def _store_record(self, record: PageRecord) -> None:
+    async def _store_record(self, record: PageRecord) -> None:
         """Store the response of the source; a full disk is no error for the client."""
-        stored = self._catalog.put_page_record(record, delay=WRITE_DELAY)
-        stored.add_done_callback(lambda done: log_failure(record.name, done))
+        try:
+            await asyncio.wrap_future(self._catalog.put_page_record(record))
+        except DpipError as error:
+            log.warning("cannot store the page of %s: %s", record.name, error.message)
 
-    async def _render_new(
+    async def _store(
         self,
         name: str,
         fetched: Fetched,
         now: float,
-        on_rendered: Callable[[str], None] = lambda _: None,
-        *,
-        wait: bool = True,
+        on_rendered: Callable[[str], None] | None = None,
     ) -> StoredPage:
-        return await render_and_store(
-            self._catalog,
-            self._render,
-            name,
-            fetched,
-            source=self._source,
-            now=now,
-            on_rendered=on_rendered,
-            on_files=self._on_files,
-            wait=wait,
-        )
+        """Store a new page and return it. A full disk is an error only with `on_rendered`."""
+
+        def before_storing(project: Project) -> None:
+            if on_rendered is not None:
+                on_rendered(render(project).etag)
+            if self._on_files is not None:
+                self._on_files(list(to_records(project)))
+
+        catalog, source = self._catalog, self._source
+        try:
+            await store_page(
+                catalog, name, fetched, now=now, source=source, before_storing=before_storing
+            )
+        except DpipError as error:
+            if on_rendered is not None:
+                raise
+            log.warning("cannot store the page of %s: %s", name, error.message)
+        page = await asyncio.to_thread(catalog.page, name)
+        if page is None:
+            raise ProjectNotFound(f"there is no project {name!r}")
+        return page
 
 
 def _is_outdated(before: PageRecord | None, project: Project | None) -> bool:

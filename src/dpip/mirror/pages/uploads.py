@@ -64,7 +64,10 @@ class PrivateUploads:
         self._check_source(name, is_named=upload.is_named)
         now = datetime.now(UTC)
         self._private_files.add([upload.sha256])
-        if await asyncio.to_thread(self._store_and_list, upload, now):
+        is_new = await asyncio.to_thread(self._store_and_list, upload, now)
+        # The owner may have downloaded the same file from the index that it is moving from.
+        self._private_files.owner_files.discard(upload.sha256)
+        if is_new:
             self._on_route_change()
             await self._pages.refresh(name)
 

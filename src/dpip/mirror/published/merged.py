@@ -28,7 +28,6 @@ from dpip.mirror.catalog.tombstones import QUARANTINED
 from dpip.mirror.pages.sources import FilesByUrl
 from dpip.mirror.protocols import PageFilter
 from dpip.mirror.published.subscribed import SCHEME, NoHead
-from dpip.mirror.rules.reapply import stored_project
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import Project, versions_of
@@ -257,7 +256,7 @@ class MergedPages:
 
     def _available(self, name: str, listing: IndexListing) -> Fetched:
         """Return upstream's files on the stored page that this node or the publisher has."""
-        record, page = self._catalog.page_record(name), stored_project(self._catalog, name)
+        record, page = self._catalog.page_record(name), self._catalog.project(name)
         if record is None or record.source != DEFAULT_SOURCE or page is None:
             return Fetched(Project(name), Validators(), listing.refused, stale=True)
         listed = {file.filename for file in listing.page.files}

@@ -29,11 +29,9 @@ from dpip.ipfs.unixfs import hamt
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.wrappers import BufferedBlockstore
 from dpip.mirror.catalog.database import open_database
-from dpip.mirror.catalog.file_records import prepare_page
 from dpip.mirror.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.mirror.published import tree
 from dpip.mirror.published.tree import PAGE, PROFILE, PublishedFile, RootPage, write_project
-from dpip.mirror.rules.reapply import stored_project
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -314,8 +312,7 @@ def project_changes(
         is_removed = (
             record is None or record.absent or record.source != DEFAULT_SOURCE or page is None
         )
-        stored = None if is_removed else stored_project(catalog, name)
-        project = None if stored is None else prepare_page(stored, catalog)
+        project = None if is_removed else catalog.project(name)
         files = {} if project is None else _published_files(project, catalog, archives)
         state = _identity(page.etag if page else "", files)
         yield ProjectChange(name, state, project if files else None, files)

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from dpip.mirror.catalog.catalog import to_records
+from dpip.mirror.catalog.file_records import to_records
 from dpip.mirror.files.archive_metadata import NotAnSdist, NotAWheel
 from dpip.mirror.rules.filters import NO_RELEASES
 from dpip.mirror.rules.metadata_rules import field_values
@@ -23,7 +23,8 @@ from dpip.simple.repository import FileNotFound
 if TYPE_CHECKING:
     from packaging.version import Version
 
-    from dpip.mirror.catalog.catalog import Catalog, FileRecord
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.files import Files
     from dpip.mirror.protocols import FileFetcher
     from dpip.mirror.rules.filters import ExcludedReleases, MirrorScope, ParsedFile

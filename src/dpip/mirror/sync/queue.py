@@ -117,15 +117,11 @@ class SyncQueue:
         """Store a value."""
         return self._execute("REPLACE INTO marks VALUES (?,?)", key, value)
 
-    def set_statistics(self, key: str, value: str) -> Future[None]:
-        """Store a value like `set_mark`, without making the catalog write its queued pages."""
-        return self._execute("REPLACE INTO marks VALUES (?,?)", key, value, first=True)
-
-    def _execute(self, statement: str, *values: object, first: bool = False) -> Future[None]:
+    def _execute(self, statement: str, *values: object) -> Future[None]:
         def write(connection: sqlite3.Connection) -> None:
             connection.execute(statement, values)
 
-        return self._catalog.write(write, first=first)
+        return self._catalog.write(write)
 
     def _read(self, condition: str, *values: object) -> list[FollowedProject]:
         rows = self._catalog.read(f"SELECT {_ROW} FROM followed {condition}", *values)
@@ -179,9 +175,6 @@ class SortedProjectList:
 # them in commands, not in requests.
 
 
-_STORED = "EXISTS (SELECT 1 FROM archives WHERE archives.sha256=files.sha256)"
-
-
 @dataclass(frozen=True, slots=True)
 class MissingFile:
     """A listed file that is not stored; `size` is in bytes if upstream gives it."""
@@ -219,12 +212,10 @@ def coverage(catalog: Catalog) -> Coverage:
     """Count the mirrored projects, and the listed and stored files."""
     worklist = SyncQueue(catalog)
     counts = worklist.counts()
-    files, size, stored, stored_size = catalog.read(
-        "SELECT count(*), coalesce(sum(coalesce(archives.size, files.size)), 0),"
-        " count(archives.sha256), coalesce(sum(archives.size), 0)"
-        " FROM files LEFT JOIN archives ON archives.sha256=files.sha256 WHERE listed=1"
-    )[0]
-    gone = catalog.read("SELECT reason, count(*) FROM tombstones GROUP BY reason ORDER BY reason")
+    files, size, stored, stored_size = catalog.coverage()
+    gone = catalog.read(
+        "SELECT reason, count(*) FROM tombstones WHERE index_url='' GROUP BY reason ORDER BY reason"
+    )
     serial = worklist.get_mark("serial")
     return Coverage(
         projects=counts["followed"],
@@ -241,12 +232,8 @@ def coverage(catalog: Catalog) -> Coverage:
 
 def missing(catalog: Catalog, limit: int) -> list[MissingFile]:
     """Return up to `limit` listed files that are not stored."""
-    rows = catalog.read(
-        "SELECT project, filename, sha256, size FROM files"
-        f" WHERE listed=1 AND NOT {_STORED} LIMIT ?",
-        limit,
-    )
-    return [MissingFile(*row) for row in rows]
+    files = catalog.missing_files(limit)
+    return [MissingFile(file.project, file.filename, file.sha256, file.size) for file in files]
 
 
 def failing(catalog: Catalog, limit: int) -> list[FollowedProject]:

@@ -16,14 +16,12 @@ from dpip.errors import DpipError
 from dpip.mirror.catalog.catalog import ArchiveRecord, PageRecord
 from dpip.mirror.catalog.tombstones import QUARANTINED
 from dpip.mirror.files.soundness import hash_archive
-from dpip.mirror.pages.store_page import render_and_store
-from dpip.mirror.rules import reapply
+from dpip.mirror.pages.storing import store_page
 from dpip.mirror.rules.filtered_source import FilteredPages
 from dpip.mirror.sync.due import PageSummary, RetryDelays, is_absence_confirmed, judge_page
 from dpip.mirror.sync.plan import SyncPlanner
 from dpip.mirror.sync.queue import coverage
 from dpip.simple.client.upstream import Fetched, Validators
-from dpip.simple.render import render
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 
@@ -31,7 +29,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.ipfs.disk.archive_store import ArchiveStore
-    from dpip.mirror.catalog.catalog import Catalog, FileRecord
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.downloads import Downloader
     from dpip.mirror.protocols import PageFetcher
     from dpip.mirror.rules.filters import MirrorScope
@@ -81,7 +80,7 @@ class Sync:
 
     `rules` is the fingerprint of the scope. `is_own` returns whether a project may come from this
     upstream (private ones may not). `metadata_filter` applies metadata rules. `changelog` finds
-    upstream's changelog. `progress` is called after every step.
+    upstream's changelog, `index_url` returns its URL. `progress` is called after every step.
     """
 
     def __init__(
@@ -98,11 +97,13 @@ class Sync:
         metadata_filter: MetadataFilter,
         now: Callable[[], float],
         changelog: FindChangelog | None = None,
+        index_url: Callable[[], str] = str,
         limits: SyncLimits | None = None,
         progress: Callable[[SyncRound], object] = lambda _: None,
     ) -> None:
         self._upstream = FilteredPages(upstream, lambda: scope, catalog, metadata_filter)
         self._catalog = catalog
+        self._index_url = index_url
         self._queue = queue
         self._archives = archives
         self._downloader = downloader
@@ -110,8 +111,6 @@ class Sync:
         self._limits = limits or SyncLimits()
         self._progress = progress
         self._files = asyncio.Semaphore(self._limits.workers)
-        self._incomplete: set[str] = set()
-        """Projects with new files whose pages may lack their sizes or hashes."""
         self._planner = SyncPlanner(
             upstream=upstream,
             changelog=changelog,
@@ -191,7 +190,6 @@ class Sync:
             problem = error.message
         now = self._now()
         if not problem:
-            await self._complete_page(one.name)
             self.round.done += 1
             await asyncio.wrap_future(self._queue.mark_done(one.name, now))
             return
@@ -204,6 +202,7 @@ class Sync:
         """Update a page; return why it must be requested again, or an empty string."""
         record = self._catalog.page_record(one.name)
         stored = record is not None and not record.absent and record.source == DEFAULT_SOURCE
+        stored = stored and record is not None and record.is_from(self._index_url())
         known = Validators(record.etag, record.last_modified) if record and stored else None
         before = None
         if record is not None and stored:
@@ -236,9 +235,7 @@ class Sync:
         answer = PageSummary(page.last_serial, empty=blank)
         judgement = judge_page(before, answer, one.serial, one.failures)
         if judgement.accept:
-            await render_and_store(
-                self._catalog, render, one.name, fetched, source=DEFAULT_SOURCE, now=now
-            )
+            await store_page(self._catalog, one.name, fetched, now=now)
         return judgement.problem
 
     async def _all_files(self, name: str) -> str:
@@ -250,25 +247,11 @@ class Sync:
         problems = [problem for problem in outcomes if problem]
         return problems[0] if problems else ""
 
-    async def _complete_page(self, name: str) -> None:
-        """Render a page again to add the sizes and hashes of downloaded files."""
-        if name not in self._incomplete:
-            return
-        self._incomplete.discard(name)
-        record, page = self._catalog.page_record(name), reapply.stored_project(self._catalog, name)
-        if record is None or page is None or all(f.size and f.sha256 for f in page.files):
-            return
-        same = Fetched(page, Validators(record.etag, record.last_modified))
-        await render_and_store(
-            self._catalog, render, name, same, source=DEFAULT_SOURCE, now=self._now()
-        )
-
     async def _file(self, file: FileRecord) -> str:
         if file.sha256 is not None and self._catalog.archive(file.sha256) is not None:
             return ""
         async with self._files:
             if await self._recover(file):
-                self._incomplete.add(file.project)
                 return ""
             try:
                 whole = await self._downloader.fetch(file).wait_finished()
@@ -276,7 +259,6 @@ class Sync:
                 if error.side == "ours":
                     raise
                 return f"{file.filename}: {error.message}"
-        self._incomplete.add(file.project)
         self.round.files += 1
         self.round.bytes += whole.size
         self._progress(self.round)
@@ -294,5 +276,5 @@ class Sync:
         if sha256 != file.sha256:
             return False
         record = ArchiveRecord(sha256, file.filename, stored.size, cid, "disk", self._now())
-        await asyncio.wrap_future(self._catalog.put_archive(record))
+        await asyncio.wrap_future(self._catalog.put_archive(record, file))
         return True

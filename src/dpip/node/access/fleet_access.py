@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence
 
     from dpip.ipfs.disk.archive_store import StoredArchive
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.node.index import Index
     from dpip.node.stores import Stores
     from dpip.simple.server.asgi import Scope

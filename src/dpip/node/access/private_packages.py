@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import hmac
 import secrets
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
@@ -19,7 +20,7 @@ from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidCid
 from dpip.mirror.files.restricted_files import PublicCopies
 from dpip.node.access.access_control import CROSS_SITE, Readers
-from dpip.node.access.owner import has_session
+from dpip.node.access.owner import has_session, is_owner
 from dpip.peers.downloads.peer_downloads import unsigned
 from dpip.peers.downloads.serve_stored import SIDECAR
 from dpip.simple.repository import FileNotFound, ProjectNotFound
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
     from dpip.guard.serving import GuardedPages
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.restricted_files import PrivateFiles
     from dpip.node.access.owner import Owner
     from dpip.node.http.mounts import Application
@@ -80,6 +81,13 @@ class PackageAccess:
             served=private_files.note_public_links,
         )
         """The public blocks."""
+        self.reader_blocks = RestrictedBlockstore(
+            stored.contents,
+            archive=private_files.owner_files.__contains__,
+            block=private_files.is_owner_block,
+        )
+        """All blocks but those of the files that only the owner may read."""
+        self._owner = owner
         self._trust = trust
         self._private_names = private_names
         self._signatures = signatures
@@ -113,7 +121,8 @@ class PackageAccess:
 
     def files(self, serve: Application) -> Application:
         """Return `serve`, an application for `/files/<key>/<filename>`, with access control."""
-        return FileAccessControl(serve, self.index.private_files, self.readers, self.copies)
+        files, by_owner = self.index.private_files, partial(is_owner, self._owner)
+        return FileAccessControl(serve, files, self.readers, self.copies, by_owner)
 
     def public_files(self, files: FileSource) -> FileSource:
         """Return `files` without private ones."""
@@ -141,7 +150,9 @@ class FileAccessControl:
         private_files: PrivateFiles,
         readers: Readers,
         copies: PublicCopies,
+        is_owner: Callable[[Scope], bool],
     ) -> None:
+        self._is_owner = is_owner
         self._serve = serve
         self._private_files = private_files
         self._readers = readers
@@ -156,7 +167,7 @@ class FileAccessControl:
                 only_stored = (b"cache-control", ONLY_STORED.encode())
                 scope = {**scope, "headers": [*scope["headers"], only_stored]}
             await self._serve(scope, receive, send)
-        elif self._readers.is_allowed(scope):
+        elif await self._may_read(scope, key):
             await self._serve(scope, receive, without_sharing(send))
         elif ONLY_STORED in (header(scope, b"cache-control") or ""):
             await send_whole(send, 504, [(b"content-length", b"0")])
@@ -165,6 +176,14 @@ class FileAccessControl:
         else:
             name = filename.removesuffix(SIDECAR)
             await send_error(send, FileNotFound(f"no page lists a file {name!r} with that hash"))
+
+    async def _may_read(self, scope: Scope, key: str) -> bool:
+        if not self._readers.is_allowed(scope):
+            return False
+        if key not in self._private_files.owner_files or self._is_owner(scope):
+            return True
+        only_stored = ONLY_STORED in (header(scope, b"cache-control") or "")
+        return not only_stored and await self._copies.release(key)
 
 
 class PublicFiles:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.ipfs.unixfs.files import Extent
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.protocols import FileFetcher
     from dpip.node.access.fleet_access import FleetAccess
     from dpip.node.http.mounts import Application

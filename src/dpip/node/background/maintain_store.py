@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.home import Home
+from dpip.mirror.files.owner_files import OwnerFiles
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -36,14 +37,12 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     from dataclasses import asdict
 
     from dpip import settings
-    from dpip.ipfs.disk.size_limit import KEEP
     from dpip.mirror.files import disk_reserve
     from dpip.mirror.files.content_store import (
         delete_partial_downloads,
         limit_of,
         maintain,
         opened,
-        trim_extra_indexes,
     )
 
     with contextlib.suppress(OSError, AttributeError):
@@ -66,8 +65,6 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
                 stop=lambda: bool(stopping),
                 on_added=on_added,
             )
-        if store_size:
-            trim_extra_indexes(home, store_size - done.size, time.time() - KEEP)
     except DpipError as error:
         sys.stdout.write(json.dumps(error.as_dict()) + "\n")
         return error.exit_code
@@ -103,7 +100,10 @@ def _private_files(home: Path, archives: Archives) -> Iterator[PrivateFiles]:
     ):
         routes = routes_of(home, catalog)
         private_files = PrivateFiles(
-            catalog, archives, lambda name: routes.source_of(name) != DEFAULT_SOURCE
+            catalog,
+            archives,
+            lambda name: routes.source_of(name) != DEFAULT_SOURCE,
+            OwnerFiles(home),
         )
         private_files.add(private.all_hashes())
         private_files.add_routes(routes)

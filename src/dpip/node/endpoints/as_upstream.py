@@ -3,7 +3,8 @@
 Lock files name an index and the URLs of its files. So package tools keep their index, and ask the
 node in its place, in one of three ways:
 
-- through the proxy of `dpip run` (`node/tools/proxy.py`). The links on pages are those of upstream.
+- through the proxy of `dpip run`, where a rule keeps the relay from asking the host (`relay.py`).
+  The links on pages are those of upstream.
 - at a URL below `/upstream/`, as with uv's proxy indexes. The links lead below `/upstream/`, too.
 - at `INDEX_FOR_LOCKS`, as plain `pip lock` does. Only the pages come from the node.
 
@@ -22,15 +23,17 @@ import re
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote, urlsplit
 
+import msgspec
+
 from dpip.errors import DpipError
 from dpip.guard.rules import PackageBlocked
+from dpip.http.urls import index_root, location_of
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.http.mounts import send_json
 from dpip.node.tools.pip_config import PipMissing, public_index
-from dpip.node.tools.project_indexes import INDEX_FOR_LOCKS, location_of
-from dpip.node.tools.proxy import AS_UPSTREAM, STARTED
+from dpip.node.tools.project_indexes import INDEX_FOR_LOCKS
+from dpip.node.tools.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.simple.filenames import project_from_filename
-from dpip.simple.names import normalize
 from dpip.simple.render import with_links
 from dpip.simple.repository import FileNotFound, ProjectNotFound, StoredPage
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -42,7 +45,8 @@ from dpip.simple.server.page_responses import PageResponses
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from dpip.mirror.catalog.catalog import Catalog, FileRecord
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.tools.pip_config import PublicIndex
@@ -51,7 +55,7 @@ if TYPE_CHECKING:
     from dpip.simple.server.legacy_json import ReadMetadata
 
 PREFIX = "/upstream/"
-_THROUGH_PROXY = AS_UPSTREAM.encode()
+_THROUGH_PROXY = RELAY.encode()
 _PAGE = re.compile(r"(?:.*/)?simple/([^/]*/?)")
 _JSON = re.compile(r"(?:.*/)?(pypi/[^/]+(?:/[^/]+)?/json)")
 _PACKAGES = re.compile(r"/(packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/[^/]+)$")
@@ -79,10 +83,14 @@ class NotOnThisIndex(DpipError):
 class UpstreamHosts:
     """The hosts for which the node answers: those of upstream and of the public index."""
 
-    def __init__(self, index: Index, catalog: Catalog) -> None:
+    def __init__(self, index: Index, catalog: Catalog, *, is_chosen: bool) -> None:
+        """`is_chosen`: the user has named upstream in dpip's settings, not only in pip's."""
+        self._is_chosen = is_chosen
         self._index = index
         self._catalog = catalog
         self.public: PublicIndex | None = None
+        self._own: set[str] = set()
+        """The origins of the pages and files of upstream."""
 
     async def describe(self) -> dict[str, Any]:
         """Return the hosts' origins, the index URLs, and whether names have routes."""
@@ -90,8 +98,47 @@ class UpstreamHosts:
         origins = await self._origins()
         # A tool is about to start.
         self._index.check_network()
-        urls = [self._index.upstream.url, *([self.public.url] if self.public else [])]
+        urls = [self._index.upstream.url]
+        if self.public and (self.replaces(self.roots[-1]) or len(set(self.roots)) == 1):
+            urls.append(self.public.url)
         return {"origins": origins, "urls": urls, "has_routes": has_routes}
+
+    @property
+    def roots(self) -> list[str]:
+        """The URLs of upstream and, if it is known, of the public index."""
+        public = [index_root(self.public.url) or ""] if self.public else []
+        return [self._index.upstream.root, *public]
+
+    def is_public_index(self, url: str) -> bool:
+        """Return whether a URL is that of the public index."""
+        return url in self.roots[1:]
+
+    def replaces(self, root: str) -> bool:
+        """Return whether the node's own index answers in the place of one of the `roots`.
+
+        Another index stands in for the public one only if the user has told dpip so.
+        """
+        return self._index.is_composed or (self._is_chosen and root != self.roots[0])
+
+    def replaces_file(self, location: str) -> bool:
+        """Return whether the node's own index answers for the file at a location."""
+        return any(map(self.replaces, self.roots_with_files_at(location)))
+
+    def roots_with_files_at(self, location: str) -> list[str]:
+        """Return those of the `roots` whose files may be at a location."""
+        if self.is_public(location):
+            return self.roots[1:]
+        host = location.partition("/")[0]
+        return self.roots[:1] if any(each.endswith(f"//{host}") for each in self._own) else []
+
+    def is_json_api(self, location: str) -> bool:
+        """Return whether a location is in the JSON API of an index that the node has as its own."""
+        if not _JSON.fullmatch(location):
+            return False
+        if self.is_public(location):
+            return len(set(self.roots)) == 1 or self.replaces(self.roots[-1])
+        parent = unquote(location_of(self.roots[0])).rstrip("/").rpartition("/")[0]
+        return location.startswith(f"{parent}/pypi/")
 
     async def load(self) -> None:
         """Find out the URLs of upstream and of the public index, unless they are known."""
@@ -99,15 +146,14 @@ class UpstreamHosts:
             with contextlib.suppress(PipMissing):
                 self.public = await asyncio.to_thread(public_index)
         await self._index.upstream.upstream()
+        self._own.add(_origin(self._index.upstream.url))
 
     async def _origins(self) -> list[str]:
         await self.load()
-        found = {_origin(self._index.upstream.url)}
-        if self.public is not None:
-            found |= {_origin(self.public.url), f"https://{self.public.files}"}
-        if self.public is None or self._index.upstream.url != self.public.url:
-            found |= await self._of_files()
-        return sorted(found)
+        if len(set(self.roots)) > 1 or self.public is None:
+            self._own |= await self._of_files()
+        public = {_origin(self.public.url), f"https://{self.public.files}"} if self.public else ()
+        return sorted(self._own.union(public))
 
     def project_in(self, location: str) -> str | None:
         """Return the last part of a page's location, such as "flask/"; None for other locations."""
@@ -124,13 +170,6 @@ class UpstreamHosts:
         """Return whether a location is on a host of the public index."""
         public, host = self.public, location.partition("/")[0]
         return public is not None and host in {urlsplit(public.url).netloc, public.files}
-
-    def is_other_index(self, location: str) -> bool:
-        """Return whether a page belongs to another index on a host of upstream."""
-        root = unquote(location_of(self._index.upstream.url)).rstrip("/")
-        own = f"{root}/", f"{root.rpartition('/')[0]}/pypi/"
-        is_json = _JSON.fullmatch(location) is not None
-        return not (self.is_public(location) or location.startswith(own if is_json else own[0]))
 
     def canonical(self, location: str, urls: dict[str, str]) -> dict[str, str]:
         """Return the URLs of files by name for a page at `location`, as far as its host has them.
@@ -200,45 +239,31 @@ class AsUpstream:
             return
         location: str = scope["path"].removeprefix(PREFIX)
         try:
-            if header(scope, _THROUGH_PROXY):
-                # The node may have been restarted while a tool runs.
-                await self._hosts.load()
             if not location:
                 await send_json(send, 200, await self._hosts.describe())
             elif (component := self._hosts.project_in(location)) is not None:
                 name = component.removesuffix("/")
                 scope = self._unless_confirmed(scope, name)
-                self._check_index(scope, location, name)
-                if header(scope, STARTED.encode()) or self._is_private(name):
+                if _started(scope) is not None or self._is_private(name):
                     send = _not_to_store(send)
                 await self._page_responses.project(scope, send, component)
             elif found := _JSON.fullmatch(location):
-                self._check_index(scope, location, found[1].split("/")[1])
                 await self._json({**scope, "path": f"/{found[1]}"}, receive, send)
             else:
                 path = await self._file_path(scope, location)
                 await self._serve({**scope, "path": path}, receive, send)
         except NotForPackages as error:
-            await send_error(send, error, status=421)
+            await send_error(send, error, status=PASS_THROUGH)
         except (NotOnThisIndex, PackageBlocked) as error:
             await send_error(send, error, status=403)
 
     def _unless_confirmed(self, scope: Scope, name: str) -> Scope:
         """Remove pip's demand to ask upstream, if that was done for this install already."""
-        try:
-            started = float(header(scope, STARTED.encode()) or "")
-        except ValueError:
-            return scope
-        if self._catalog.confirmed_at(name) < started:
+        started = _started(scope)
+        if started is None or self._catalog.confirmed_at(name) < started:
             return scope
         refresh = (b"cache-control", b"max-age=0")
         return {**scope, "headers": [each for each in scope["headers"] if each != refresh]}
-
-    def _check_index(self, scope: Scope, location: str, name: str) -> None:
-        """Raise NotForPackages for a page of another index, unless the name is private."""
-        is_other = header(scope, _THROUGH_PROXY) and self._hosts.is_other_index(location)
-        if is_other and not self._is_private(normalize(name)):
-            raise NotForPackages("this is another index than upstream")
 
     async def _file_path(self, scope: Scope, location: str) -> str:
         """Return where the node has the file that a host has at `location`."""
@@ -287,20 +312,19 @@ class AsUpstream:
     def _linked(self, scope: Scope, page: StoredPage) -> StoredPage:
         through_proxy = header(scope, _THROUGH_PROXY) is not None
         agent = header(scope, b"user-agent") or ""
-        writes_no_lock = _WRITES_NO_LOCK.match(agent) is not None
         urls: dict[str, str] = {}
         if not self._is_private(page.name):
             location = scope["path"].removeprefix(PREFIX)
             urls = self._catalog.file_urls(page.name)
             canonical = self._hosts.canonical(location, urls)
-            if len(canonical) < len(urls) and not writes_no_lock:
+            if len(canonical) < len(urls) and not writes_no_lock(scope):
                 self._pass_on(scope, page.name)
             urls |= canonical
         elif not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
             base = f"{PREFIX}{self._hosts.public.files}/packages"
             return with_links(page, lambda _, served: base + served.removeprefix("../.."))
-        elif not (through_proxy and writes_no_lock):
+        elif not (through_proxy and writes_no_lock(scope)):
             raise NotOnThisIndex(
                 f"{page.name!r} is private: a lock file must not name this index for it",
                 hint="name the node as an index of its own, see docs/how-to/lock-files.md",
@@ -315,6 +339,18 @@ class AsUpstream:
             return url if keeps_links else PREFIX + location_of(url)
 
         return with_links(page, link)
+
+
+def writes_no_lock(scope: Scope) -> bool:
+    """Return whether the client of a request is known to write no lock file."""
+    return _WRITES_NO_LOCK.match(header(scope, b"user-agent") or "") is not None
+
+
+def _started(scope: Scope) -> float | None:
+    try:
+        return msgspec.json.decode(header(scope, _THROUGH_PROXY) or "", type=RelayContext).started
+    except msgspec.DecodeError:
+        return None
 
 
 def _not_to_store(send: Send) -> Send:

@@ -50,6 +50,7 @@ def packages(
     provenances: ProvenanceStore,
     guarding: Guarding,
     traffic: Traffic,
+    hosts: UpstreamHosts,
 ) -> dict[str, Application]:
     """Build the applications by the first segment of their path."""
     readers = access.readers
@@ -82,8 +83,6 @@ def packages(
         )
     )
     serve_files = counting_hits(serve_files, traffic)
-
-    hosts = UpstreamHosts(index, stored.catalog)
 
     def as_upstream(pages: Page, read_metadata: ReadMetadata, *, for_readers: bool) -> Application:
         return AsUpstream(

@@ -35,7 +35,6 @@ from dpip.node.tools.pip_config import PipMissing, environment_python, run_pip
 from dpip.node.tools.target_environment import pip_command
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.simple.filenames import release_of
-from dpip.simple.render import render
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -44,7 +43,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.ipfs.disk.archives import Archives as Contents
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.resolve.search.facts import CandidateFile
     from dpip.settings import Settings
     from dpip.simple.filenames import Release
@@ -109,7 +108,7 @@ async def _learn_pages(settings: Settings, names: Iterable[str]) -> None:
             pages = Pages(
                 upstream=source,
                 catalog=catalog,
-                render=render,
+                index_url=lambda: upstream.root,
                 policy=FreshnessPolicy(),
                 now=time.time,
             )

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import toml_files
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
 from dpip.home import Home, prepare
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.files import content_store
 from dpip.mirror.files.content_store import open_archives
@@ -26,6 +27,7 @@ from dpip.mirror.rules.filters import MirrorScope, decode_closure, encode_closur
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.mirror.sync.sync import Sync, SyncLimits
+from dpip.node.followed_indexes import open_followed_indexes
 from dpip.node.routes import routes_of
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
@@ -36,6 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
     from pathlib import Path
 
+    from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.rules.config import MirrorConfig as Selection
     from dpip.mirror.rules.filters import Closure, FindClosure
     from dpip.mirror.sync.queue import Coverage
@@ -217,8 +220,11 @@ async def opened(
         until_done.push_async_callback(upstream.aclose)
         peers = await until_done.enter_async_context(_open_peers(settings, savings or Savings()))
         is_own = _own_names(settings.home, catalog)
+        pages, origin = await until_done.enter_async_context(
+            _with_followed(settings, upstream, catalog)
+        )
         downloader = Downloader(
-            upstream=upstream,
+            upstream=origin,
             archives=archives,
             catalog=catalog,
             now=time.time,
@@ -232,14 +238,18 @@ async def opened(
             archives=archives,
             catalog=catalog,
             downloader=downloader,
-            upstream=upstream,
+            upstream=origin,
             offline=False,
         )
         queue = SyncQueue(catalog)
         scope, problems = await _with_closure(configured, queue, find_closure)
         sync = Sync(
-            upstream=upstream,
-            changelog=upstream.changelog if configured.selection.changelog else None,
+            upstream=pages,
+            # Upstream's changelog does not cover followed indexes.
+            changelog=upstream.changelog
+            if configured.selection.changelog and pages is upstream
+            else None,
+            index_url=lambda: upstream.root,
             scope=scope,
             rules=scope.fingerprint,
             is_own=is_own,
@@ -257,13 +267,32 @@ async def opened(
 
 
 @contextlib.asynccontextmanager
+async def _with_followed(
+    settings: Settings, upstream: ConfiguredUpstream, catalog: Catalog
+) -> AsyncIterator[tuple[PageFetcher, FileFetcher]]:
+    """Yield upstream with the followed indexes in front of it, as the node has them."""
+    if not settings.index:
+        yield upstream, upstream
+        return
+    with content_store.opened(settings.home) as contents:
+        following = open_followed_indexes(settings, ArchiveBlockstore(contents), lambda _: ())
+        try:
+            # Pages that were stored before this time do not count.
+            following.closed_since()
+            if not settings.offline:
+                await following.refresh()
+            yield following.before(upstream, upstream, catalog)
+        finally:
+            await following.aclose()
+
+
+@contextlib.asynccontextmanager
 async def _open_peers(settings: Settings, savings: Savings) -> AsyncIterator[PeerDownloader | None]:
     """Yield downloads from the peers that the node of the home knew last, if there are any."""
     directory = Home(settings.home).koi
     if not Home(settings.home).koi_database.is_file():
         yield None
         return
-    from dpip.ipfs.disk.leaves import ArchiveBlockstore
     from dpip.node.peer_savings import build_peer_downloader
     from dpip.peers.known_peers import KnownPeers
 

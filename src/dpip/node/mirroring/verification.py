@@ -16,7 +16,8 @@ import msgspec
 from dpip.errors import DpipError, HomeNotWritable, UsageError
 from dpip.home import Home
 from dpip.ipfs.errors import IpfsError
-from dpip.mirror.catalog.catalog import Catalog, to_records
+from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror.catalog.file_records import to_records
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.check.differences import (
     Difference,
@@ -29,7 +30,6 @@ from dpip.mirror.files.provenance import ProvenanceStore
 from dpip.mirror.pages.private import PrivatePackages
 from dpip.mirror.rules.filtered_source import FilteredPages
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_sidecars
-from dpip.mirror.rules.reapply import stored_project
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node.mirroring import mirror
 from dpip.node.routes import routes_of
@@ -294,7 +294,7 @@ class _Work:
             progress(report)
 
     async def _project(self, name: str) -> VerifiedBatch:
-        done, ours = VerifiedBatch(), stored_project(self._catalog, name)
+        done, ours = VerifiedBatch(), self._catalog.project(name)
         asked, theirs = await self._upstreams(name, done)
         if ours is None and theirs is None:
             done.problems.append(f"{name}: neither stored nor known upstream")

@@ -87,5 +87,5 @@ class TrafficHistory:
         """Take a sample, and store the history if it has changed."""
         hours = self.hours()
         if self._saved != self._last:
-            self._marks.set_statistics(MARK, msgspec.json.encode(hours).decode())
+            self._marks.set_mark(MARK, msgspec.json.encode(hours).decode())
             self._saved = self._last

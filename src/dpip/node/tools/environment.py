@@ -13,16 +13,16 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError, UsageError
 from dpip.home import disk_errors
-from dpip.http.urls import origin
+from dpip.http.urls import index_root, origin
 from dpip.node.tools.certificates import certificate_for, trusted
 from dpip.node.tools.pip_config import connection_settings, public_index, settings_on
-from dpip.node.tools.project_indexes import index_root
 from dpip.node.tools.proxy import ProxiedIndexes, Proxy
 
 if TYPE_CHECKING:
@@ -99,6 +99,11 @@ def through_node(
             changed["PIP_REFRESH_PACKAGE"] = ":all:"
         before = {name: environ.get(name) for name in changed}
         yield {**environ, **changed, OUTSIDE: json.dumps(before)}
+        for host in sorted(proxy.stale_hosts):
+            sys.stderr.write(
+                f"dpip: warning: {host} was not reached; stored pages were used, which may lack"
+                " newer releases\n"
+            )
 
 
 def _by_origin(
@@ -110,7 +115,7 @@ def _by_origin(
         # Files that an index links to on the hosts of upstream belong to upstream.
         files = {origin(index.file_origin or index.url)}.difference(upstream)
         for place in {origin(index.url), *files}:
-            proxied = found.setdefault(place, ProxiedIndexes([], [], place in upstream))
+            proxied = found.setdefault(place, ProxiedIndexes([], []))
             if index.url not in proxied.urls:
                 proxied.urls.append(index.url)
             if index.for_all_names:

@@ -27,8 +27,8 @@ from packaging.specifiers import SpecifierSet
 from dpip.errors import DpipError, UsageError
 from dpip.http.connection_settings import from_environment
 from dpip.http.transport import Request, Transport
+from dpip.http.urls import index_root
 from dpip.node.tools.pip_config import configuration
-from dpip.node.tools.project_indexes import index_root
 from dpip.node.tools.safe_path import with_safe_path
 from dpip.resolve.closure import protocol
 from dpip.resolve.fetch.fetcher import in_parallel

@@ -40,6 +40,13 @@ _CONNECTION = {
     "trusted-host": "PIP_TRUSTED_HOST",
 }
 """pip's options on connections, with their variables."""
+_PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY")
+NETWORK_VARIABLES = (
+    *_PROXIES, *map(str.lower, _PROXIES), "PIP_PROXY",
+    "PIP_CERT", "SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE",
+)  # fmt: skip
+"""Variables without which some machines reach no index at all."""
+_OF_ONE_COMMAND = ("PIP_", "UV_", "POETRY_", "PDM_", "VIRTUAL_ENV", "CONDA_PREFIX")
 
 
 class PipMissing(DpipError):
@@ -62,6 +69,29 @@ class PipSettings:
             if value := self.values.get(section, {}).get(key):
                 return value
         return None
+
+
+def user_environment(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return `environ` without the variables of package tools and of the active environment."""
+    return {
+        name: value
+        for name, value in environ.items()
+        if name in NETWORK_VARIABLES
+        or not name.startswith(_OF_ONE_COMMAND)
+        or (name, value) == ("PIP_CONFIG_FILE", os.devnull)
+    }
+
+
+def command_index(own_url: str, environ: Mapping[str, str]) -> str | None:
+    """Return the index that a variable or the active environment names in place of the user's."""
+
+    def named(environ: Mapping[str, str]) -> str | None:
+        return environ.get("PIP_INDEX_URL") or settings_on(["index-url"], environ).get("index-url")
+
+    found = named(environ)
+    if found is None or found.startswith(own_url):
+        return None
+    return None if found == named(user_environment(environ)) else found
 
 
 def environment_python(environ: Mapping[str, str] | None = None) -> Path:
@@ -166,7 +196,16 @@ def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...
 
 def connection_settings() -> ConnectionSettings:
     """Return how the user's pip connects, whichever index is asked."""
-    return _connection(settings_on(_CONNECTION, os.environ), os.environ)
+    found = _connection(settings_on(_CONNECTION, os.environ), os.environ)
+    # The node has another working directory.
+    return found._replace(
+        certificates=tuple(map(_absolute, found.certificates)),
+        client_certificate=_absolute(found.client_certificate),
+    )
+
+
+def _absolute(path: str) -> str:
+    return path and str(Path(path).expanduser().absolute())
 
 
 def settings_on(options: Iterable[str], environ: Mapping[str, str]) -> PipSettings:

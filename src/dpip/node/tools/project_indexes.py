@@ -6,11 +6,10 @@ import os
 import re
 import tomllib
 from dataclasses import dataclass, field, replace
-from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
-from urllib.parse import urlsplit
 
+from dpip.http.urls import index_root
 from dpip.node.tools.pip_config import settings_on
 
 if TYPE_CHECKING:
@@ -29,9 +28,6 @@ _VARIABLES = (
     *("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX"),
 )
 _PIP_OPTIONS = ("index-url", "extra-index-url")
-_LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
-_HOST_NAME = re.compile(rf"(?!.{{254}})(?:{_LABEL}\.)*(?!\d+$){_LABEL}")
-"""One invalid name in the proxy's certificate would make tools reject it for all hosts."""
 _URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
 _OPTION = re.compile(r"(?<!\S)(--(?:extra-|default-)?index(?:-url)?|-i)[=\s]+(\S+)")
 _VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
@@ -60,27 +56,6 @@ class NamedIndex:
     file_origin: str = ""
     """Where a lock file says that its files are, such as "https://files.example"."""
     name: str = field(default="", compare=False)
-
-
-def index_root(url: str) -> str | None:
-    """Return an index URL without credentials and with a final slash; None if it is invalid."""
-    try:
-        parts = urlsplit(url)
-        default_port = {"http": 80, "https": 443}[parts.scheme]
-        port = "" if parts.port in {None, default_port} else f":{parts.port}"
-        host = parts.hostname or ""
-        if not _HOST_NAME.fullmatch(host):
-            ip_address(host)
-    except (ValueError, KeyError):
-        return None
-    host = f"[{host}]" if ":" in host else host
-    root = f"{parts.scheme}://{host}{port}{parts.path.rstrip('/')}/"
-    return root if len(root) < 512 else None
-
-
-def location_of(url: str) -> str:
-    """Return a URL without its scheme, its query and its fragment."""
-    return url.partition("://")[2].partition("#")[0].partition("?")[0]
 
 
 def extra_indexes(

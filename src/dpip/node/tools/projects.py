@@ -15,11 +15,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError, UsageError
-from dpip.http.urls import split_credentials, without_credentials
+from dpip.http.urls import index_root, split_credentials, without_credentials
 from dpip.node.tools.pip_config import environment_python
 from dpip.node.tools.project_indexes import (
     MAX_INDEXES,
-    index_root,
     logins_in_variables,
     project_indexes,
     user_indexes,

@@ -3,8 +3,8 @@
 A tool keeps its own index, so its lock file names that index and not a node. Only the connections
 to the hosts of the index end here:
 
-    CONNECT to such a host     TLS ends here, and each request goes to the node, which answers as
-                               that host would (`node/endpoints/as_upstream.py`)
+    CONNECT to such a host     TLS ends here, and each request goes to the node, which relays it
+                               (`node/endpoints/relay.py`)
     CONNECT to another host    the bytes are copied; TLS stays between the tool and the host
     http://… as the target     the same two ways, without TLS
 
@@ -35,6 +35,7 @@ from urllib.parse import urlsplit
 from dpip.errors import DpipError
 from dpip.http.credentials import basic
 from dpip.http.urls import origin
+from dpip.node.tools.relay_protocol import INDEX_AUTHORIZATION, PASS_THROUGH, RELAY, RelayContext
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -43,14 +44,6 @@ if TYPE_CHECKING:
     from dpip.http.connection_settings import ConnectionSettings
 
 Origin = tuple[str, str, int]
-AS_UPSTREAM = "dpip-as-upstream"
-"""Header with which the node gives links of upstream instead of its own."""
-EXTRA_INDEXES = "dpip-extra-indexes"
-"""Header with `ProxiedIndexes` as JSON; see `node/endpoints/extra_indexes.py`."""
-INDEX_AUTHORIZATION = "dpip-index-authorization"
-"""Header with the credentials that a tool has sent to the host of an extra index."""
-STARTED = "dpip-started"
-"""Header with `NodeAccess.started`, in seconds since the epoch."""
 USER = "dpip"
 MAX_CONNECTIONS = 512
 HEAD_TIMEOUT = 10.0
@@ -61,7 +54,8 @@ PIECE = 2**18
 """Bytes that are copied at once."""
 _END = b"\r\n\r\n"
 _CONNECTED = b"HTTP/1.1 200 Connection established\r\n\r\n"
-_MISDIRECTED = b"HTTP/1.1 421"
+_MISDIRECTED = b"HTTP/1.1 %d" % PASS_THROUGH
+_STALE = re.compile(rb"(?i)\r\nx-dpip-stale:")
 _PASSWORD = re.compile(rb"(?i)\r\nproxy-authorization:[ \t]*([^\r\n]*)")
 _AUTHORIZATION = re.compile(rb"(?i)\r\nauthorization:[ \t]*([ -~]*)")
 _FOR_PROXY = re.compile(rb"(?i)\r\nproxy-[a-z-]+:[^\r\n]*")
@@ -88,8 +82,6 @@ class ProxiedIndexes(NamedTuple):
     urls: list[str]
     for_all_names: list[str]
     """Those that tools may ask for any name."""
-    has_upstream: bool
-    """Whether the host is also one of upstream."""
 
 
 class Proxy:
@@ -112,6 +104,8 @@ class Proxy:
         self.extra = extra or {}
         self.indexes = frozenset(map(origin, (node.url, *indexes))).union(self.extra)
         self.settings = settings
+        self.stale_hosts: set[str] = set()
+        """Hosts in whose place the node has sent stored pages."""
         self._certificate = certificate
         self._password = secrets.token_urlsafe(24)
         self._free = threading.BoundedSemaphore(MAX_CONNECTIONS)
@@ -212,6 +206,8 @@ class _Requests:
         if place in self._proxy.indexes and not has_body:
             piece = self._ask(None, _for_node(self._proxy, place, request))
             if not piece.startswith(_MISDIRECTED):
+                if _STALE.search(piece.partition(_END)[0]):
+                    self._proxy.stale_hosts.add(place[1])
                 return self._relay(piece)
             self._close()
         piece = self._ask(place, self._for_host(place, request), wait=not has_body)
@@ -305,11 +301,10 @@ def _for_node(proxy: Proxy, place: Origin, request: bytes) -> bytes:
     prefix = "" if place == origin(node.url) else f"/upstream/{urlsplit(_url(place)).netloc}"
     added = f"host: {urlsplit(node.url).netloc}\r\nauthorization: Bearer {node.token}"
     if prefix:
-        added += f"\r\n{AS_UPSTREAM}: 1"
-    if node.started is not None:
-        added += f"\r\n{STARTED}: {node.started}"
-    if place in proxy.extra:
-        added += f"\r\n{EXTRA_INDEXES}: {json.dumps(proxy.extra[place])}"
+        urls, for_all_names = proxy.extra.get(place, ((), ()))
+        explicit = tuple(url for url in urls if url not in for_all_names)
+        context = RelayContext(place[0], proxy.settings, tuple(urls), explicit, node.started)
+        added += f"\r\n{RELAY}: {json.dumps(context)}"
         if credentials := _AUTHORIZATION.search(request):
             added += f"\r\n{INDEX_AUTHORIZATION}: {credentials[1].decode()}"
     return b"%b %b%b\r\n%b%b" % (method, prefix.encode(), path, added.encode(), _END)

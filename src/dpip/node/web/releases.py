@@ -12,7 +12,6 @@ from packaging.version import Version
 
 from dpip.errors import DpipError
 from dpip.mirror.files.archive_metadata import read_pkg_info, read_wheel_metadata
-from dpip.mirror.files.provenance import stored_provenance
 from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.json_codec import decode_project
 from dpip.simple.model import version_in
@@ -156,9 +155,7 @@ class ReleaseReader:
         """Return the publishers that the stored provenance claims, by file name."""
         found = {}
         for file, archive in release.files:
-            if archive and (
-                body := stored_provenance(self._catalog, archive.sha256, file.filename)
-            ):
+            if archive and (body := self._catalog.provenance(archive.sha256, file.filename)):
                 for bundle in msgspec.json.decode(body, type=Provenance).attestation_bundles[:1]:
                     claims = map(bundle.publisher.get, ("kind", "repository", "workflow", "email"))
                     found[file.filename] = " ".join(str(claim) for claim in claims if claim)

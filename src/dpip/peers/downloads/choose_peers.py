@@ -17,7 +17,7 @@ from koinode.protocol.node import NodeType
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Sequence
 
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from koinode import RID, Cache, NodeInterface
     from koinode.network.address import Address
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     import aiohttp
 
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.hedging import TransferMethod
     from dpip.peers.downloads.peer_downloads import Attempt, Sign
     from koinode.network.transport import Addresses

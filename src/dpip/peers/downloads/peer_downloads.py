@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
     from pathlib import Path
 
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.hedging import PeerProgress, TransferMethod
     from dpip.peers.downloads.http_transfer import HttpTransfer
     from dpip.peers.downloads.scores import Savings

@@ -11,7 +11,6 @@ import contextlib
 import logging
 from typing import TYPE_CHECKING
 
-from dpip.mirror.rules.reapply import stored_project
 from dpip.peers.news import records
 from dpip.peers.news.publisher import page_cid
 from dpip.peers.news.records import is_newer, page_of
@@ -130,7 +129,7 @@ class NewsImporter:
         The page may have been confirmed by a cache that does not know of the yank yet.
         """
         news = page_of(claim, records.files(self._cache, record.name))
-        stored = stored_project(self._catalog, record.name)
+        stored = self._catalog.project(record.name)
         if news is None or stored is None:
             return
         project = keep_yanked(stored, news)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
+import aiohttp
+
 from dpip.http.errors import BadAnswer, PrivateAddress, Unreachable
 from dpip.http.urls import without_credentials
 from dpip.simple.repository import (
@@ -16,8 +18,6 @@ from dpip.simple.repository import (
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Mapping
-
-    import aiohttp
 
     from dpip.http.async_transport import AsyncTransport
 
@@ -33,6 +33,7 @@ async def ask(
     data: bytes | None = None,
     raw: bool = False,
     head: bool = False,
+    follow: bool = True,
 ) -> AsyncIterator[aiohttp.ClientResponse]:
     """Open a request as `AsyncTransport.request` does; read its body with `body`.
 
@@ -42,8 +43,10 @@ async def ask(
     async with contextlib.AsyncExitStack() as stack:
         with mapped_errors(url, NoResponse):
             if raw:
-                await stack.enter_async_context(transport.file_slot(url))
-            response = await transport.request(url, headers, data=data, raw=raw, head=head)
+                await stack.enter_async_context(transport.pool.file_slot(url))
+            response = await transport.request(
+                url, headers, data=data, raw=raw, head=head, follow=follow
+            )
         yield await stack.enter_async_context(response)
 
 
@@ -59,8 +62,6 @@ def mapped_errors(
     url: str, unavailable: type[UpstreamUnavailable] = UpstreamUnavailable
 ) -> Iterator[None]:
     """Turn errors of HTTP and of the system into those of an upstream."""
-    import aiohttp
-
     try:
         shown = without_credentials(url)
     except ValueError as error:

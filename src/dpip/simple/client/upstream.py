@@ -10,16 +10,19 @@ import asyncio
 import contextlib
 import gzip
 import hashlib
+import http.client
 import io
 import re
 import zlib
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
+
+from msgspec import structs
 
 from dpip.errors import DpipError
 from dpip.http.async_transport import AsyncTransport
-from dpip.http.urls import without_credentials
-from dpip.simple import html_codec, json_codec
+from dpip.http.credentials import FixedLogin, basic
+from dpip.http.urls import index_root, without_credentials
 from dpip.simple.client.transport import ask, body
 from dpip.simple.repository import (
     AccessDenied,
@@ -28,6 +31,7 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
+from dpip.simple.response import HEADERS, PageResponse
 from dpip.simple.root import HtmlListReader, JsonListReader, ListReader
 from dpip.simple.server.negotiation import PREFIX
 
@@ -56,6 +60,8 @@ TEMPORARY_STATUSES = frozenset(
 )
 """Status codes of temporary errors."""
 
+DENIES_UNKNOWN_NAMES = ("https://download.pytorch.org/",)
+"""Indexes that answer 403 instead of 404. uv makes the same exception."""
 _GZIP = {"Accept-Encoding": "gzip"}
 """Keeps a page compressed, for peers: PyPI's ETag is a hash of the compressed bytes."""
 _OWN_ETAG = 'W/"dpip-'
@@ -75,13 +81,16 @@ class Fetched:
     """Response to a conditional request. `project` is None if the page has not changed.
 
     `left_out` has the files that a filter removed, with the reasons. `stale` means that the server
-    is a cache, such as another node, which could not ask the index itself.
+    is a cache, such as another node, which could not ask the index itself. `received` is the
+    response of the index at `index_url`, and what it decodes to.
     """
 
     project: Project | None
     validators: Validators
     left_out: Mapping[str, str] = field(default_factory=dict)
     stale: bool = False
+    index_url: str = field(default="", compare=False)
+    received: tuple[PageResponse, Project] | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,11 +157,11 @@ class Upstream:
         *,
         timeout: float = 30.0,
         max_page_size: int = 256 * MEBIBYTE,
+        transport: AsyncTransport | None = None,
     ) -> None:
         self._root = index_url.rstrip("/") + "/"
-        self._timeout = timeout
         self._max_page_size = max_page_size
-        self._transport = AsyncTransport(index_url, connection, timeout=timeout)
+        self._transport = transport or AsyncTransport(index_url, connection, timeout=timeout)
         self.changed: list[str] = []
         """Projects whose headers have announced a new page that has not arrived yet."""
 
@@ -162,7 +171,12 @@ class Upstream:
 
     def log_in(self, user: str, password: str) -> None:
         """Replace the credentials for the index's host."""
-        self._transport.credentials.replace(self._root, (user, password))
+        self._transport.credentials = FixedLogin(self._root, basic(user, password))
+
+    @property
+    def authorization(self) -> str | None:
+        """The Authorization value for the index, as far as it is known without a request."""
+        return self._transport.credentials.find(self._root)
 
     async def aclose(self) -> None:
         """Close all connections."""
@@ -189,80 +203,89 @@ class Upstream:
         UpstreamUnavailable, UpstreamInvalid.
         """
 
-        def attempt() -> Awaitable[Fetched]:
-            if peers is not None and peers.has_pages:
-                return self._fetch_from_peers(name, known, peers)
-            return self._fetch(name, known, peers)
+        url, root = f"{self._root}{name}/", index_root(self._root) or ""
+
+        async def attempt() -> Fetched:
+            response = await self.page_response(url, name, known, peers)
+            if response.status == 304 and known is not None:
+                validators = _merge(known, _validators(response.headers))
+                return Fetched(None, validators, stale=response.is_stale, index_url=root)
+            is_denied = response.status == 403 and url.startswith(DENIES_UNKNOWN_NAMES)
+            if response.status in {404, 410} or is_denied:
+                raise ProjectNotFound(f"the index has no project {name!r}", project=name)
+            _check_status(response.status, response.headers, url)
+            return await decoded(response, name, root)
 
         return await (self._retry(attempt) if insist else attempt())
 
-    async def _fetch_from_peers(
-        self, name: str, known: Validators | None, peers: PageExchange
-    ) -> Fetched:
-        """Get the headers of a page from the index, and its body from a peer if one has it."""
-        url = f"{self._root}{name}/"
-        async with ask(self._transport, url, _page_headers(known) | _GZIP, head=True) as response:
-            validators = _validators(response)
-        if response.status == 304 and known is not None:
-            return Fetched(None, _merge(known, validators), stale=_is_stale(response))
-        if response.status != 200:
-            return await self._fetch(name, known, peers)
+    async def page_response(
+        self,
+        url: str,
+        name: str,
+        known: Validators | None = None,
+        peers: PageExchange | None = None,
+        *,
+        follow: bool = True,
+    ) -> PageResponse:
+        """Return the response for the page of a project, whatever its status.
+
+        It is 304 if the page still matches `known`. With `peers`, the index may be asked only for
+        the headers, and a peer for the body. Raises UpstreamUnavailable and UpstreamInvalid.
+        """
+        if peers is None or not peers.has_pages:
+            return await self._get_page(url, name, known, peers, follow=follow)
+        headers = _page_headers(known) | _GZIP
+        async with ask(self._transport, url, headers, head=True, follow=follow) as answer:
+            head = self._response(answer, b"")
+        if head.status == 304 and known is not None:
+            return head
+        if head.status != 200:
+            return await self._get_page(url, name, known, peers, follow=follow)
         self.changed.append(name)
         try:
-            return await self._fetch_body(name, known, peers, response)
+            async with peers.page(name, _version(head), is_update=known is not None) as sent:
+                with contextlib.suppress(UpstreamInvalid):
+                    page = structs.replace(head, body=await self._decompress(sent or b"", url))
+                    # An ETag may be the hash of a date, say, which decodes as empty HTML.
+                    if (await asyncio.to_thread(page.decode, name)).files:
+                        return page
+                return await self._get_page(url, name, known, peers, follow=follow)
         finally:
             self.changed.remove(name)
 
-    async def _fetch_body(
-        self, name: str, known: Validators | None, peers: PageExchange, head: aiohttp.ClientResponse
-    ) -> Fetched:
-        async with peers.page(name, _version(head), is_update=known is not None) as sent:
-            if sent is not None:
-                with contextlib.suppress(UpstreamInvalid):
-                    raw = await self._decompress(sent, self._shown(name))
-                    project = await asyncio.to_thread(_decode, head, raw, name)
-                    # An ETag may be the hash of a date, say, which decodes as empty HTML.
-                    if project.files:
-                        return Fetched(project, _validators(head), stale=_is_stale(head))
-            return await self._fetch(name, known, peers)
-
-    async def _fetch(
-        self, name: str, known: Validators | None, peers: PageExchange | None
-    ) -> Fetched:
-        url = f"{self._root}{name}/"
+    async def _get_page(
+        self,
+        url: str,
+        name: str,
+        known: Validators | None,
+        peers: PageExchange | None,
+        *,
+        follow: bool,
+    ) -> PageResponse:
         headers = _page_headers(known) | (_GZIP if peers is not None else {})
-        async with ask(self._transport, url, headers) as response:
-            stale = _is_stale(response)
-            if response.status == 304 and known is not None:
-                return Fetched(None, _merge(known, _validators(response)), stale=stale)
-            if response.status in {404, 410}:
-                raise ProjectNotFound(f"the index has no project {name!r}", project=name)
-            _check_status(response, url)
-            raw = await self._read(response, url)
-            validators = _validators(response)
-            if peers is not None:
-                sent, raw = raw, await self._decompress(raw, url)
-                await peers.offer_page(name, _version(response), sent, raw)
-            if validators == Validators():
-                validators = Validators(_own_etag(response, raw))
-                if validators == known:
-                    return Fetched(None, validators, stale=stale)
-            try:
-                if len(raw) <= QUICK:
-                    project = _decode(response, raw, name)
-                else:
-                    project = await asyncio.to_thread(_decode, response, raw, name)
-                return Fetched(project, validators, stale=stale)
-            except UpstreamInvalid as error:
-                # The response may have been damaged in transit, so it is worth a retry.
-                error.retry_after = 0.0
-                raise
+        async with ask(self._transport, url, headers, follow=follow) as answer:
+            sent = await self._read(answer, url)
+        response = self._response(answer, await self._decompress(sent, url) if peers else sent)
+        if response.status != 200:
+            return response
+        if peers is not None:
+            await peers.offer_page(name, _version(response), sent, response.body)
+        is_same = known is not None and known == _page_validators(response)
+        if is_same and _validators(response.headers) == Validators():
+            return structs.replace(response, status=304, body=b"")
+        return response
+
+    def _response(self, answer: aiohttp.ClientResponse, page: bytes) -> PageResponse:
+        url = str(answer.url.with_user(None))
+        has_login = "Authorization" in answer.request_info.headers
+        return PageResponse(url, answer.status, _headers(answer), page, has_login=has_login)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Yield the project list in the order of the index, in constant memory."""
         async with ask(self._transport, self._root, {"Accept": ACCEPT}) as response:
-            _check_status(response, self._root)
-            reader: ListReader = JsonListReader() if _is_json(response) else HtmlListReader()
+            _check_status(response.status, _headers(response), self._root)
+            is_json = self._response(response, b"").is_json
+            reader: ListReader = JsonListReader() if is_json else HtmlListReader()
             async for data in body(response, self._root):
                 for entry in reader.feed(data):
                     yield entry
@@ -296,7 +319,7 @@ class Upstream:
                 raise UpstreamInvalid(
                     f"{without_credentials(url)} sent another range than requested"
                 )
-            yield FileStream(body(response, url), start, size, _validators(response))
+            yield FileStream(body(response, url), start, size, _validators(_headers(response)))
 
     async def read(self, url: str, limit: int) -> bytes:
         """Return a small resource. Raises UpstreamInvalid if it exceeds `limit` bytes."""
@@ -335,7 +358,7 @@ class Upstream:
         Timeouts are not repeated.
         """
         clock = asyncio.get_running_loop().time
-        until = clock() + self._timeout + PAUSES[-1]
+        until = clock() + self._transport.timeout + PAUSES[-1]
         for pause in PAUSES:
             try:
                 return await attempt()
@@ -360,6 +383,26 @@ class Upstream:
 
     def _shown(self, name: str) -> str:
         return f"{without_credentials(self._root)}{name}/"
+
+
+async def decoded(response: PageResponse, name: str, index_url: str) -> Fetched:
+    """Return the page in a response with the status 200. Raises UpstreamInvalid."""
+    try:
+        if len(response.body) <= QUICK:
+            project = response.decode(name)
+        else:
+            project = await asyncio.to_thread(response.decode, name)
+    except UpstreamInvalid as error:
+        # The response may have been damaged in transit, so it is worth a retry.
+        error.retry_after = 0.0
+        raise
+    return Fetched(
+        project,
+        _page_validators(response),
+        stale=response.is_stale,
+        index_url=index_url,
+        received=(response, project),
+    )
 
 
 def is_retryable(error: DpipError) -> bool:
@@ -390,31 +433,14 @@ async def _pieces(file: gzip.GzipFile) -> AsyncIterator[bytes]:
         await asyncio.sleep(0)
 
 
-def _decode(response: aiohttp.ClientResponse, raw: bytes, name: str) -> Project:
-    base = str(response.url)
-    if not raw.strip():
-        raise UpstreamInvalid(f"{response.url.with_user(None)} sent an empty page")
-    if _is_json(response):
-        project = json_codec.decode_project(raw, base_url=base)
-    else:
-        project = html_codec.decode_project(raw, name=name, base_url=base)
-    serial = response.headers.get("X-PyPI-Last-Serial", "")
-    if project.last_serial is None and serial.isascii() and serial.isdigit():
-        return replace(project, last_serial=int(serial[:18]))
-    return project
+def _headers(response: aiohttp.ClientResponse) -> dict[str, str]:
+    found = {name: ", ".join(response.headers.getall(name, ())) for name in HEADERS}
+    # aiohttp keeps bytes that are not UTF-8 as surrogates, which cannot be stored.
+    return {name: text.encode(errors="replace").decode() for name, text in found.items() if text}
 
 
-def _is_json(response: aiohttp.ClientResponse) -> bool:
-    kind = response.headers.get("Content-Type", "").partition(";")[0].strip().lower()
-    if kind in {f"{PREFIX}v1+json", "application/json"}:
-        return True
-    if kind in {f"{PREFIX}v1+html", "text/html", "application/xhtml+xml"}:
-        return False
-    raise UpstreamInvalid(f"{response.url.with_user(None)} sent {kind!r} instead of an index page")
-
-
-def _check_status(response: aiohttp.ClientResponse, url: str) -> None:
-    shown, status = without_credentials(url), response.status
+def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:
+    shown = without_credentials(url)
     if status == 200:
         return
     if status in {401, 403, 407}:
@@ -423,14 +449,14 @@ def _check_status(response: aiohttp.ClientResponse, url: str) -> None:
             hint="add credentials to the index URL or to .netrc",
         )
     raise UpstreamUnavailable(
-        f"{shown} returned {status} {response.reason or ''}".rstrip(),
-        retry_after=_retry_after(response) if status in TEMPORARY_STATUSES else None,
+        f"{shown} returned {status} {http.client.responses.get(status, '')}".rstrip(),
+        retry_after=_retry_after(headers) if status in TEMPORARY_STATUSES else None,
     )
 
 
-def _retry_after(response: aiohttp.ClientResponse) -> float:
+def _retry_after(headers: Mapping[str, str]) -> float:
     """Return the seconds in the Retry-After header. Dates are ignored."""
-    value = response.headers.get("Retry-After", "").strip()
+    value = headers.get("retry-after", "").strip()
     return min(float(value), MAX_RETRY_AFTER) if value.isascii() and value.isdigit() else 0.0
 
 
@@ -448,17 +474,13 @@ def _position(response: aiohttp.ClientResponse, url: str) -> tuple[int, int | No
             )
         start, _, size = match.groups()
         return int(start), None if size == "*" else int(size)
-    _check_status(response, url)
+    _check_status(response.status, _headers(response), url)
     return 0, response.content_length
 
 
 def _page_headers(known: Validators | None) -> dict[str, str]:
     # The node is a cache itself, so caches on the way must ask the index.
     return {"Accept": ACCEPT, "Cache-Control": "max-age=0", **_conditions(known)}
-
-
-def _is_stale(response: aiohttp.ClientResponse) -> bool:
-    return response.headers.get("Warning", "").startswith("110")
 
 
 def _conditions(known: Validators | None) -> dict[str, str]:
@@ -479,21 +501,21 @@ def _if_range(known: Validators | None) -> dict[str, str]:
     return {"If-Range": known.last_modified} if known.last_modified else {}
 
 
-def _validators(response: aiohttp.ClientResponse) -> Validators:
-    return Validators(response.headers.get("ETag"), response.headers.get("Last-Modified"))
+def _validators(headers: Mapping[str, str]) -> Validators:
+    return Validators(headers.get("etag"), headers.get("last-modified"))
 
 
-def _version(response: aiohttp.ClientResponse) -> PageVersion:
-    url = str(response.url.with_user(None))
-    return PageVersion(url, response.content_type, _validators(response))
+def _version(response: PageResponse) -> PageVersion:
+    return PageVersion(response.url, response.content_type, _validators(response.headers))
 
 
-def _own_etag(response: aiohttp.ClientResponse, page: bytes) -> str:
-    """Return an ETag for a page without validators, so that it is decoded only if it changes."""
-    serial = response.headers.get("X-PyPI-Last-Serial")
-    digest = hashlib.sha256(ascii((response.url.with_user(None), serial)).encode())
-    digest.update(page)
-    return f'{_OWN_ETAG}{digest.hexdigest()[:32]}"'
+def _page_validators(response: PageResponse) -> Validators:
+    """Return the validators of a page. One without gets an ETag, so that it is not stored anew."""
+    if (validators := _validators(response.headers)) != Validators():
+        return validators
+    serial = response.headers.get("x-pypi-last-serial")
+    digest = hashlib.sha256(ascii((response.url, serial)).encode() + response.body)
+    return Validators(f'{_OWN_ETAG}{digest.hexdigest()[:32]}"')
 
 
 def _merge(known: Validators, new: Validators) -> Validators:

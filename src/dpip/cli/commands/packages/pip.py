@@ -151,7 +151,7 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
         from dpip.mirror.published.indexes import ONLY
         from dpip.node.routes import has_rules, is_guarded
 
-        if isinstance(error, PortTaken):
+        if isinstance(error, PortTaken | control.NodeInUse):
             raise
         has_closed_index = any(text.startswith(ONLY) for text in loaded.index)
         if has_closed_index or has_rules(loaded.home) or is_guarded(loaded):

@@ -74,8 +74,8 @@ def run(args: argparse.Namespace) -> int:
 
 def _set_up(args: argparse.Namespace, config: Settings, record: SetupRecord) -> dict[str, Any]:
     """Start the node and change all files; returns what was done, or would be with `--dry-run`."""
+    from dpip.http.urls import index_root
     from dpip.node.tools import setup
-    from dpip.node.tools.project_indexes import index_root
 
     scope, own = args.scope or "user", {}
     if args.url:
@@ -138,12 +138,15 @@ def _lines(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
 
 def _own_settings(config: Settings, port: int | None) -> dict[str, Any]:
     """Return the settings that the home needs: a port of its own, and the URL of its upstream."""
+    from dpip.node.tools.pip_config import user_environment
     from dpip.node.tools.setup import index_without_node
 
     found = settings.from_file(Home(config.home).config)
     return {
         "port": port or found.get("port") or _free_port(config.home),
-        "index_url": found.get("index_url") or config.index_url or index_without_node(os.environ),
+        "index_url": found.get("index_url")
+        or config.index_url
+        or index_without_node(user_environment(os.environ)),
     }
 
 

@@ -1,4 +1,4 @@
-"""The guard right after an install, while the page of a stored file is still queued."""
+"""The guard applies to a file that is already stored, by whatever name or address."""
 
 from __future__ import annotations
 
@@ -10,20 +10,11 @@ import pytest
 from tests.guard.records import ask, command, path_of, record
 from tests.node.nodes import NodeProcess, node
 from tests.peers.processes import filenames, until
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-
-from dpip.mirror.catalog.queued_pages import LONG_QUEUE
+from tests.simple.fixture_index import FixtureIndex, wheel
 
 pytestmark = pytest.mark.process
 BAD = wheel("demo", "1.0")
 BY_CID = f"/ipfs/f01551220{BAD.sha256}"
-LONG_DELAYS = """
-import asyncio
-from dpip.mirror.catalog import catalog, writer
-from dpip.node import guarding, lifecycle
-catalog.LONG_DELAY = writer.MAX_DELAY = guarding.MAX_DELAY = 600
-lifecycle.Node._save_totals = lambda _: asyncio.sleep(0)
-"""
 
 
 @pytest.fixture
@@ -31,23 +22,19 @@ def index() -> Iterator[FixtureIndex]:
     with FixtureIndex() as fixture:
         fixture.switches.serial = None
         fixture.add("demo", BAD)
-        fixture.add("large", Archive("large-1.tar.gz", b"", yanked="x" * LONG_QUEUE))
         yield fixture
 
 
 @pytest.fixture
 def running(tmp_path: Path, index: FixtureIndex) -> Iterator[NodeProcess]:
-    """A node that has served `BAD`, and does not write a long queue by itself."""
-    (tmp_path / "sitecustomize.py").write_text(LONG_DELAYS)
+    """A node that has served `BAD`."""
     (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-1", "other", "1.0")))
     with node(
         tmp_path / "home",
-        PYTHONPATH=str(tmp_path),
         DPIP_INDEX_URL=index.url,
         DPIP_PAGE_MAX_AGE="0",
         DPIP_OSV_FEEDS=str(tmp_path / "feed"),
     ) as process:
-        assert filenames(process.url, "large")
         assert filenames(process.url, "demo")
         assert ask(process.url + path_of(BAD))[0] == 200
         yield process

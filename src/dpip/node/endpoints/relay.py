@@ -1,0 +1,495 @@
+"""The relay: requests of a package tool behind the proxy, sent on to the host that the tool named.
+
+Through dpip a command must give the same result as without it. So the node sends the tool's own
+request (target, Accept, User-Agent, login), connects as the tool would, and returns the host's
+status and bytes. On the way it keeps pages and files, for outages and for the next time:
+
+    a page     is relayed and then stored. It is rewritten only for a rule or an outage.
+    a file     that a stored page lists at this URL comes from the store, else from peers or the
+               host, and is verified.
+    the rest   gets the status PASS_THROUGH: the proxy asks the host itself. So does a file that the
+               host refuses, so that the tool sees the real response. Blocked files never do.
+
+The node's own index answers (`as_upstream.py`) only where a rule of the user's demands it: for a
+name that has another source, and for the public index if the user has put something in its place.
+
+A response is stored under the URL of its index, for the owner alone. That of upstream goes into the
+node's own index instead, if the node itself would have made the same request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from dataclasses import dataclass, replace
+from math import inf
+from posixpath import commonpath
+from typing import TYPE_CHECKING
+from urllib.parse import unquote
+
+import msgspec
+
+from dpip.errors import DpipError
+from dpip.guard.rules import PackageBlocked
+from dpip.http.urls import index_root, location_of, origin
+from dpip.mirror.catalog.catalog import PageRecord
+from dpip.mirror.catalog.file_records import OWN_INDEX
+from dpip.mirror.pages.storing import store_page
+from dpip.node.endpoints.as_upstream import PREFIX, NotForPackages, writes_no_lock
+from dpip.node.endpoints.relayed_pages import rewritten, send_response
+from dpip.node.hosts import Hosts, ToolRequest
+from dpip.node.tools.relay_protocol import PASS_THROUGH, RELAY, RelayContext
+from dpip.simple.client.upstream import TEMPORARY_STATUSES, Validators, decoded
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.model import is_valid_name
+from dpip.simple.names import normalize
+from dpip.simple.repository import (
+    FileNotFound,
+    ForbiddenAddress,
+    NotStored,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
+from dpip.simple.response import PageResponse
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.server.asgi import header, send_error
+from dpip.simple.server.file_responses import METADATA_SUFFIX
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from dpip.guard.catalogs import Guards
+    from dpip.mirror.catalog.file_records import FileRecord
+    from dpip.node.endpoints.as_upstream import UpstreamHosts
+    from dpip.node.http.mounts import Application
+    from dpip.node.index import Index
+    from dpip.node.indexes import CachedIndex, CachedIndexes
+    from dpip.settings import Settings
+    from dpip.simple.server.asgi import Message, Receive, Scope, Send
+
+log = logging.getLogger(__name__)
+UNVERIFIED = "#unverified"
+"""Added to the URL of an index whose certificate is not checked: anybody may have answered."""
+_NOT_FOUND = frozenset({404, 410})
+
+
+@dataclass(frozen=True, slots=True)
+class _Page:
+    """The page of a project on the index at `root`, and the cache that keeps it."""
+
+    root: str
+    name: str
+    cache: CachedIndex
+
+    @property
+    def url(self) -> str:
+        return f"{self.root}{self.name}/"
+
+    @property
+    def is_own(self) -> bool:
+        return self.cache.catalog.index_url == OWN_INDEX
+
+    def record(self) -> PageRecord | None:
+        record = self.cache.catalog.page_record(self.name)
+        is_same = record and record.source == DEFAULT_SOURCE and record.is_from(self.root)
+        return record if is_same else None
+
+
+class Relay:
+    """The application for `/upstream/<host>/<path>`; `own` answers all but the owner's proxy.
+
+    `counted` wraps an application for files, to count what it sends.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        index: Index,
+        indexes: CachedIndexes,
+        guards: Guards,
+        upstream_hosts: UpstreamHosts,
+        *,
+        own: Application,
+        is_owner: Callable[[Scope], bool],
+        counted: Callable[[Application], Application],
+    ) -> None:
+        self._settings = settings
+        self._index = index
+        self._indexes = indexes
+        self._guards = guards
+        self._upstream_hosts = upstream_hosts
+        self._own = own
+        self._is_owner = is_owner
+        self._counted = counted
+        self._hosts = Hosts(settings)
+        self._storing: dict[str, set[asyncio.Task[None]]] = {}
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        context = header(scope, RELAY.encode())
+        if context is None or not self._is_owner(scope):
+            await self._own(scope, receive, send)
+            return
+        try:
+            # The node may have been restarted while a tool runs.
+            await self._upstream_hosts.load()
+            request = ToolRequest(scope, msgspec.json.decode(context, type=RelayContext))
+            await self._answer(request, receive, send)
+        except (NotForPackages, msgspec.DecodeError) as error:
+            try:
+                await self._guards.main.policy.wait_for_feeds()
+                filename = scope["path"].rstrip("/").rpartition("/")[2]
+                await asyncio.to_thread(self._guards.check_filename, filename)
+            except PackageBlocked as blocked:
+                await send_error(send, blocked, status=403)
+            else:
+                await send_error(send, NotForPackages(str(error)), status=PASS_THROUGH)
+
+    async def aclose(self) -> None:
+        """Store the pages that were relayed, and close all connections."""
+        for name in list(self._storing):
+            await self._stored(name)
+        await self._hosts.aclose()
+
+    async def _answer(self, request: ToolRequest, receive: Receive, send: Send) -> None:
+        location = request.scope["path"].removeprefix(PREFIX)
+        name = project_from_filename(location.rpartition("/")[2].removesuffix(METADATA_SUFFIX))
+        page = None if name else self._page_in(request)
+        if self._is_for_own_index(request, location, name, page):
+            await self._own(request.scope, receive, _or_pass_through(send, offline=True))
+        elif name is not None:
+            await self._file(request, name, receive, send)
+        elif page is None:
+            raise NotForPackages(f"{location[:200]!r} is neither a page nor a package")
+        elif await self._may_ask(request, page.root, page.name):
+            await self._page(request, page, send)
+        elif writes_no_lock(request.scope) or self._is_default(page.root):
+            # As if the tool had asked the node's own index.
+            path = f"{PREFIX}{location_of(self._index.upstream.root)}{page.name}/"
+            await self._own({**request.scope, "path": path}, receive, send)
+        else:
+            raise ProjectNotFound(f"{page.name!r} has another source than {page.root}")
+
+    # Where a request belongs
+
+    def _page_in(self, request: ToolRequest) -> _Page | None:
+        """Return the page that a request is for. An index is whatever has pages below it."""
+        path = request.url.partition("?")[0]
+        parent, _, last = path.removesuffix("/").rpartition("/")
+        root, known = index_root(parent), {*request.context.indexes, *self._upstream_hosts.roots}
+        if root is None or index_root(path) in known or not is_valid_name(last := unquote(last)):
+            return None
+        if root in known or (path.endswith("/") and request.accepts_pages):
+            return _Page(root, normalize(last), self._cache_of(request, root))
+        return None
+
+    def _cache_of(self, request: ToolRequest, root: str) -> CachedIndex:
+        upstream = self._index.upstream
+        if root == upstream.root and upstream.identity() == request.identity(root):
+            return self._indexes.own
+        is_trusted = request.context.connection.is_trusted(root) and root.startswith("https:")
+        return self._indexes.get(root + UNVERIFIED if is_trusted else root)
+
+    def _is_default(self, root: str) -> bool:
+        """Return whether an index is upstream or the public index."""
+        return root in self._upstream_hosts.roots
+
+    def _is_for_own_index(
+        self, request: ToolRequest, location: str, name: str | None, page: _Page | None
+    ) -> bool:
+        """Return whether the user has put the node's own index in the place of the tool's."""
+        hosts = self._upstream_hosts
+        if page is not None:
+            return self._is_default(page.root) and hosts.replaces(page.root)
+        if name is None:
+            # The JSON API lists files too, and tools need it during an outage.
+            return hosts.is_json_api(location)
+        if self._index.is_private(name) and not request.context.indexes:
+            return True
+        # Other indexes may have their files on the same host.
+        is_theirs = any(request.url.startswith(url) for url in request.context.indexes)
+        return not is_theirs and hosts.replaces_file(location)
+
+    async def _may_ask(self, request: ToolRequest, root: str, name: str) -> bool:
+        """Return whether an index may be asked for a name: a stranger may own it there."""
+        return root in request.context.explicit or await self._index.may_ask(name, root)
+
+    # Pages
+
+    async def _page(self, request: ToolRequest, page: _Page, send: Send) -> None:
+        await self._guards.main.policy.wait_for_feeds()
+        if request.scope["method"] != "GET":
+            raise NotForPackages("only complete pages are cached")
+        has_rules = bool(page.cache.guard.rules(page.name))
+        try:
+            response = await self._current(request, page)
+        except UpstreamInvalid as error:
+            if has_rules:
+                raise
+            raise NotForPackages(error.message) from None
+        except UpstreamUnavailable as error:
+            if await self._send_stored(request, page, send):
+                return
+            if self._settings.offline:
+                message = f"project {page.name!r} is not stored, and the node is offline"
+                hint = "offline, only projects that were requested before can be installed"
+                raise ProjectNotFound(message, hint=hint) from None
+            if has_rules or await self._hosts.is_unreachable(request):
+                raise
+            raise NotForPackages(error.message) from None
+        if response.status in TEMPORARY_STATUSES and await self._send_stored(request, page, send):
+            return
+        if response.status == 200 and has_rules:
+            response = await self._guarded(request, page, response)
+        await send_response(request, send, response, page.name)
+
+    async def _current(self, request: ToolRequest, page: _Page) -> PageResponse:
+        """Return the host's response, and store it in the background.
+
+        Raises UpstreamUnavailable and UpstreamInvalid.
+        """
+        if self._settings.offline:
+            raise NotStored("the node is offline")
+        await self._stored(page.name)
+        record = page.record() if request.url == page.url else None
+        stored = page.cache.catalog.response(page.name) if record else None
+        if stored and (stored.url, stored.accepts_json) != (page.url, request.accepts_json):
+            stored = None
+        if record and stored and self._is_fresh(request, record, stored):
+            return stored
+        # What needed a login must not be confirmed by a request without one, nor the reverse.
+        is_same = record and stored and stored.has_login == request.has_login
+        known = Validators(record.etag, record.last_modified) if record and is_same else None
+        upstream = self._index.upstream if page.is_own else None
+        response = await self._hosts.page(
+            request, page.name, known, upstream, fallback=bool(record)
+        )
+        if response.status == 304 and record and stored:
+            confirmed = replace(record, confirmed_at=time.time())
+            self._in_background(
+                page, asyncio.wrap_future(page.cache.catalog.put_page_record(confirmed))
+            )
+            return stored
+        if request.url == page.url:
+            self._in_background(page, self._store(request, page, response))
+        return response
+
+    def _is_fresh(self, request: ToolRequest, record: PageRecord, stored: PageResponse) -> bool:
+        """Return whether an HTTP cache of the tool could have answered without asking the host."""
+        age = time.time() - record.confirmed_at
+        if stored.has_login != request.has_login or stored.is_stale or age < 0:
+            return False
+        if record.confirmed_at >= (request.context.started or inf):
+            return True
+        # Just after the network is gone, a page would offer files that cannot be downloaded.
+        may_reuse = self._hosts.is_answering(request) and not request.has_login
+        max_age = min(self._settings.page_max_age, stored.max_age)
+        return may_reuse and not request.wants_refresh and age < max_age
+
+    async def _store(self, request: ToolRequest, page: _Page, response: PageResponse) -> None:
+        if response.status == 200:
+            fetched = await decoded(response, page.name, page.root)
+            is_page = fetched.project and (fetched.project.files or response.is_json)
+            if is_page or page.root in {*request.context.indexes, *self._upstream_hosts.roots}:
+                await store_page(page.cache.catalog, page.name, fetched, now=time.time())
+                page.cache.forget(page.name)
+            return
+        if response.status not in {*_NOT_FOUND, 403} and not 300 < response.status < 400:
+            return
+        # During an outage, these answers send a tool on to its next index, as they do now.
+        record = page.record()
+        if record is not None and not record.absent:
+            stored = page.cache.catalog.response(page.name)
+            lacks_login = stored is not None and stored.has_login and not request.has_login
+            if response.status not in _NOT_FOUND or lacks_login:
+                return
+        if page.is_own and response.status not in _NOT_FOUND:
+            page = replace(page, cache=self._indexes.get(page.root))
+        absent = PageRecord(
+            page.name,
+            time.time(),
+            absent=True,
+            origin=page.root,
+            http_status=response.status,
+            location=response.headers.get("location", ""),
+        )
+        await asyncio.wrap_future(page.cache.catalog.put_page_record(absent))
+        page.cache.forget(page.name)
+
+    def _in_background(self, page: _Page, storing: Awaitable[None]) -> None:
+        """Store something about a page. The tool does not wait, but later requests do."""
+
+        async def store() -> None:
+            try:
+                await storing
+            except DpipError as error:
+                log.warning("cannot store the page of %s: %s", page.name, error.message)
+            finally:
+                tasks.discard(task)
+                if not tasks:
+                    del self._storing[page.name]
+
+        tasks = self._storing.setdefault(page.name, set())
+        tasks.add(task := asyncio.create_task(store()))
+
+    async def _stored(self, name: str) -> None:
+        """Wait until the relayed pages of a project are in the catalog."""
+        if tasks := self._storing.get(name):
+            await asyncio.wait(tuple(tasks))
+
+    async def _guarded(
+        self, request: ToolRequest, page: _Page, response: PageResponse
+    ) -> PageResponse:
+        """Return a response without the files that are blocked or in cooldown."""
+        await self._stored(page.name)
+        try:
+            project = await asyncio.to_thread(response.decode, page.name)
+        except UpstreamInvalid as error:
+            message = f"cannot apply the cooldown and blocks to {page.name}: {error.message}"
+            raise UpstreamInvalid(message) from None
+        return await rewritten(request, page.cache, project, response, outage=None)
+
+    async def _send_stored(self, request: ToolRequest, page: _Page, send: Send) -> bool:
+        """Answer with the last response of an index that is down; return whether there is one."""
+        await self._stored(page.name)
+        pages = [page]
+        if page.root == self._index.upstream.root:
+            # `dpip prefetch` and other clients use the node's own login.
+            pages += [replace(page, cache=self._indexes.get(url)) for url in (OWN_INDEX, page.root)]
+        records = [(record, each) for each in pages if (record := each.record())]
+        if not records:
+            return False
+        record, page = max(records, key=lambda pair: (not pair[0].absent, pair[0].confirmed_at))
+        catalog = page.cache.catalog
+        if record.absent:
+            headers = {"location": record.location} if record.location else {}
+            response = PageResponse(page.url, record.http_status, headers)
+        else:
+            stored = catalog.response(page.name)
+            project = stored.decode(page.name) if stored else catalog.project(page.name)
+            if project is None:
+                return False
+            available = self._index.available_files(catalog)
+            response = await rewritten(request, page.cache, project, stored, outage=available)
+        await send_response(request, send, response, page.name, is_stale=True)
+        return True
+
+    # Files
+
+    async def _file(self, request: ToolRequest, name: str, receive: Receive, send: Send) -> None:
+        await self._stored(name)
+        found = await self._listed(request, name)
+        # Tools with a lock file request no pages, and the lock may be newer than the stored page.
+        for page in [] if found else await self._pages_listing(request, name):
+            with contextlib.suppress(DpipError):
+                await self._current(request.for_page(page.url), page)
+                await self._stored(name)
+            if found := await self._listed(request, name):
+                break
+        if found is None:
+            if self._settings.offline:
+                raise NotStored(f"{request.filename} is not stored, and the node is offline")
+            if self._index.is_private(name) and self._upstream_hosts.is_public(request.location):
+                raise FileNotFound(f"{name!r} has another source than the public index")
+            raise NotForPackages(f"no stored page lists {request.filename}")
+        is_metadata = request.filename.endswith(METADATA_SUFFIX)
+        if is_metadata and not found.sidecar and not self._hosts.is_down(request):
+            raise NotForPackages("the index offers no metadata file")
+        cache = self._indexes.get(found.index_url)
+        again = not is_metadata and await self._must_download(request, cache, found)
+        if again and found.key != (key := self._key_on_page(cache, found)):
+            found = found._replace(key=key, sha256=None, size=None)
+        # The tool's URL may have a newer signature than that on the stored page.
+        record = found._replace(url=request.url.replace(f"{METADATA_SUFFIX}?", "?"))
+        record = record._replace(url=record.url.removesuffix(METADATA_SUFFIX))
+        files = cache.files.for_file(record, self._hosts.files(request), download=again)
+        scope = {**request.scope, "path": f"/files/{record.key}/{request.filename}"}
+        sending = _or_pass_through(send, offline=self._settings.offline)
+        await self._counted(cache.application(files))(scope, receive, sending)
+
+    async def _listed(self, request: ToolRequest, name: str) -> FileRecord | None:
+        """Return the file that a stored page lists at the URL of a request."""
+        filename = request.filename.removesuffix(METADATA_SUFFIX)
+        wanted = _without_query(request.url).removesuffix(METADATA_SUFFIX)
+        is_trusted = request.context.connection.is_trusted(request.url)
+        catalog = self._indexes.own.catalog
+        urls = [url for url in catalog.indexes(name) if is_trusted or not url.endswith(UNVERIFIED)]
+        if not self._index.is_private(name):
+            urls.insert(0, OWN_INDEX)
+        # The indexes of this command come first.
+        for url in sorted(urls, key=lambda url: url not in request.context.indexes):
+            files = await asyncio.to_thread(
+                catalog.for_index(url).files_named, name, filename, listed=False
+            )
+            for file in files:
+                if _without_query(file.url) == wanted:
+                    return file
+        return None
+
+    async def _pages_listing(self, request: ToolRequest, name: str) -> list[_Page]:
+        """Return the pages that may list the file of a request."""
+        roots = self._upstream_hosts.roots_with_files_at(request.location)
+        roots = [*request.context.indexes, *roots]
+        # Indexes on one host may have different owners and logins: only the nearest are asked.
+        shared = {url: len(commonpath([_path(url), _path(request.url)])) for url in roots}
+        return [
+            _Page(root, name, self._cache_of(request.for_page(root), root))
+            for root, length in shared.items()
+            if length == max(shared.values()) and await self._may_ask(request, root, name)
+        ]
+
+    async def _must_download(
+        self, request: ToolRequest, cache: CachedIndex, file: FileRecord
+    ) -> bool:
+        """Return whether a stored copy may differ from what the host has at this URL."""
+        if self._settings.offline or self._hosts.is_down(request):
+            return False
+        if file.sha256 is None:
+            return False
+        if not file.other_hashes and self._key_on_page(cache, file) != file.key:
+            # The index gives no hash, and may have replaced the file.
+            return request.scope["method"] == "GET" and not await self._hosts.is_unreachable(
+                request
+            )
+        # Any index can claim that the hash of its own file is at the URL of another host.
+        is_vouched = file.index_url == OWN_INDEX or self._is_default(file.index_url)
+        is_vouched = is_vouched or origin(file.index_url) == origin(request.url)
+        return not is_vouched and not cache.catalog.was_downloaded(file)
+
+    def _key_on_page(self, cache: CachedIndex, file: FileRecord) -> str:
+        """Return the key that a file had before its download showed its SHA-256."""
+        others = (each for each in cache.catalog.files_with_hash(file.sha256 or file.key))
+        keys = (
+            each.key for each in others if (each.filename, each.url) == (file.filename, file.url)
+        )
+        return next((key for key in keys if key.startswith("url-")), file.key)
+
+
+def _or_pass_through(send: Send, *, offline: bool) -> Send:
+    """Return a `send` that raises NotForPackages in place of errors that only the host can explain.
+
+    It may want a login, or be slower than the node's time-out.
+    """
+
+    async def sending(message: Message) -> None:
+        error = message.get("error")
+        of_host = isinstance(error, FileNotFound | UpstreamUnavailable | ForbiddenAddress)
+        if isinstance(error, NotForPackages) or (
+            of_host and not offline and not isinstance(error, NotStored)
+        ):
+            raise NotForPackages(str(error))
+        await send(message)
+
+    return sending
+
+
+def _without_query(url: str) -> str:
+    path = location_of(url).partition("/")[2]
+    return f"{origin(url)}/{unquote(path)}" if url.startswith(("http://", "https://")) else url
+
+
+def _path(url: str) -> str:
+    return f"/{unquote(location_of(url))}"

@@ -1,0 +1,93 @@
+"""Relayed pages: the host's bytes, unless a rule or an outage removes files."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.simple import html_codec, json_codec
+from dpip.simple.render import render
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.response import PageResponse
+from dpip.simple.server.asgi import header, send_whole
+from dpip.simple.server.conditions import is_not_modified
+from dpip.simple.server.lock_writers import locks_all_files, with_all_files
+from dpip.simple.server.negotiation import PageFormat
+from dpip.simple.server.page_responses import STALE
+
+if TYPE_CHECKING:
+    from dpip.mirror.pages.available import AvailableFiles
+    from dpip.node.hosts import ToolRequest
+    from dpip.node.indexes import CachedIndex
+    from dpip.simple.model import Project
+    from dpip.simple.repository import StoredPage
+    from dpip.simple.server.asgi import Send
+
+
+async def rewritten(
+    request: ToolRequest,
+    cache: CachedIndex,
+    project: Project,
+    response: PageResponse | None,
+    *,
+    outage: AvailableFiles | None,
+) -> PageResponse:
+    """Return a page with the files that the tool may have; `response` itself if these are all.
+
+    `project` is what `response` decodes to. `outage` selects the files that need no host.
+    """
+    complete = await asyncio.to_thread(lambda: render(cache.catalog.with_known_facts(project)))
+    page = await cache.pages.apply(await outage.select(complete) if outage else complete)
+    if page.complete is not None and locks_all_files(request.scope):
+        page = await asyncio.to_thread(with_all_files, page, cache.catalog.metadata)
+    is_json = request.accepts_json and (response is None or response.is_json)
+    if response is not None and page.etag == complete.etag and is_json == response.is_json:
+        return response
+    body = await asyncio.to_thread(_encode, project, page, is_json=is_json)
+    headers = {
+        "content-type": (PageFormat.JSON if is_json else PageFormat.TEXT_HTML).value,
+        "etag": f'"dpip-{hashlib.sha256(body).hexdigest()[:24]}"',
+    }
+    return PageResponse(request.url, 200, headers, body)
+
+
+def _encode(project: Project, shown: StoredPage, *, is_json: bool) -> bytes:
+    """Encode the files that are on the page `shown`, with what their index says about them."""
+    page = json_codec.decode_project(shown.json)
+    yanked = {file.filename: file.yanked for file in page.files}
+    files = tuple(
+        msgspec.structs.replace(file, yanked=yanked[file.filename])
+        for file in project.files
+        if file.filename in yanked
+    )
+    page = replace(page, files=files)
+    return json_codec.encode_project(page) if is_json else html_codec.encode_project(page)
+
+
+async def send_response(
+    request: ToolRequest, send: Send, response: PageResponse, name: str, *, is_stale: bool = False
+) -> None:
+    """Send the response of an index. `is_stale` marks it as stored, which the proxy reports."""
+    fields = dict(response.headers)
+    # From a tool's own cache, a page would list files that are blocked or offline by then.
+    # For pip, writing a page also takes longer than getting it again.
+    is_kept = request.context.started is None and not is_stale and response.status == 200
+    fields["cache-control"] = "max-age=0" if is_kept else "no-store"
+    headers = [(key.encode(), value.encode("latin-1", "replace")) for key, value in fields.items()]
+    if is_stale or response.is_stale:
+        headers = [field for field in headers if field[0] != b"warning"] + list(STALE)
+    etag = fields.get("etag") if response.status == 200 else None
+    if etag and is_not_modified(header(request.scope, b"if-none-match"), etag.removeprefix("W/")):
+        await send_whole(send, 304, headers)
+        return
+    headers.append((b"content-length", b"%d" % len(response.body)))
+    start = {"type": "http.response.start", "status": response.status, "headers": headers}
+    if response.status == 404:
+        # For the explanation of a failed command.
+        start["error"] = ProjectNotFound(f"the index has no project {name!r}")
+    await send(start)
+    await send({"type": "http.response.body", "body": response.body})

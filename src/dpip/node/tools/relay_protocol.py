@@ -1,0 +1,29 @@
+"""What the proxy of a command tells the node with each request of a tool."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from dpip.http.connection_settings import ConnectionSettings
+
+RELAY = "dpip-relay"
+"""Header with a `RelayContext` as JSON."""
+INDEX_AUTHORIZATION = "dpip-index-authorization"
+"""Header with the `Authorization` that the tool has sent to the host."""
+PASS_THROUGH = 421
+"""The status with which the node tells the proxy to ask the host itself."""
+
+
+class RelayContext(NamedTuple):
+    """Where a request was going, and how the tool would have connected without dpip.
+
+    `indexes` are those that the command is known to use on this host, for pages or for files;
+    `explicit` those that the user has chosen for certain packages. `started` is when a single
+    install began, in seconds since the epoch: a page confirmed since then is current.
+    """
+
+    scheme: str
+    connection: ConnectionSettings = ConnectionSettings()
+    indexes: tuple[str, ...] = ()
+    explicit: tuple[str, ...] = ()
+    started: float | None = None

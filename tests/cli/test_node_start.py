@@ -1,0 +1,81 @@
+"""What a command installs does not depend on which command has started the node."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.node.nodes import dpip
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.public_index import PublicIndex
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+def public(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PublicIndex]:
+    with PublicIndex(folder=tmp_path) as index:
+        index.add("lamp", wheel("lamp", "1.0"))
+        for name, value in {**index.variables, "DPIP_PORT": "0", "VIRTUAL_ENV": sys.prefix}.items():
+            monkeypatch.setenv(name, value)
+        yield index
+        dpip("node", "stop")
+
+
+@pytest.fixture
+def stranger() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as index:
+        index.add("lamp", wheel("lamp", "9.0"))
+        yield index
+
+
+def download(folder: Path, **variables: str) -> list[str]:
+    done = dpip("download", "--no-cache-dir", "--dest", str(folder), "lamp", **variables)
+    return [path.name.split("-")[1] for path in folder.glob("*")] if not done.returncode else []
+
+
+@pytest.mark.parametrize("variable", ["PIP_INDEX_URL", "DPIP_INDEX_URL"])
+def test_index_of_one_command_is_not_used_for_the_next(
+    public: PublicIndex, stranger: FixtureIndex, tmp_path: Path, variable: str
+) -> None:
+    assert download(tmp_path / "first", **{variable: stranger.url}) == ["9.0"]
+    assert dpip("resolve", "--no-annotate", "lamp").stdout == "lamp==1.0\n"
+    assert download(tmp_path / "second") == ["1.0"]
+    resolved = dpip("resolve", "--no-annotate", "lamp", **{variable: stranger.url})
+    assert resolved.stdout == "lamp==9.0\n"
+
+
+def test_trusted_host_of_one_command_is_not_trusted_for_the_next(
+    public: PublicIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("SSL_CERT_FILE")
+    monkeypatch.delenv("REQUESTS_CA_BUNDLE")
+    monkeypatch.setenv("PIP_RETRIES", "0")
+    assert download(tmp_path / "first", PIP_TRUSTED_HOST=" ".join(public.hosts)) == ["1.0"]
+    assert download(tmp_path / "second") == []
+
+
+def test_cooldown_of_one_command_ends_with_it(public: PublicIndex, tmp_path: Path) -> None:
+    assert dpip("config", "set", "cooldown", "5000 weeks").returncode == 0
+    assert download(tmp_path / "first", DPIP_COOLDOWN="0") == ["1.0"]
+    assert download(tmp_path / "second") == []
+
+
+def test_node_in_use_is_not_restarted_with_other_settings(public: PublicIndex) -> None:
+    waiting = [sys.executable, "-c", "print(flush=True); input()"]
+    with subprocess.Popen(
+        [sys.executable, "-m", "dpip", "run", "--", *waiting],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        env={**os.environ, "DPIP_COOLDOWN": "1 day"},
+    ) as first:
+        assert first.stdout is not None
+        first.stdout.readline()
+        second = dpip("run", "--", sys.executable, "-c", "pass")
+        first.communicate(b"\n")
+    assert second.returncode == 5
+    assert "another command is using the node with another DPIP_COOLDOWN" in second.stderr
