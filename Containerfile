@@ -8,12 +8,12 @@ RUN command -v cc \
     || (apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev) \
     || echo "no compiler: building without the C extension"
 ARG PIP_INDEX_URL
-ARG EXTRAS=h2
+ARG EXTRAS=
 COPY . /source
 # Dependencies get the versions that dpip is tested with.
 RUN sed -n 's/^\([a-z0-9].*\) \\$/\1/p' /source/locks/dev.txt > /tmp/versions.txt \
     && python3 -m venv /opt/dpip \
-    && /opt/dpip/bin/python -m pip install --no-cache-dir --constraint /tmp/versions.txt "/source[${EXTRAS}]"
+    && /opt/dpip/bin/python -m pip install --no-cache-dir --constraint /tmp/versions.txt "/source${EXTRAS:+[$EXTRAS]}"
 
 FROM ${BASE}
 COPY --from=build /opt/dpip /opt/dpip

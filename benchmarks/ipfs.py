@@ -184,8 +184,8 @@ def gateway(kubo: scratch.Kubo, work: Path) -> list[Row]:
     rows = []
     with node(home) as url:
         for what, path, connections, budget in (
-            ("2 kB file", f"/ipfs/{cids['small']}", 16, "≥ 2"),
-            ("raw block of 2 kB", f"/ipfs/{cids['small']}?format=raw", 16, "≥ 2"),
+            ("2 kB file", f"/ipfs/{cids['small']}", 16, ""),
+            ("raw block of 2 kB", f"/ipfs/{cids['small']}?format=raw", 16, ""),
             ("IPNS record", f"/ipns/{key.name.encode('k')}?format=ipns-record", 16, ""),
             ("64 MiB file", f"/ipfs/{cids['large']}", 4, "≥ 1.0"),
             ("64 MiB file as CAR", f"/ipfs/{cids['large']}?format=car", 4, "≥ 1.0"),

@@ -2,8 +2,7 @@
 
     make bench-node
 
-The start, on an existing home, is compared with importing aiohttp; the rest with a bare
-interpreter.
+The node starts on an existing home. Everything is compared with a bare interpreter.
 """
 
 from __future__ import annotations
@@ -18,8 +17,8 @@ import time
 from pathlib import Path
 
 ROUNDS = 7
-BUDGET_START = 1.5
-BUDGET_MEMORY = 80.0
+BUDGET_START = 1.0
+BUDGET_MEMORY = 100.0
 BUDGET_VERSION = 30.0
 
 
@@ -30,13 +29,6 @@ def cpu(*words: str) -> float:
     after = os.times()
     used = after.children_user + after.children_system
     return (used - before.children_user - before.children_system) * 1000
-
-
-def import_aiohttp() -> float:
-    """Return the seconds that the interpreter takes to start and import aiohttp."""
-    began = time.perf_counter()
-    subprocess.run([sys.executable, "-c", "import aiohttp"], check=True, stdout=subprocess.DEVNULL)
-    return time.perf_counter() - began
 
 
 def start(home: str) -> tuple[float, float]:
@@ -73,21 +65,26 @@ def own_memory() -> float:
 def main() -> int:
     """Measure in turn, print medians."""
     dpip = str(Path(sys.executable).with_name("dpip"))
-    starts, imports, memories, versions, pythons = [], [], [], [], []
+    starts, memories, versions, pythons = [], [], [], []
     with tempfile.TemporaryDirectory() as home:
         start(home)
         for _ in range(ROUNDS):
             taken, memory = start(home)
             starts.append(taken)
             memories.append(memory)
-            imports.append(import_aiohttp())
             versions.append(cpu(dpip, "--version"))
             pythons.append(cpu(sys.executable, "-c", "print()"))
     middle = statistics.median
     over = middle(versions) - middle(pythons)
-    ratio = middle(starts) / middle(imports)
+    bare = middle(pythons) / 1000
     rows = (
-        ("node start to ready, s", middle(starts), middle(imports), ratio, BUDGET_START),
+        (
+            "node start to ready, s",
+            middle(starts),
+            bare,
+            middle(starts),
+            BUDGET_START,
+        ),
         ("node idle, MiB", middle(memories), own_memory(), middle(memories), BUDGET_MEMORY),
         ("dpip --version, CPU ms", middle(versions), middle(pythons), over, BUDGET_VERSION),
     )

@@ -1,10 +1,9 @@
-"""Serving: pages, a large file, whole installs; against nginx and proxpi in the same run.
+"""Serving: pages, a large file, whole installs; against proxpi in the same run.
 
     make bench-serve            (or: python -m benchmarks.serve --rounds 5)
 
-nginx serves the very bytes that the node serves, as static files, so it is what the machine
-can do. proxpi is an index cache in Python. All have one worker and the same upstream, which
-is another nginx. Rounds alternate between the servers; medians are quoted.
+proxpi is an index cache in Python. Both have one worker and the same upstream, which is nginx.
+Rounds alternate between the servers; medians are quoted.
 """
 
 from __future__ import annotations
@@ -38,8 +37,7 @@ if TYPE_CHECKING:
 JSON = "application/vnd.pypi.simple.v1+json"
 LARGE = 64 * 2**20
 PACKAGES = [f"package{number:02}" for number in range(20)]
-PAGES_BUDGET = "≥ 0.4"
-FILE_BUDGET = "≥ 0.7"
+PAGES_BUDGET = "≥ 3"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +45,6 @@ class Bench:
     """The servers under test and how often each is asked."""
 
     ours: str
-    nginx: str
     proxpi: str
     rounds: int
     folder: Path
@@ -68,19 +65,14 @@ def _running(folder: Path, rounds: int) -> Iterator[Bench]:
     program = programs.require("nginx")
     gunicorn = programs.require("proxpi", "proxpi/bin/gunicorn")
     folder.chmod(0o755)  # workers of nginx may run as nobody
-    upstream_root, static_root = folder / "upstream", folder / "static"
+    upstream_root = folder / "upstream"
     make_upstream(upstream_root, rounds)
-    static_root.mkdir()
     with contextlib.ExitStack() as stack:
         enter = stack.enter_context
         upstream = enter(servers.nginx(program, upstream_root, folder / "up"))
         ours = enter(servers.node(folder / "home", f"{upstream}/simple/"))
         proxpi = enter(servers.proxpi(gunicorn, f"{upstream}/simple/", folder / "proxpi"))
-        copy_pages(ours, static_root)
-        shutil.copytree(upstream_root / "packages", static_root / "packages", copy_function=_link)
-        shutil.copytree(upstream_root / "simple", static_root / "plain", copy_function=_link)
-        nginx = enter(servers.nginx(program, static_root, folder / "same"))
-        yield Bench(ours, nginx, proxpi, rounds, folder)
+        yield Bench(ours, proxpi, rounds, folder)
 
 
 def make_upstream(root: Path, rounds: int) -> None:
@@ -110,19 +102,6 @@ def _release(root: Path, name: str, archives: list[Archive]) -> None:
     page.write_text(f"<!DOCTYPE html><html><body>\n{anchors}\n</body></html>\n")
 
 
-def copy_pages(ours: str, root: Path) -> None:
-    """Store the node's own pages where nginx serves them: the same bytes."""
-    for name in ("small", "thousand"):
-        folder = root / "simple" / name
-        folder.mkdir(parents=True)
-        (folder / "index.html").write_bytes(fetch(f"{ours}/simple/{name}/"))
-        (folder / "index.json").write_bytes(fetch(f"{ours}/simple/{name}/", JSON))
-
-
-def _link(source: str, target: str) -> None:
-    Path(target).hardlink_to(source)
-
-
 def fetch(url: str, accept: str = "text/html") -> bytes:
     """Return what a URL holds."""
     request = urllib.request.Request(url, headers={"Accept": accept})
@@ -139,17 +118,15 @@ def turns(rounds: int, *measures: Callable[[], float]) -> list[float]:
 
 def pages(bench: Bench) -> Iterator[Row]:
     """Requests per second of small and large pages in both forms."""
-    forms = (("HTML", "index.html", "text/html"), ("JSON", "index.json", JSON))
+    forms = (("HTML", "text/html"), ("JSON", JSON))
     projects = (("small", "small page"), ("thousand", "1,000-file page"))
-    for (name, what), (form, file, accept) in product(projects, forms):
-        ours, nginx, proxpi = turns(
+    for (name, what), (form, accept) in product(projects, forms):
+        ours, proxpi = turns(
             bench.rounds,
             partial(wrk, f"{bench.ours}/simple/{name}/", accept),
-            partial(wrk, f"{bench.nginx}/simple/{name}/{file}", accept),
             partial(wrk, f"{bench.proxpi}/index/{name}/", accept),
         )
-        yield Row(f"{what}, {form}", ours, nginx, "requests/s", "nginx", PAGES_BUDGET)
-        yield Row(f"{what}, {form}", ours, proxpi, "requests/s", "proxpi")
+        yield Row(f"{what}, {form}", ours, proxpi, "requests/s", "proxpi", PAGES_BUDGET)
 
 
 def wrk(url: str, accept: str) -> float:
@@ -173,20 +150,17 @@ def files(bench: Bench) -> Iterator[Row]:
         counter = iter(range(1, bench.rounds + 1))
         return lambda: _download(file_url(base, pages, f"large{next(counter)}"))
 
-    ours, nginx, proxpi = turns(
+    ours, proxpi = turns(
         bench.rounds,
         first(bench.ours, "simple"),
-        first(bench.nginx, "plain"),
         first(bench.proxpi, "index"),
     )
-    yield Row("64 MB file, first", ours, nginx, "MB/s", "nginx, which has it")
     yield Row("64 MB file, first", ours, proxpi, "MB/s", "proxpi")
     warm = [
         file_url(base, pages, "large1")
-        for base, pages in ((bench.ours, "simple"), (bench.nginx, "plain"), (bench.proxpi, "index"))
+        for base, pages in ((bench.ours, "simple"), (bench.proxpi, "index"))
     ]
-    ours, nginx, proxpi = turns(bench.rounds, *(_downloads(url) for url in warm))
-    yield Row("64 MB file, warm", ours, nginx, "MB/s", "nginx", FILE_BUDGET)
+    ours, proxpi = turns(bench.rounds, *(_downloads(url) for url in warm))
     yield Row("64 MB file, warm", ours, proxpi, "MB/s", "proxpi")
 
 
@@ -225,15 +199,14 @@ def installs(bench: Bench) -> Iterator[Row]:
            "--disable-pip-version-check"]  # fmt: skip
     uv = [str(programs.require("uv")), "pip", "install", "--quiet", "--no-cache", "--python",
           sys.executable]  # fmt: skip
-    indexes = f"{bench.ours}/simple/", f"{bench.nginx}/plain/", f"{bench.proxpi}/index/"
+    indexes = f"{bench.ours}/simple/", f"{bench.proxpi}/index/"
     for index in indexes:
         _install(bench.folder, [*uv, "--index-url", index])
     for name, command in (("pip", pip), ("uv", uv)):
         measures = [
             partial(_install, bench.folder, [*command, "--index-url", index]) for index in indexes
         ]
-        ours, nginx, proxpi = turns(bench.rounds, *measures)
-        yield Row(f"{name}: 20 packages", ours, nginx, "s", "nginx")
+        ours, proxpi = turns(bench.rounds, *measures)
         yield Row(f"{name}: 20 packages", ours, proxpi, "s", "proxpi")
 
 

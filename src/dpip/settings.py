@@ -233,7 +233,7 @@ class Settings:
     kubo_authorization: Text = ""
     """Credentials for the IPFS daemon's RPC API: a bearer token, or user:password."""
     tls_certificate: Text = ""
-    """PEM file with the certificate chain. If set, the node also serves HTTPS, with HTTP/2."""
+    """PEM file with the certificate chain. If set, the node also serves HTTPS."""
     tls_key: Text = ""
     """PEM file with the private key of the certificate."""
     tls_port: Port = 4748

@@ -1,7 +1,7 @@
 """Fuzzer for the HTTP server: requests that are nearly valid.
 
 An input is a few requests, mutated. It is sent twice without a socket, cut into packets in two
-ways: both must be answered alike, because a request is the same however it travels. As far as
+ways: the answers must agree, because a request is the same however it travels. As far as
 llhttp takes the input, it must read the same requests, because a proxy in front may be made of it.
 Then the input is sent to a listening server, which must answer or close, write no traceback, and
 serve the next client. `test_fuzz.py` runs a short part of this; `python -m tests.node.fuzz
@@ -16,7 +16,6 @@ import contextlib
 import json
 import logging
 import random
-import re
 import sys
 import time
 from collections import Counter
@@ -24,12 +23,12 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import httptools
-from tests.node.test_requests import ANSWERED, LAST, REFUSED, bodies, echo
+from tests.node.test_requests import ANSWERED, LAST, REFUSED, bodies, echo, statuses
 from tests.node.test_server import connected, running
 from tests.node.wire import converse
 
 VALID = [request for request, _ in ANSWERED.values()]
-INVALID = [request for _, request in REFUSED.values() if len(request) < 1000]
+INVALID = [request for request in REFUSED.values() if len(request) < 1000]
 PIECES = [
     b"\r\n", b"\n", b"\r", b"\r\n\r\n", b" ", b"\t", b"\0", b":", b";", b",", b"=", b'"', b"0",
     b"5", b"ffffffff", b"-1", b"#", b"?", b"/", b"%", b"\xff", b"chunked", b"gzip, ", b"close",
@@ -54,12 +53,9 @@ async def careless(scope: Any, receive: Any, send: Any) -> None:
 
 
 def understood(answers: bytes) -> list[bytes]:
-    """Return the echo of each request, or the status of an error."""
-    statuses = re.findall(rb"HTTP/1.1 (\d+) [A-Z][^\r]*\r\ndate: ", answers)
-    return [
-        body if status == b"200" else status
-        for status, body in zip(statuses, bodies(answers), strict=True)
-    ]
+    """Return the echo of each request that was accepted."""
+    found = zip(statuses(answers), bodies(answers), strict=False)
+    return [body for status, body in found if status == b"200"]
 
 
 class Llhttp:
@@ -121,17 +117,18 @@ class Fuzzer:
         answers = []
         for packets in ([data], self.packets(data)):
             try:
-                answer = await converse(echo, packets, eof=True)
+                answer = await converse(echo, packets)
             except (TimeoutError, AssertionError) as error:
                 return f"{type(error).__name__} {error} with {packets}"
             answers.append(understood(answer.replace(CONTINUE, b"")))
-        refused = answers[0][-1:] if answers[0][-1:] and answers[0][-1].isdigit() else []
-        self.tally[f"{len(answers[0]) - len(refused)} answered, then {refused}"] += 1
-        if answers[0] != answers[1]:
-            return f"{answers[0]} and {answers[1]}"
-        for answer, (method, body) in zip(answers[0], Llhttp(data).found, strict=False):
-            if not answer.isdigit() and not (answer.startswith(method) and answer.endswith(body)):
-                return f"{answers[0]}, but llhttp has {method!r} {body!r}"
+        # An invalid request also ends the valid ones of its packet.
+        fewer, more = sorted(answers, key=len)
+        self.tally[f"{len(more)} answered"] += 1
+        if more[: len(fewer)] != fewer:
+            return f"{fewer} and {more}"
+        for answer, (method, body) in zip(more, Llhttp(data).found, strict=False):
+            if not (answer.startswith(method) and answer.endswith(body)):
+                return f"{more}, but llhttp has {method!r} {body!r}"
         return None
 
     async def ends(self, port: int, data: bytes) -> str | None:

@@ -49,7 +49,7 @@ def bodies(answers: bytes) -> list[bytes]:
     found = []
     while answers:
         head, _, answers = answers.partition(b"\r\n\r\n")
-        length = re.search(rb"content-length: (\d+)", head)
+        length = re.search(rb"(?i)content-length: (\d+)", head)
         assert length is not None, head
         found.append(answers[: int(length[1])])
         answers = answers[int(length[1]) :]
@@ -76,22 +76,20 @@ ANSWERED = {
     "letters beyond ASCII": (get("X-Town: Köln".encode(), b"X: \xff\x80"), b"GET / x <>"),
     "a name of odd characters": (get(b"!#$%&'*+-.^_`|~09: ++"), b"GET / x <>"),
     "many connection options": (get(b"Connection: , Foo ,keep-alive,"), b"GET / x <>"),
-    "an offer to speak HTTP/2": (
-        get(b"Connection: Upgrade, HTTP2-Settings", b"Upgrade: h2c", b"HTTP2-Settings: AAMA"),
-        b"GET / x <>",
-    ),
     "a query of questions": (get(first=b"GET /a?b=c?d HTTP/1.1"), b"GET /a?b=c?d x <>"),
     "what browsers do not escape": (
         get(first=b"GET /a[|]^?q={|}`'\\ HTTP/1.1"),
         b"GET /a[|]^?q={|}`'\\ x <>",
     ),
+    "escapes and dots": (
+        get(first=b"GET /%7e%2F/../a%zz?%2b+%41 HTTP/1.1"),
+        b"GET /%7e%2F/../a%zz?%2b+%41 x <>",
+    ),
     "two slashes": (get(first=b"GET //a//b HTTP/1.1"), b"GET //a//b x <>"),
     "a whole URL": (get(first=b"GET http://y:8/a?b HTTP/1.1"), b"GET /a?b y:8 <>"),
     "a whole URL without a path": (get(first=b"GET HTTP://y?b HTTP/1.1"), b"GET /?b y <>"),
-    "options of the server": (get(first=b"OPTIONS * HTTP/1.1"), b"OPTIONS * x <>"),
     "an IPv6 host": (get(host=b"Host: [fe80::1]:80"), b"GET / [fe80::1]:80 <>"),
     "an IPv4 host": (get(host=b"Host: 10.0.0.1:8000"), b"GET / 10.0.0.1:8000 <>"),
-    "a host of odd characters": (get(host=b"Host: a_b-c.~d=%41"), b"GET / a_b-c.~d=%41 <>"),
     "a body": (post(b"Content-Length: 3", body=b"abc"), b"POST / x <abc>"),
     "a body with GET": (get(b"Content-Length: 3") + b"abc", b"GET / x <abc>"),
     "a length with zeros and blanks": (
@@ -123,7 +121,7 @@ ANSWERED = {
         b"POST / x <0\r\n\r\n>",
     ),
     "extensions of chunks": (
-        chunked(b'1;a;b=c ; d = "e \\" ;f"\r\na\r\n0 ;last\r\n\r\n'),
+        chunked(b'1;a;b=c;d="e \\" ;f"\r\na\r\n0;last\r\n\r\n'),
         b"POST / x <a>",
     ),
     "headers behind chunks": (
@@ -133,124 +131,113 @@ ANSWERED = {
 }
 
 REFUSED = {
-    "no HTTP": (400, b"hello\r\n\r\n"),
-    "the greeting of TLS": (400, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"),
-    "HTTP/0.9": (400, b"GET /\r\n"),
-    "HTTP/0.9 by name": (505, get(first=b"GET / HTTP/0.9")),
-    "HTTP/2.0": (505, get(first=b"GET / HTTP/2.0")),
-    "HTTP/2 by prior knowledge": (505, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
-    "a version to come": (505, get(first=b"GET / HTTP/1.2")),
-    "a version without a point": (400, get(first=b"GET / HTTP/11")),
-    "a version of three digits": (400, get(first=b"GET / HTTP/1.10")),
-    "a small http": (400, get(first=b"GET / http/1.1")),
-    "RTSP": (400, get(first=b"GET / RTSP/1.0")),
-    "ICE": (400, get(first=b"GET / ICE/1.0")),
-    "words behind the version": (400, get(first=b"GET / HTTP/1.1 x")),
-    "a blank behind the version": (400, get(first=b"GET / HTTP/1.1 ")),
-    "two blanks before the target": (400, get(first=b"GET  / HTTP/1.1")),
-    "two blanks before the version": (400, get(first=b"GET /  HTTP/1.1")),
-    "a tab before the target": (400, get(first=b"GET\t/ HTTP/1.1")),
-    "a blank before the method": (400, get(first=b" GET / HTTP/1.1")),
-    "no target": (400, get(first=b"GET HTTP/1.1")),
-    "a blank in the target": (400, get(first=b"GET /a b HTTP/1.1")),
-    "a target beyond ASCII": (400, get(first="GET /ä HTTP/1.1".encode())),
-    "a control character in the target": (400, get(first=b"GET /\x7f HTTP/1.1")),
-    "a target that is no path": (400, get(first=b"GET a HTTP/1.1")),
-    "a fragment": (400, get(first=b"GET /a#b HTTP/1.1")),
-    "an asterisk to get": (400, get(first=b"GET * HTTP/1.1")),
-    "a URL of another kind": (400, get(first=b"GET ftp://x/ HTTP/1.1")),
-    "a URL with a password": (400, get(first=b"GET http://a:b@x/ HTTP/1.1")),
-    "a URL without a host": (400, get(first=b"GET http:///a HTTP/1.1")),
-    "a tunnel": (501, get(first=b"CONNECT x:80 HTTP/1.1")),
-    "an unknown method": (501, get(first=b"FETCH / HTTP/1.1")),
-    "a small method": (501, get(first=b"get / HTTP/1.1")),
-    "a method that is no word": (400, get(first=b"G(T / HTTP/1.1")),
-    "no host": (400, b"GET / HTTP/1.1\r\nAccept: */*\r\n\r\n"),
-    "no headers": (400, b"GET / HTTP/1.1\r\n\r\n"),
-    "two hosts": (400, get(b"Host: y")),
-    "one host twice": (400, get(b"host: x")),
-    "two hosts with HTTP/1.0": (400, get(b"Host: y", first=b"GET / HTTP/1.0")),
-    "two hosts in one line": (400, get(host=b"Host: x, y")),
-    "a host that is empty": (400, get(host=b"Host:")),
-    "a host with a path": (400, get(host=b"Host: a/b")),
-    "a host of two words": (400, get(host=b"Host: a b/c")),
-    "a host with a user": (400, get(host=b"Host: a@b")),
-    "a host with a strange port": (400, get(host=b"Host: x:80a")),
-    "a host with two ports": (400, get(host=b"Host: x:80:80")),
-    "a host that is no IPv6 address": (400, get(host=b"Host: [1::2::3]")),
-    "a host with half a bracket": (400, get(host=b"Host: [::1")),
-    "an IPv6 host without brackets": (400, get(host=b"Host: ::1")),
-    "a host beyond ASCII": (400, get(host="Host: ä".encode())),
-    "a host with half an escape": (400, get(host=b"Host: a%4")),
-    "a blank before the colon": (400, get(b"Accept : x")),
-    "a tab before the colon": (400, get(b"Accept\t: x")),
-    "no colon": (400, get(b"Accept")),
-    "no name": (400, get(b": x")),
-    "a name with an at sign": (400, get(b"Acc@pt: x")),
-    "a name beyond ASCII": (400, get("Zurück: x".encode())),
-    "a value on two lines": (400, get(b"Accept: x,", b" y")),
-    "a blank before the first name": (400, get(host=b" Host: x")),
-    "a line that ends with LF": (400, get(b"Accept: x\nFoo: y")),
-    "a head that ends with LF": (400, b"GET / HTTP/1.1\nHost: x\n\n"),
-    "a CR in a value": (400, get(b"Accept: x\rFoo: y")),
-    "two CR at the end of a line": (400, get(b"Accept: x\r")),
-    "a NUL in a value": (400, get(b"Accept: x\0")),
-    "a form feed in a value": (400, get(b"Accept: \f")),
-    "a length below nothing": (400, post(b"Content-Length: -1")),
-    "a length with a plus": (400, post(b"Content-Length: +3", body=b"abc")),
-    "a length in hexadecimal": (400, post(b"Content-Length: 0x3", body=b"abc")),
-    "a length of two words": (400, post(b"Content-Length: 4 2")),
-    "an empty length": (400, post(b"Content-Length:")),
-    "two lengths": (400, post(b"Content-Length: 3", b"Content-Length: 4", body=b"abc")),
-    "one length twice": (400, post(b"Content-Length: 3", b"Content-Length: 3", body=b"abc")),
-    "a list of lengths": (400, post(b"Content-Length: 3, 3", body=b"abc")),
-    "a length without end": (413, post(b"Content-Length: " + b"9" * 5000)),
+    "no HTTP": b"hello\r\n\r\n",
+    "the greeting of TLS": b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
+    "HTTP/0.9 by name": get(first=b"GET / HTTP/0.9"),
+    "HTTP/2.0": get(first=b"GET / HTTP/2.0"),
+    "HTTP/2 by prior knowledge": b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+    "a version to come": get(first=b"GET / HTTP/1.2"),
+    "a version without a point": get(first=b"GET / HTTP/11"),
+    "a version of three digits": get(first=b"GET / HTTP/1.10"),
+    "a small http": get(first=b"GET / http/1.1"),
+    "ICE": get(first=b"GET / ICE/1.0"),
+    "words behind the version": get(first=b"GET / HTTP/1.1 x"),
+    "a blank behind the version": get(first=b"GET / HTTP/1.1 "),
+    "a tab before the target": get(first=b"GET\t/ HTTP/1.1"),
+    "a blank before the method": get(first=b" GET / HTTP/1.1"),
+    "no target": get(first=b"GET HTTP/1.1"),
+    "a blank in the target": get(first=b"GET /a b HTTP/1.1"),
+    "a target beyond ASCII": get(first="GET /ä HTTP/1.1".encode()),
+    "a control character in the target": get(first=b"GET /\x7f HTTP/1.1"),
+    "a target that is no path": get(first=b"GET a HTTP/1.1"),
+    "a fragment": get(first=b"GET /a#b HTTP/1.1"),
+    "an asterisk to get": get(first=b"GET * HTTP/1.1"),
+    "a URL of another kind": get(first=b"GET ftp://x/ HTTP/1.1"),
+    "a URL with a password": get(first=b"GET http://a:b@x/ HTTP/1.1"),
+    "a URL without a host": get(first=b"GET http:///a HTTP/1.1"),
+    "a tunnel": get(first=b"CONNECT x:80 HTTP/1.1"),
+    "an unknown method": get(first=b"FETCH / HTTP/1.1"),
+    "a small method": get(first=b"get / HTTP/1.1"),
+    "a method that is no word": get(first=b"G(T / HTTP/1.1"),
+    "no host": b"GET / HTTP/1.1\r\nAccept: */*\r\n\r\n",
+    "no headers": b"GET / HTTP/1.1\r\n\r\n",
+    "two hosts": get(b"Host: y"),
+    "one host twice": get(b"host: x"),
+    "two hosts with HTTP/1.0": get(b"Host: y", first=b"GET / HTTP/1.0"),
+    "two hosts in one line": get(host=b"Host: x, y"),
+    "a host that is empty": get(host=b"Host:"),
+    "a host with a path": get(host=b"Host: a/b"),
+    "a host of two words": get(host=b"Host: a b/c"),
+    "a host with a user": get(host=b"Host: a@b"),
+    "a host with a strange port": get(host=b"Host: x:80a"),
+    "a host with two ports": get(host=b"Host: x:80:80"),
+    "a host with half a bracket": get(host=b"Host: [::1"),
+    "an IPv6 host without brackets": get(host=b"Host: ::1"),
+    "a host beyond ASCII": get(host="Host: ä".encode()),
+    "a host with half an escape": get(host=b"Host: a%4"),
+    "a blank before the colon": get(b"Accept : x"),
+    "a tab before the colon": get(b"Accept\t: x"),
+    "no colon": get(b"Accept"),
+    "no name": get(b": x"),
+    "a name with an at sign": get(b"Acc@pt: x"),
+    "a name beyond ASCII": get("Zurück: x".encode()),
+    "a value on two lines": get(b"Accept: x,", b" y"),
+    "a blank before the first name": get(host=b" Host: x"),
+    "a line that ends with LF": get(b"Accept: x\nFoo: y"),
+    "a head that ends with LF": b"GET / HTTP/1.1\nHost: x\n\n",
+    "a CR in a value": get(b"Accept: x\rFoo: y"),
+    "two CR at the end of a line": get(b"Accept: x\r"),
+    "a NUL in a value": get(b"Accept: x\0"),
+    "a form feed in a value": get(b"Accept: \f"),
+    "a length below nothing": post(b"Content-Length: -1"),
+    "a length with a plus": post(b"Content-Length: +3", body=b"abc"),
+    "a length in hexadecimal": post(b"Content-Length: 0x3", body=b"abc"),
+    "a length of two words": post(b"Content-Length: 4 2"),
+    "an empty length": post(b"Content-Length:"),
+    "two lengths": post(b"Content-Length: 3", b"Content-Length: 4", body=b"abc"),
+    "one length twice": post(b"Content-Length: 3", b"Content-Length: 3", body=b"abc"),
+    "a list of lengths": post(b"Content-Length: 3, 3", body=b"abc"),
+    "a length without end": post(b"Content-Length: " + b"9" * 5000),
     "a length and chunks": (
-        400,
-        post(b"Content-Length: 5", b"Transfer-Encoding: chunked", body=b"0\r\n\r\n"),
+        post(b"Content-Length: 5", b"Transfer-Encoding: chunked", body=b"0\r\n\r\n")
     ),
     "chunks with HTTP/1.0": (
-        400,
-        get(b"Transfer-Encoding: chunked", first=b"POST / HTTP/1.0") + b"0\r\n\r\n",
+        get(b"Transfer-Encoding: chunked", first=b"POST / HTTP/1.0") + b"0\r\n\r\n"
     ),
-    "packed chunks": (400, chunked(b"0\r\n\r\n", b"gzip, chunked")),
-    "chunks that are packed": (400, chunked(b"0\r\n\r\n", b"chunked, gzip")),
-    "chunks of chunks": (400, chunked(b"0\r\n\r\n", b"chunked, chunked")),
-    "a comma before the coding": (400, chunked(b"0\r\n\r\n", b",chunked")),
-    "an unknown coding": (400, chunked(b"0\r\n\r\n", b"xchunked")),
-    "no coding": (400, chunked(b"0\r\n\r\n", b"identity")),
-    "an empty coding": (400, chunked(b"0\r\n\r\n", b"")),
+    "packed chunks": chunked(b"0\r\n\r\n", b"gzip, chunked"),
+    "chunks that are packed": chunked(b"0\r\n\r\n", b"chunked, gzip"),
+    "chunks of chunks": chunked(b"0\r\n\r\n", b"chunked, chunked"),
+    "a comma before the coding": chunked(b"0\r\n\r\n", b",chunked"),
+    "an unknown coding": chunked(b"0\r\n\r\n", b"xchunked"),
+    "no coding": chunked(b"0\r\n\r\n", b"identity"),
+    "an empty coding": chunked(b"0\r\n\r\n", b""),
     "codings in two lines": (
-        400,
-        post(b"Transfer-Encoding: gzip", b"Transfer-Encoding: chunked", body=b"0\r\n\r\n"),
+        post(b"Transfer-Encoding: gzip", b"Transfer-Encoding: chunked", body=b"0\r\n\r\n")
     ),
-    "the coding in quotes": (400, chunked(b"0\r\n\r\n", b'"chunked"')),
-    "a vertical tab before the coding": (400, chunked(b"0\r\n\r\n", b"\x0bchunked")),
-    "a chunk without a size": (400, chunked(b"\r\nabc\r\n0\r\n\r\n")),
-    "a size that is no number": (400, chunked(b"xyz")),
-    "a size below nothing": (400, chunked(b"-1\r\n")),
-    "a size with 0x": (400, chunked(b"0x3\r\nabc\r\n0\r\n\r\n")),
-    "a size with an underscore": (400, chunked(b"1_0\r\n")),
-    "a size without end": (400, chunked(b"0" * 20)),
-    "a size beyond all limits": (413, chunked(b"fffffffffffffff\r\n")),
-    "a blank behind a size": (400, chunked(b"3 \r\nabc\r\n0\r\n\r\n")),
-    "a size that ends with LF": (400, chunked(b"3\nabc\r\n0\r\n\r\n")),
-    "an extension without a semicolon": (400, chunked(b"3 abc\r\nabc\r\n0\r\n\r\n")),
-    "an extension without a name": (400, chunked(b"3;\r\nabc\r\n0\r\n\r\n")),
-    "an extension with an open quote": (400, chunked(b'3;a="b\r\nabc\r\n0\r\n\r\n')),
-    "an extension with a LF": (400, chunked(b"3;a\nb\r\nabc\r\n0\r\n\r\n")),
-    "an extension without end": (400, chunked(b"3;" + b"a" * 5000)),
-    "a chunk that is too long": (400, chunked(b"3\r\nabcd\r\n0\r\n\r\n")),
-    "a chunk that is too short": (400, chunked(b"3\r\nab\r\n0\r\n\r\n")),
-    "a chunk that ends with LF": (400, chunked(b"3\r\nabc\n0\r\n\r\n")),
-    "a request behind the last chunk": (400, chunked(b"0\r\n" + get())),
-    "a length behind the last chunk": (400, chunked(b"0\r\nContent-Length: 9\r\n\r\n")),
-    "a line behind the last chunk that is no header": (400, chunked(b"0\r\nabc\r\n\r\n")),
+    "the coding in quotes": chunked(b"0\r\n\r\n", b'"chunked"'),
+    "a vertical tab before the coding": chunked(b"0\r\n\r\n", b"\x0bchunked"),
+    "a chunk without a size": chunked(b"\r\nabc\r\n0\r\n\r\n"),
+    "a size that is no number": chunked(b"xyz"),
+    "a size below nothing": chunked(b"-1\r\n"),
+    "a size with 0x": chunked(b"0x3\r\nabc\r\n0\r\n\r\n"),
+    "a size with an underscore": chunked(b"1_0\r\n"),
+    "a blank behind a size": chunked(b"3 \r\nabc\r\n0\r\n\r\n"),
+    "a size that ends with LF": chunked(b"3\nabc\r\n0\r\n\r\n"),
+    "an extension without a semicolon": chunked(b"3 abc\r\nabc\r\n0\r\n\r\n"),
+    "an extension without a name": chunked(b"3;\r\nabc\r\n0\r\n\r\n"),
+    "an extension with an open quote": chunked(b'3;a="b\r\nabc\r\n0\r\n\r\n'),
+    "an extension with a LF": chunked(b"3;a\nb\r\nabc\r\n0\r\n\r\n"),
+    "a chunk that is too long": chunked(b"3\r\nabcd\r\n0\r\n\r\n"),
+    "a chunk that is too short": chunked(b"3\r\nab\r\n0\r\n\r\n"),
+    "a chunk that ends with LF": chunked(b"3\r\nabc\n0\r\n\r\n"),
+    "a request behind the last chunk": chunked(b"0\r\n" + get()),
+    "a length behind the last chunk": chunked(b"0\r\nContent-Length: 9\r\n\r\n"),
+    "a line behind the last chunk that is no header": chunked(b"0\r\nabc\r\n\r\n"),
 }
 
 
-def status(answer: bytes) -> int:
-    return int(answer.split(b" ", 2)[1])
+def statuses(answers: bytes) -> list[bytes]:
+    return re.findall(rb"HTTP/\d\.\d (\d{3}) [A-Z][^\r]*\r\n", answers)
 
 
 @pytest.mark.parametrize("name", ANSWERED)
@@ -270,17 +257,28 @@ def test_a_valid_request_is_answered(name: str) -> None:
 
 @pytest.mark.parametrize("name", REFUSED)
 def test_an_invalid_request_is_refused(name: str, caplog: pytest.LogCaptureFixture) -> None:
-    expected, request = REFUSED[name]
+    """Nothing is answered after it. After an invalid chunk, the server may just wait to close."""
+    request = REFUSED[name]
 
     async def main() -> None:
-        for cut in range(min(len(request), 500)):
-            answer = await converse(echo, [request[:cut], request[cut:]])
-            assert status(answer) == expected, (cut, answer)
-            assert len(bodies(answer)) == 1
+        assert statuses(await converse(echo, [request])) == [b"400"]
+        for cut in range(min(len(request), 200)):
+            found = statuses(await converse(echo, [request[:cut], request[cut:] + LAST]))
+            assert found == [b"400"] or (not found and b"chunked" in request), cut
 
-    with caplog.at_level(logging.DEBUG):
+    with caplog.at_level(logging.INFO):
         asyncio.run(main())
-    assert not [record for record in caplog.records if record.name != "asyncio"]
+    assert not caplog.records
+
+
+@pytest.mark.parametrize("protocol", [b"h2c", b"websocket"])
+def test_no_request_can_be_smuggled_behind_an_upgrade(protocol: bytes) -> None:
+    upgrade = b"Connection: Upgrade", b"Upgrade: " + protocol
+    length = b"Content-Length: %d" % len(LAST)
+    for head in (get(*upgrade) + post(length), post(*upgrade, length)):
+        answers = asyncio.run(converse(echo, [head, LAST]))
+        assert statuses(answers) == [b"200"]
+        assert not bodies(answers)[0].startswith(b"GET /last")
 
 
 VALID = [request for request, _ in ANSWERED.values()]

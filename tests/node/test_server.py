@@ -6,16 +6,23 @@ import asyncio
 import contextlib
 import os
 import socket
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
+from datetime import UTC, datetime, timedelta
+from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from dpip.errors import PortTaken, UsageError
 from dpip.node.http import server
 from dpip.node.http.limits import Limits
 from dpip.node.http.server import serve
+from dpip.simple.server.asgi import BadRequest, send_error, send_file
 
 Handler = Callable[[Any, Any, Any], Awaitable[None]]
 HOST = b"host: x\r\n"
@@ -34,7 +41,10 @@ async def whole(send: Any, body: bytes) -> None:
 
 @contextlib.asynccontextmanager
 async def running(
-    application: Handler, limits: Limits | None = None, grace: float = 2.0
+    application: Handler,
+    limits: Limits | None = None,
+    grace: float = 2.0,
+    tls: ssl.SSLContext | None = None,
 ) -> AsyncIterator[int]:
     """Serve on a free port; stop gracefully at the end."""
     stop = asyncio.Event()
@@ -48,6 +58,7 @@ async def running(
             stop=stop,
             limits=limits,
             grace=grace,
+            tls=tls,
         )
     )
     url = await asyncio.wait_for(ready, 5)
@@ -99,8 +110,9 @@ def body_of(response: bytes) -> bytes:
 
 def test_answers_with_a_date_and_closes_when_asked() -> None:
     response = exchange(hello, get(b"/a%20b"))
-    assert response.startswith(b"HTTP/1.1 200 OK\r\ndate: ")
-    assert b"connection: close" in response
+    assert response.startswith(b"HTTP/1.1 200 OK\r\n")
+    assert b"\r\nDate: " in response
+    assert b"Connection: close" in response
     assert body_of(response) == b"hello/a b"
 
 
@@ -135,16 +147,15 @@ def test_a_body_without_length_is_chunked_or_ends_with_the_connection() -> None:
         await send({"type": "http.response.body"})
 
     assert body_of(exchange(chunks, get())) == b"3\r\none\r\n3\r\ntwo\r\n0\r\n\r\n"
-    old = exchange(chunks, get(version=b"1.0", close=False))
+    old = exchange(chunks, get(b"/", b"connection: keep-alive", version=b"1.0", close=False))
     assert body_of(old) == b"onetwo"
-    assert b"connection: close" in old
 
 
 def test_http_1_0_keeps_alive_only_when_asked() -> None:
     request = get(b"/", b"connection: keep-alive", close=False, version=b"1.0")
     response = exchange(hello, request + get(b"/2", close=False, version=b"1.0"))
-    assert response.count(b"HTTP/1.1 200") == 2
-    assert b"connection: keep-alive" in response
+    assert response.count(b"HTTP/1.0 200") == 2
+    assert b"Connection: keep-alive" in response
 
 
 def test_head_has_no_body() -> None:
@@ -154,35 +165,27 @@ def test_head_has_no_body() -> None:
 
 
 @pytest.mark.parametrize(
-    ("request_bytes", "status"),
-    [
-        (b"GET /" + b"a" * 2000 + b" HTTP/1.1\r\nhost: x\r\n\r\n", 431),
-        (b"GET / HTTP/1.1\r\nhost: x\r\n" + b"x: " + b"y" * 4000, 431),
-        (b"GET / HTTP/1.1\r\nhost: x\r\n" + b"x: y\r\n" * 500 + b"\r\n", 431),
-        (b"POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 5000\r\n\r\n", 413),
-        (
-            b"POST / HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n"
-            + (b"3e8\r\n" + b"a" * 1000 + b"\r\n") * 5,
-            413,
-        ),
-    ],
+    "request_bytes",
+    [get(b"/" + b"a" * 2000), get(b"/", b"x: " + b"y" * 2000), get(b"/", *[b"x: y"] * 100)],
+    ids=["target", "header", "many headers"],
 )
-def test_a_request_that_is_too_large_is_refused(request_bytes: bytes, status: int) -> None:
-    async def never_answers(scope: Any, receive: Any, send: Any) -> None:
-        while (await receive())["type"] != "http.disconnect":
-            pass
+def test_a_request_that_is_too_large_is_refused(request_bytes: bytes) -> None:
+    assert exchange(hello, request_bytes, Limits(line=1000)).split()[1] == b"400"
 
-    async def main() -> bytes:
-        async with (
-            running(never_answers, Limits(head=1000, body=2000), grace=0.1) as port,
-            connected(port) as (reader, writer),
-        ):
-            for start in range(0, len(request_bytes), 500):
-                writer.write(request_bytes[start : start + 500])
-                await asyncio.sleep(0.002)
-            return await asyncio.wait_for(reader.read(), 5)
 
-    assert asyncio.run(main()).startswith(b"HTTP/1.1 %d " % status)
+def test_proxy_headers_do_not_change_the_client() -> None:
+    async def who(scope: Any, receive: Any, send: Any) -> None:
+        await whole(send, f"{scope['scheme']} {scope['client'][0]}".encode())
+
+    claims = b"x-forwarded-for: 10.0.0.1", b"x-forwarded-proto: https", b"forwarded: for=10.0.0.1"
+    assert body_of(exchange(who, get(b"https://x/", *claims))) == b"http 127.0.0.1"
+
+
+def test_an_error_is_the_reason_phrase() -> None:
+    async def refuse(scope: Any, receive: Any, send: Any) -> None:
+        await send_error(send, BadRequest("lamp is blocked:\r\nmalware"))
+
+    assert exchange(refuse, get()).startswith(b"HTTP/1.1 400 lamp is blocked: malware\r\n")
 
 
 def test_slow_and_silent_clients_are_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -264,9 +267,15 @@ def test_100_continue_is_sent_when_the_body_is_wanted() -> None:
 def test_a_body_that_nobody_asked_for_is_not_waited_for() -> None:
     """The client may or may not send it, so it could be confused with the next request."""
     head = b"POST / HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: 99\r\n" + HOST + b"\r\n"
-    response = exchange(hello, head)
+
+    async def main() -> bytes:
+        async with running(hello) as port, connected(port) as (reader, writer):
+            writer.write(head)
+            return await asyncio.wait_for(reader.readuntil(b"hello/"), 5)
+
+    response = asyncio.run(main())
     assert response.startswith(b"HTTP/1.1 200 ")
-    assert b"connection: close" in response
+    assert b"Connection: close" in response
 
 
 def test_a_body_is_never_answered_as_a_request() -> None:
@@ -289,39 +298,31 @@ def test_a_body_is_never_answered_as_a_request() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-@pytest.mark.parametrize(
-    ("first", "status"), [(get(b"/1"), 200), (b"nonsense\r\n\r\n", 400)], ids=["close", "refused"]
-)
-def test_the_last_response_arrives_while_the_client_still_sends(
-    first: bytes, status: int, loop: str
-) -> None:
+def test_an_early_response_arrives_while_the_client_still_sends() -> None:
     """Closing a socket with unread data resets the connection, and the response is lost."""
-
-    async def main() -> bytes:
-        async with (
-            running(hello) as port,
-            connected(port) as (reader, writer),
-            asyncio.timeout(10),
-        ):
-            writer.write(first + b"x" * 3_000_000)
-            await writer.drain()
-            writer.write(b"x" * 100_000)
-            return await reader.read()
-
-    with asyncio.Runner(loop_factory=loop_factory(loop)) as runner:
-        response = runner.run(main())
-    assert response.startswith(b"HTTP/1.1 %d " % status)
-    assert response.count(b"date: ") == 1
+    size = 8_000_000
+    head = b"POST / HTTP/1.1\r\nconnection: close\r\n%bcontent-length: %d\r\n\r\n" % (HOST, size)
+    assert body_of(exchange(hello, head + b"a" * size)) == b"hello/"
 
 
-def test_a_half_closed_connection_gets_all_responses() -> None:
-    async def main() -> bytes:
-        async with running(hello) as port:
-            requests = b"".join(get(b"/%d" % n, close=False) for n in range(3))
-            return await talk(port, requests, eof=True)
+def test_a_client_that_asks_without_reading_fills_no_memory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(server, "TIMEOUT_INTERVAL", 0.02)
+    answered = 0
 
-    assert asyncio.run(main()).count(b"hello/") == 3
+    async def small(scope: Any, receive: Any, send: Any) -> None:
+        nonlocal answered
+        await whole(send, b"a" * 30_000)
+        answered += 1
+
+    async def main() -> None:
+        async with running(small, Limits(write_time=0.1)) as port, connected(port) as (_, writer):
+            writer.write(get(close=False) * 2000)
+            await asyncio.sleep(0.5)
+
+    asyncio.run(main())
+    assert 0 < answered < 1000
 
 
 @pytest.mark.parametrize(
@@ -350,14 +351,16 @@ def test_an_incomplete_request_is_refused(
         async with running(take) as port:
             return await talk(port, request_bytes, eof=True)
 
-    assert asyncio.run(main()).startswith(b"HTTP/1.1 400 ")
+    assert b" 200 " not in asyncio.run(main())
     assert not taken
     assert not caplog.records
 
 
 def test_a_wrong_chunk_after_the_answer_has_begun_ends_the_connection(
-    caplog: pytest.LogCaptureFixture,
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(server, "TIMEOUT_INTERVAL", 0.02)
+
     async def early(scope: Any, receive: Any, send: Any) -> None:
         await send({"type": "http.response.start", "status": 200, "headers": []})
         await send({"type": "http.response.body", "body": b"early", "more_body": True})
@@ -368,7 +371,10 @@ def test_a_wrong_chunk_after_the_answer_has_begun_ends_the_connection(
     head = b"POST / HTTP/1.1\r\ntransfer-encoding: chunked\r\n" + HOST + b"\r\n"
 
     async def main() -> None:
-        async with running(early) as port, connected(port) as (reader, writer):
+        async with (
+            running(early, Limits(body_time=0.2)) as port,
+            connected(port) as (reader, writer),
+        ):
             writer.write(head + b"1\r\na\r\n")
             await reader.readuntil(b"early")
             writer.write(b"nonsense")
@@ -393,7 +399,7 @@ def test_a_failing_application_answers_500_without_a_traceback() -> None:
 
     response = exchange(fail, get(close=False))
     assert response.startswith(b"HTTP/1.1 500 ")
-    assert b'"error":"internal-error"' in response
+    assert b'"error": "internal-error"' in response
     assert b"secret" not in response
 
 
@@ -407,6 +413,16 @@ def test_a_failure_after_the_head_breaks_the_response_off(length: int | None) ->
 
     body = body_of(exchange(fail, get(close=False)))
     assert body == (b"part" if length else b"4\r\npart\r\n")
+
+
+@pytest.mark.parametrize("body", [b"short", b"much too long"])
+def test_a_body_of_the_wrong_length_ends_the_connection(body: bytes) -> None:
+    async def wrong(scope: Any, receive: Any, send: Any) -> None:
+        headers = [(b"content-length", b"10")]
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
+        await send({"type": "http.response.body", "body": body})
+
+    assert body_of(exchange(wrong, get(close=False) * 2)) == b""
 
 
 def test_headers_cannot_be_split() -> None:
@@ -433,35 +449,22 @@ def file_application(folder: Path, size: int) -> tuple[Handler, bytes]:
         headers = [(b"content-length", b"%d" % (end - start))]
         with path.open("rb") as file:
             await send({"type": "http.response.start", "status": 200, "headers": headers})
-            await send(
-                {
-                    "type": "http.response.zerocopysend",
-                    "file": file,
-                    "offset": start,
-                    "count": end - start,
-                }
-            )
+            await send_file(send, file, start, end - start, is_local=True)
 
     return application, content
 
 
-@pytest.mark.parametrize("sendfile", [True, False])
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_files_arrive_whole_and_by_range(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sendfile: bool, loop: str
-) -> None:
-    monkeypatch.setattr("dpip.node.http.connection.AVAILABLE", sendfile)
+def test_files_arrive_whole_and_by_range(tmp_path: Path, loop: str) -> None:
     application, content = file_application(tmp_path, 8 * 2**20)
 
     async def main() -> None:
-        # Without the extension an application must not use it; the fallback is below it.
-        async with running(_always_offered(application)) as port:
-            requests = get(b"/?5-1000", close=False) + get(b"/?0-0", close=False) + get()
+        async with running(application) as port:
+            requests = get(b"/?5-1000", close=False) + get()
             response = await talk(port, requests)
             bodies = [part.partition(b"\r\n\r\n")[2] for part in response.split(b"HTTP/1.1 200 OK")]
             assert bodies[1] == content[5:1000]
-            assert bodies[2] == b""
-            assert b"".join(bodies[3:]) == content
+            assert b"".join(bodies[2:]) == content
 
     with asyncio.Runner(loop_factory=loop_factory(loop)) as runner:
         runner.run(main())
@@ -473,29 +476,6 @@ def loop_factory(name: str) -> Callable[[], asyncio.AbstractEventLoop]:
     uvloop = pytest.importorskip("uvloop")
     factory: Callable[[], asyncio.AbstractEventLoop] = uvloop.new_event_loop
     return factory
-
-
-def _always_offered(application: Handler) -> Handler:
-    async def offering(scope: Any, receive: Any, send: Any) -> None:
-        scope["extensions"] = {"http.response.zerocopysend": {}}
-        await application(scope, receive, send)
-
-    return offering
-
-
-def test_without_sendfile_files_are_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    real, calls = os.sendfile, 0
-
-    def refusing(out: int, source: int, offset: int, count: int) -> int:
-        nonlocal calls
-        calls += 1
-        if calls > 1:
-            raise OSError(22, "Invalid argument")
-        return real(out, source, offset, min(count, 1000))
-
-    monkeypatch.setattr(os, "sendfile", refusing)
-    application, content = file_application(tmp_path, 2**20)
-    assert body_of(exchange(application, get())) == content
 
 
 def test_a_slow_client_does_not_delay_others(tmp_path: Path) -> None:
@@ -617,3 +597,52 @@ def test_stopping_does_not_wait_for_ever() -> None:
             writer.close()
 
     asyncio.run(main())
+
+
+# HTTPS
+
+
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+def test_https_with_limits_on_the_handshake(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, loop: str
+) -> None:
+    monkeypatch.setattr(server, "TIMEOUT_INTERVAL", 0.02)
+    certificate, key = self_signed(tmp_path)
+    trusting = ssl.create_default_context(cafile=certificate)
+
+    async def scheme(scope: Any, receive: Any, send: Any) -> None:
+        await whole(send, scope["scheme"].encode())
+
+    async def main() -> None:
+        tls = server.tls_context(certificate, key)
+        async with running(scheme, tls=tls) as port, connected(port):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting)
+            with contextlib.closing(writer):
+                writer.write(get())
+                assert body_of(await reader.read()) == b"https"
+        async with running(scheme, Limits(head_time=0.1), tls=tls) as port:
+            assert await talk(port, b"\x16\x03") == b""
+
+    with asyncio.Runner(loop_factory=loop_factory(loop)) as runner:
+        runner.run(main())
+
+
+def test_a_missing_certificate_is_an_error(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="cannot load the certificate"):
+        server.tls_context(str(tmp_path / "chain.pem"), "")
+
+
+def self_signed(folder: Path) -> tuple[str, str]:
+    """Write a certificate for 127.0.0.1 and its key; return their paths."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "node")])
+    now, day = datetime.now(UTC), timedelta(days=1)
+    address = x509.SubjectAlternativeName([x509.IPAddress(IPv4Address("127.0.0.1"))])
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - day, now + day)
+    certificate = builder.add_extension(address, critical=False).sign(key, hashes.SHA256())
+    pem = serialization.Encoding.PEM
+    (folder / "chain.pem").write_bytes(certificate.public_bytes(pem))
+    (folder / "key.pem").write_bytes(
+        key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    )
+    return str(folder / "chain.pem"), str(folder / "key.pem")

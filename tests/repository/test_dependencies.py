@@ -54,7 +54,7 @@ def test_the_lock_holds_what_the_project_asks_for() -> None:
     extras = project["optional-dependencies"]
     wanted = [*PROJECT["build-system"]["requires"], *dependencies()]
     wanted += KOINODE["dependencies"]
-    wanted += [*extras["h2"], *extras["provenance"], *extras["examples"], *extras["dev"]]
+    wanted += [*extras["provenance"], *extras["examples"], *extras["dev"]]
     wanted = [text for text in wanted if not text.startswith("dpip[")]
     assert not missing(wanted, LOCKS / "dev.txt"), "run `make lock`"
 

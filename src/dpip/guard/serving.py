@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from dpip.guard.policy import Guard
     from dpip.guard.rules import ListedFile, Notice, ProjectRules
-    from dpip.ipfs.blockstore import Block, Blockstore, Location
+    from dpip.ipfs.blockstore import Block, Blockstore
     from dpip.ipfs.disk.archives import Archives
     from dpip.simple.model import ProjectEntry
     from dpip.simple.repository import PageSource, StoredPage
@@ -409,12 +409,6 @@ class GuardedBlockstore:
         """Return the block's length in bytes, or raise NotFound."""
         self._check(cid)
         return self._blocks.size(cid)
-
-    def location(self, cid: CID) -> Location | None:
-        """Return the position of a leaf, or None. Nodes are read by `get`, which notes links."""
-        locate = getattr(self._blocks, "location", None)
-        is_shown = cid.codec == RAW and self._blocked.reason(cid) is None
-        return locate(cid) if locate and is_shown else None
 
     def put(self, blocks: Iterable[Block]) -> None:
         """Store the blocks."""

@@ -14,7 +14,6 @@ from .errors import NotFound
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
-    from pathlib import Path
 
     from .cid import CID
 
@@ -25,15 +24,6 @@ class Block:
 
     cid: CID
     data: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class Location:
-    """Position of a block's uncompressed data in a file, for sendfile."""
-
-    path: Path
-    offset: int
-    length: int
 
 
 class Blockstore(Protocol):
@@ -75,15 +65,6 @@ class Blockstore(Protocol):
 
     def multihashes(self) -> Iterator[bytes]:
         """Iterate over the multihashes of all blocks."""
-        ...
-
-
-@runtime_checkable
-class SupportsLocation(Protocol):
-    """A block store that knows where uncompressed data is on disk."""
-
-    def location(self, cid: CID) -> Location | None:
-        """Return the position of the data, or None if the block is missing or compressed."""
         ...
 
 

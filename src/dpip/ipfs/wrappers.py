@@ -10,14 +10,14 @@ from collections import OrderedDict
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
-from .blockstore import Block, SupportsLocation
+from .blockstore import Block
 from .cid import CID, inline, verify
 from .errors import IpfsError, NotFound
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from .blockstore import Blockstore, Location
+    from .blockstore import Blockstore
 
 
 class BlockstoreWrapper:
@@ -50,10 +50,6 @@ class BlockstoreWrapper:
         """Iterate over the multihashes of all blocks."""
         return self.inner.multihashes()
 
-    def location(self, cid: CID) -> Location | None:
-        """Return the position of the data, if the inner store supports it."""
-        return self.inner.location(cid) if isinstance(self.inner, SupportsLocation) else None
-
 
 class VerifiedBlockstore(BlockstoreWrapper):
     """Verifies all data that is read from or written to the inner store.
@@ -78,10 +74,6 @@ class VerifiedBlockstore(BlockstoreWrapper):
     def put(self, blocks: Iterable[Block]) -> None:
         """Store the blocks. Raises ContentMismatch at the first one that does not match its CID."""
         self.inner.put(Block(block.cid, verify(block.cid, block.data)) for block in blocks)
-
-    def location(self, cid: CID) -> Location | None:  # noqa: ARG002 - part of the interface
-        """Return None, because data that is sent by the kernel cannot be verified."""
-        return None
 
 
 class CachedBlockstore(BlockstoreWrapper):

@@ -98,7 +98,7 @@ class Node:
         self.versions.change = stored.catalog.last_change()
         self.web.stop = stop
         if self.settings.tls_certificate:
-            start("HTTPS", lambda: server.serve_tls(self.application, self.settings, stop))
+            start("HTTPS", lambda: self._serve_https(stop))
         start("fleet", self.fleet.run)
         start("peers", lambda: self._join_network(url))
         self.supervisor.include(lambda: self.koi_node.problems)
@@ -155,6 +155,16 @@ class Node:
     async def _refresh_heads(self) -> None:
         if not self.settings.offline:
             await self.index.following.refresh()
+
+    async def _serve_https(self, stop: asyncio.Event) -> None:
+        await server.serve(
+            self.application,
+            host=self.settings.host,
+            port=self.settings.tls_port,
+            ready=lambda url: log.info("ready at %s", url),
+            stop=stop,
+            tls=server.tls_context(self.settings.tls_certificate, self.settings.tls_key),
+        )
 
     async def _join_network(self, url: str) -> None:
         async with self.koi_node.join(url) as work:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 import logging
 import os
 import signal
@@ -12,7 +11,6 @@ import sys
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip.allocator import use_one_heap
 from dpip.node import process
 from dpip.node.monitoring.logs import LOG_NAME, logging_to
 from dpip.node.stores import locked_home
@@ -21,8 +19,6 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
-TRIM_INTERVAL = 15.0
-"""Seconds after which free memory is returned to the system."""
 
 
 def run(settings: Settings) -> int:
@@ -59,11 +55,7 @@ async def _serve(settings: Settings) -> None:
     from dpip.node.compose import build
     from dpip.node.http.server import serve
 
-    trim = use_one_heap()
     node = build(settings)
-    # Large pages cause full collections, which need not search modules and the node itself.
-    gc.freeze()
-    gc.enable()
     stop = asyncio.Event()
     with contextlib.ExitStack() as until_stopped:
 
@@ -74,10 +66,6 @@ async def _serve(settings: Settings) -> None:
             sys.stdout.write(f"ready {url}\n")
             sys.stdout.flush()
             node.start_background(url, stop)
-            if trim is not None:
-                node.supervisor.start(
-                    "memory", lambda: asyncio.to_thread(trim), every=TRIM_INTERVAL
-                )
 
         _stop_on_signals(stop)
         try:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dpip.ipfs.blockstore import Block, Blockstore, SupportsLocation
+from dpip.ipfs.blockstore import Block, Blockstore
 from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.ipfs.errors import NotFound
 
@@ -93,17 +93,6 @@ class BlockstoreConformance:
             thread.join()
         assert not failures
         assert len(list(store.multihashes())) == 4 * 20 + 1
-
-    def test_a_location_holds_the_blocks_bytes(self, store: Blockstore) -> None:
-        store.put([block(b"located" * 1000)])
-        if not isinstance(store, SupportsLocation):
-            return
-        for data in (b"located" * 1000, b"absent"):
-            found = store.location(CID.of(data))
-            if found is not None:
-                with found.path.open("rb") as file:
-                    file.seek(found.offset)
-                    assert file.read(found.length) == data
 
 
 def fill(store: Blockstore, blocks: Iterable[bytes]) -> list[CID]:

@@ -8,7 +8,6 @@ from tests.ipfs.conformance.blockstore import BlockstoreConformance
 from tests.ipfs.disk.conftest import Adder, Clock
 
 from dpip.ipfs.archive import content
-from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
@@ -53,18 +52,3 @@ def test_leaves_count_as_blocks_but_are_not_stored(add: Adder, archives: Archive
         assert store.has(cid)
         assert cid.multihash in everything
         assert not archives.store.has(cid)
-
-
-def test_location_points_into_the_whole_archive(
-    add: Adder, archives: Archives, clock: Clock
-) -> None:
-    archive = add(WHEEL)
-    store = ArchiveBlockstore(archives)
-    (first, *_) = archives.leaf_cids(archive)
-    found = store.location(first)
-    assert found is not None
-    data = found.path.read_bytes()[found.offset : found.offset + found.length]
-    assert CID.of(data) == first
-    clock.now += 1000
-    size_limit.trim(archives, 0)
-    assert store.location(first) is None

@@ -3,7 +3,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.ipfs.conformance.blockstore import BlockstoreConformance, block, fill
+from tests.ipfs.conformance.blockstore import BlockstoreConformance, fill
 
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
@@ -40,16 +40,6 @@ def test_damaged_data_is_never_returned(disk: DiskBlockstore) -> None:
     found.write_bytes(data)
     with pytest.raises(IpfsError):
         disk.get(cid)
-
-
-def test_incompressible_blocks_have_a_location(disk: DiskBlockstore) -> None:
-    import random
-
-    data = random.Random(3).randbytes(300_000)
-    disk.put([block(data)])
-    found = disk.location(CID.of(data))
-    assert found is not None
-    assert found.path.read_bytes()[found.offset :][: found.length] == data
 
 
 def test_unfinished_write_is_truncated(disk: DiskBlockstore) -> None:

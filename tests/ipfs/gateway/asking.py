@@ -40,7 +40,6 @@ class World:
     records: MemoryRecords = field(default_factory=MemoryRecords)
     cids: dict[str, str] = field(default_factory=dict)
     now: int = NOW
-    extensions: dict[str, Any] = field(default_factory=dict)
     app: Any = None
 
     def add(self, data: bytes) -> tuple[CID, int]:
@@ -84,7 +83,7 @@ class World:
         path, _, query = path.partition("?")
         scope = {
             "type": "http", "method": method, "path": path, "raw_path": path.encode(),
-            "query_string": query.encode(), "extensions": self.extensions,
+            "query_string": query.encode(),
             "headers": [(k.replace("_", "-").encode(), v.encode()) for k, v in headers.items()],
         }  # fmt: skip
         reply = Reply()
@@ -110,11 +109,7 @@ class Reply:
             self.status = message["status"]
             self.headers = {k.decode(): v.decode() for k, v in message["headers"]}
             return
-        if message["type"] == "http.response.zerocopysend":
-            message["file"].seek(message["offset"])
-            self.body += message["file"].read(message["count"])
-        else:
-            self.body += message["body"]
+        self.body += message["body"]
         self.complete = not message.get("more_body", False)
 
     def car(self) -> list[str]:

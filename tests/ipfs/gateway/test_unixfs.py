@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -10,13 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.ipfs.gateway.asking import LONG
 
-from dpip.ipfs.blockstore import Location, MemoryBlockstore
-from dpip.ipfs.cid import CID, DAG_CBOR, DAG_JSON
+from dpip.ipfs.cid import DAG_CBOR, DAG_JSON
 from dpip.ipfs.codecs import dagcbor
 from dpip.ipfs.codecs.dagpb import Link, PBNode, encode
 from dpip.ipfs.gateway import sniff
 from dpip.ipfs.gateway.ranges import parse_range
-from dpip.ipfs.gateway.server import GatewayApplication
 from dpip.ipfs.unixfs.nodes import DIRECTORY
 
 if TYPE_CHECKING:
@@ -215,32 +212,9 @@ def test_dag_json_can_be_downloaded(world: World) -> None:
         assert world.ask(f"/ipfs/{cid}{query}").headers["content-disposition"].startswith(kind)
 
 
-class OnDisk(MemoryBlockstore):
-    """Block store whose blocks are also in one file."""
-
-    path = Path()
-
-    def location(self, cid: CID) -> Location | None:
-        offset = 0
-        for multihash in self.multihashes():
-            if multihash == cid.multihash:
-                return Location(self.path, offset, self.size(cid))
-            offset += self.size(CID.v1(0x55, multihash))
-        return None
-
-
-@pytest.mark.parametrize("zerocopy", [True, False])
-def test_large_files_are_sent_from_disk(world: World, tmp_path: Path, zerocopy: bool) -> None:
-    store = OnDisk()
-    world.store = store
+def test_large_files_are_streamed(world: World) -> None:
     data = LONG * 100
     cid, _ = world.add(data)
-    store.path = tmp_path / "blocks"
-    everything = [store.get(CID.v1(0x55, multihash)) for multihash in store.multihashes()]
-    store.path.write_bytes(b"".join(everything))
-    world.app = GatewayApplication(store, world.records)
-    if zerocopy:
-        world.extensions = {"http.response.zerocopysend": {}}
     reply = world.ask(f"/ipfs/{cid}")
     assert reply.body == data
     assert reply.headers["content-length"] == str(len(data))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import json
 import sys
 from pathlib import Path
@@ -45,14 +44,9 @@ def run(args: argparse.Namespace) -> int:
     flags["offline"] = flags["offline"] or None
     config = settings.load(flags)
     if args.action == "run":
-        # Imports make no garbage. The node enables the collector again when it is built.
-        gc.disable()
         from dpip.node.run import run as run_node
 
-        try:
-            return run_node(config)
-        finally:
-            gc.enable()
+        return run_node(config)
     if args.action == "start":
         return _start(config, flags, as_json=args.json)
     if args.action in {"backup", "restore"}:

@@ -43,7 +43,7 @@ class StoredArchive:
     open: Callable[[], BinaryIO] = field(compare=False, repr=False)
     """Opens it for reading; seek to read a range. Raises OSError if it is gone."""
     path: Path | None = None
-    """The file, if the store is a local folder: for sendfile and mmap."""
+    """The file, if the store is a local folder: for mmap."""
 
     def read(self, offset: int = 0, length: int = -1) -> bytes:
         """Return a range of the bytes, or all."""

@@ -11,14 +11,14 @@ import time
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from ..blockstore import Block, Location
-from ..cid import CID, RAW, SHA2_256, verify
+from ..cid import CID, SHA2_256, verify
 from ..errors import ArchiveUnreadable, ContentMismatch, NotFound
 from .archives import leaf_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from ..blockstore import Block
     from .archive_store import StoredArchive
     from .archives import Archives
 
@@ -89,18 +89,6 @@ class ArchiveBlockstore:
                 if first and first[0][0] == archive.sha256 and not self._store.has(cid):
                     yield cid.multihash
 
-    def location(self, cid: CID) -> Location | None:
-        """Return the position of uncompressed data, or None. Never rebuilds an archive."""
-        found = self._store.location(cid)
-        if found is not None:
-            return found
-        for sha256, at, size in self._slices(cid):
-            archive = self._archives.find(sha256)
-            whole = self._archives.whole(archive) if archive else None
-            if whole is not None and whole.path is not None:
-                return Location(whole.path, at, size)
-        return None
-
     def _slices(self, cid: CID) -> list[Slice]:
         if cid.multihash[0] != SHA2_256:
             return []
@@ -148,11 +136,6 @@ class RestrictedBlockstore(ArchiveBlockstore):
         """Return the block's length in bytes, or raise NotFound."""
         self._check(cid)
         return super().size(cid)
-
-    def location(self, cid: CID) -> Location | None:
-        """Return the position of a leaf, or None. Nodes are read by `get`, which calls `served`."""
-        is_shown = cid.codec == RAW and not self._is_private_block(cid)
-        return super().location(cid) if is_shown else None
 
     def _check(self, cid: CID) -> None:
         if self._is_private_block(cid):

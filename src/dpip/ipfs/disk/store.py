@@ -16,7 +16,6 @@ import time
 from collections import OrderedDict
 from typing import TYPE_CHECKING
 
-from ..blockstore import Block, Location
 from ..cid import CID, RAW, verify
 from ..errors import ContentMismatch, Damaged, NotFound
 from . import frames, recovery
@@ -27,6 +26,8 @@ from .packs import PACK, Packs
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
     from pathlib import Path
+
+    from ..blockstore import Block
 
 BATCH = 8 * 2**20
 """Size at which a batch of blocks is written, in bytes."""
@@ -146,17 +147,6 @@ class DiskBlockstore:
         ).fetchall():
             yield from (row[0] for row in rows)
             last = rows[-1][0]
-
-    def location(self, cid: CID) -> Location | None:
-        """Return the position of a block's data, or None if it is compressed or missing."""
-        try:
-            frame, start, size = self._find(cid)
-        except NotFound:
-            return None
-        pack, at, _, data_at, _, zstd = self._frame(frame)
-        if zstd:
-            return None
-        return Location(self.packs.path(pack), at + data_at + start, size)
 
     def write(self, blocks: Sequence[Block]) -> None:
         """Write the blocks that are new, in one transaction."""

@@ -23,7 +23,6 @@ from .request import GO_SAFE, quote_path
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from ..blockstore import Location
     from .request import GatewayRequest
 
 PIECE = 256 * 1024
@@ -42,7 +41,7 @@ SHARED_HEADERS = {
 
 @dataclass(frozen=True, slots=True)
 class GatewayResponse:
-    """Status, headers and body: bytes, a stream of pieces, or parts of files on disk.
+    """Status, headers and body: bytes, or a stream of pieces.
 
     `length` is the size of a body that is not plain bytes, if known. `is_final` is False if the
     response would change when a missing block arrives; it must not be cached.
@@ -50,7 +49,7 @@ class GatewayResponse:
 
     status: int
     headers: dict[str, str]
-    body: bytes | Iterator[bytes] | tuple[Location, ...] = b""
+    body: bytes | Iterator[bytes] = b""
     length: int | None = None
     is_final: bool = True
 

@@ -7,7 +7,6 @@ import logging
 import time
 from collections import OrderedDict
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..errors import IpfsError
@@ -19,7 +18,7 @@ from .request import GatewayRequest
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, MutableMapping
 
-    from ..blockstore import Blockstore, Location
+    from ..blockstore import Blockstore
     from ..cid import CID
     from ..names.dnslink import DnsLinks
     from ..names.records import RecordStore
@@ -31,12 +30,10 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-ZEROCOPY = "http.response.zerocopysend"
 MAX_CACHED_BODY = 256 * 1024
 """Maximum body size of a cached response, in bytes."""
 MAX_CACHED_KEY = 2048
 """The same for the URL and headers of its request, which the size of the cache does not count."""
-PIECE = 1 << 20
 _VARYING = frozenset({
     b"accept", b"cache-control", b"if-none-match", b"if-range", b"range", b"service-worker",
     b"host", b"user-agent", b"x-forwarded-host", b"x-forwarded-proto",
@@ -145,12 +142,8 @@ async def _send_long(scope: Message, send: Send, found: GatewayResponse) -> None
     if scope["method"] == "HEAD":
         await send({"type": "http.response.body", "body": b""})
         return
-    if isinstance(body, tuple) and ZEROCOPY in (scope.get("extensions") or {}):
-        await _send_spans(send, body)
-        return
-    pieces = _read_spans(body) if isinstance(body, tuple) else body
     try:
-        await _send_pieces(send, iter((pieces,)) if isinstance(pieces, bytes) else pieces)
+        await _send_pieces(send, iter((body,)) if isinstance(body, bytes) else body)
     except IpfsError as error:
         # Without the end of the body, the server closes the connection. This is the only way to
         # tell the client that the response is incomplete.
@@ -168,30 +161,6 @@ async def _send_pieces(send: Send, pieces: Iterator[bytes]) -> None:
         await asyncio.gather(coming, return_exceptions=True)
         raise
     await send({"type": "http.response.body", "body": b""})
-
-
-async def _send_spans(send: Send, spans: tuple[Location, ...]) -> None:
-    for number, span in enumerate(spans, 1):
-        with Path(span.path).open("rb") as file:  # noqa: ASYNC230 - a local file
-            await send(
-                {
-                    "type": ZEROCOPY,
-                    "file": file,
-                    "offset": span.offset,
-                    "count": span.length,
-                    "more_body": number < len(spans),
-                }
-            )
-
-
-def _read_spans(spans: tuple[Location, ...]) -> Iterator[bytes]:
-    for span in spans:
-        with Path(span.path).open("rb") as file:
-            file.seek(span.offset)
-            left = span.length
-            while left > 0 and (piece := file.read(min(left, PIECE))):
-                left -= len(piece)
-                yield piece
 
 
 # Cache of responses. `/ipfs/` never changes, so its responses do not expire. Those of `/ipns/`

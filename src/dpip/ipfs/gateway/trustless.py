@@ -7,7 +7,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from .. import car
-from ..blockstore import Block, SupportsLocation
+from ..blockstore import Block
 from ..car import select
 from ..cid import CID, inline
 from ..errors import IpfsError, NoLink, NotFound
@@ -33,8 +33,6 @@ if TYPE_CHECKING:
 
 EMPTY_ROOT = CID.parse("bafkqaaa")
 """The empty identity CID, which is the root of a CAR file for a path that does not exist."""
-MIN_SENDFILE_SIZE = 64 * 1024
-"""Minimum size of uncompressed blocks that are sent directly from disk, in bytes."""
 
 
 def block(source: ContentSource, target: ContentRequest) -> GatewayResponse:
@@ -58,10 +56,6 @@ def block(source: ContentSource, target: ContentRequest) -> GatewayResponse:
     status = HTTPStatus.OK if wanted is None else HTTPStatus.PARTIAL_CONTENT
     if target.request.method == "HEAD":
         return GatewayResponse(status, headers, b"", stop - start)
-    if wanted is None and size >= MIN_SENDFILE_SIZE and isinstance(source.store, SupportsLocation):
-        place = source.store.location(cid)
-        if place is not None:
-            return GatewayResponse(status, headers, (place,), size)
     return GatewayResponse(status, headers, dag.get(source.store, cid)[start:stop])
 
 

@@ -6,7 +6,6 @@ from http import HTTPStatus
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from ..blockstore import Location, SupportsLocation
 from ..cid import CBOR, CID, DAG_CBOR, DAG_JSON, DAG_PB, JSON, RAW
 from ..errors import ArchiveUnreadable, NoLink
 from ..unixfs import dag, files, nodes
@@ -25,10 +24,9 @@ from .content import ContentRequest, ContentSource, roots_header
 from .ranges import parse_range
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
 
     from ..blockstore import Blockstore
-    from ..unixfs.files import Extent
 
 SMALL = 256 * 1024
 """Maximum size of files that are read at once and can be cached, in bytes."""
@@ -136,33 +134,14 @@ def _content_type(store: Blockstore, cid: CID, name: str) -> str:
     return found
 
 
-def _body(
-    store: Blockstore, cid: CID, start: int, stop: int
-) -> bytes | Iterator[bytes] | tuple[Location, ...]:
-    """Return a file's data: bytes if small, positions on disk if possible, otherwise a stream."""
+def _body(store: Blockstore, cid: CID, start: int, stop: int) -> bytes | Iterator[bytes]:
+    """Return a file's data: bytes if small, otherwise a stream."""
     if stop - start <= SMALL:
         return b"".join(files.read(store, cid, start, stop))
     pieces = list(files.extents(store, cid, start, stop))
-    spans = _spans(store, pieces) if isinstance(store, SupportsLocation) else None
     stream = (files.content(store, piece) for piece in pieces)
     # The first piece is read now, while an error can still change the status.
-    return spans or chain([next(stream, b"")], stream)
-
-
-def _spans(store: SupportsLocation, pieces: Sequence[Extent]) -> tuple[Location, ...] | None:
-    """Return the positions of the data on disk, merged if adjacent, or None if any is not there."""
-    spans: list[Location] = []
-    for piece in pieces:
-        place = store.location(piece.cid) if piece.data is None else None
-        if place is None:
-            return None
-        begin = place.offset + piece.offset
-        last = spans[-1] if spans else None
-        if last and last.path == place.path and last.offset + last.length == begin:
-            spans[-1] = Location(last.path, last.offset, last.length + piece.length)
-        else:
-            spans.append(Location(place.path, begin, piece.length))
-    return tuple(spans)
+    return chain([next(stream, b"")], stream)
 
 
 def _directory(

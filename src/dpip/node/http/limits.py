@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from dpip.node.http.connection import Connection
 
 
-FILES_PER_CONNECTION = 3
-"""File descriptors of a connection: its socket, a duplicate of it, and the file being sent."""
+FILES_PER_CONNECTION = 2
+"""File descriptors of a connection: its socket, and the file being sent."""
 RESERVED_FILES = 256
 """File descriptors for databases, archives and outgoing connections."""
 _MAX_ON_MACOS = 10240
@@ -26,17 +26,18 @@ _MAX_ON_MACOS = 10240
 class Limits:
     """Limits for a client, in bytes and seconds."""
 
-    head: int = 2**16
-    """Request line and headers."""
-    body: int = 2**35
+    line: int = 2**13
+    """The request line, and each header."""
+    headers: int = 64
+    """Number of headers of a request."""
     head_time: float = 20.0
-    """From a request's first byte to the end of its headers."""
+    """From connecting to the end of the first request's headers."""
     body_time: float = 60.0
     """Between two parts of a body that the application waits for."""
     idle_time: float = 75.0
-    """Between two requests."""
+    """From a response to the end of the next request's headers."""
     write_time: float = 60.0
-    """Without the client reading any of the response."""
+    """For reading each part of a response."""
     connections: int = 4096
     """Of all clients; fewer if the process may not open as many files."""
 
@@ -115,12 +116,14 @@ class ClientConnections:
     def mark_idle(self, connection: Connection) -> None:
         """Record that the server waits for the client's next request or data."""
         self.mark_busy(connection)
-        self._idle[connection] = None
+        if connection in self._all:
+            self._idle[connection] = None
 
     def mark_blocked(self, connection: Connection, now: float) -> None:
         """Record that the server waits for the client to read its response."""
         self.mark_busy(connection)
-        self._blocked[connection] = now
+        if connection in self._all:
+            self._blocked[connection] = now
 
     def mark_busy(self, connection: Connection) -> None:
         """Record that the client waits for the server."""

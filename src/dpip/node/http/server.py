@@ -1,7 +1,4 @@
-"""The HTTP server of a node: HTTP/1.1 for an ASGI application, with sendfile.
-
-Other servers send files more slowly, and do not limit slow or greedy clients.
-"""
+"""The HTTP server of a node: aiohttp's, for an ASGI application, with limits on clients."""
 
 from __future__ import annotations
 
@@ -9,19 +6,22 @@ import asyncio
 import errno
 import logging
 import socket
+import ssl
+from functools import partial
 from math import inf
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from aiohttp import web
+
 from dpip.errors import PortTaken, UsageError
+from dpip.node.http.asgi_adapter import answer
 from dpip.node.http.connection import Connection
 from dpip.node.http.limits import ClientConnections, Limits, raise_file_limit
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
 
-    from dpip.node.http.request_cycle import Application
-    from dpip.settings import Settings
+    from dpip.node.http.mounts import Application
 
 
 log = logging.getLogger(__name__)
@@ -47,25 +47,28 @@ async def serve(
     stop: asyncio.Event,
     limits: Limits | None = None,
     grace: float = GRACE,
+    tls: ssl.SSLContext | None = None,
 ) -> None:
     """Answer requests until `stop` is set; call `ready` with the base URL once listening.
 
-    Port 0 picks a free one. Raises PortTaken, and UsageError for an address of another machine.
+    Port 0 picks a free one. With `tls` (see `tls_context`), the server speaks HTTPS only. Raises
+    PortTaken, and UsageError for an address of another machine.
     """
     chosen = limits or Limits()
     most = raise_file_limit(chosen.connections)
     if most < chosen.connections:
         log.warning("at most %d clients at once: the limit of open files is low", most)
     clients = ClientConnections(most)
+    server = web.Server(partial(answer, application))
 
-    def factory() -> Connection:
-        return Connection(application, chosen, clients)
+    async def connect(client: socket.socket, address: str) -> None:
+        await Connection(server, address, chosen, clients).open(client, tls)
 
     listeners = await _listen(host, port)
-    tasks = [asyncio.create_task(_accept(listener, clients, factory)) for listener in listeners]
+    tasks = [asyncio.create_task(_accept(listener, clients, connect)) for listener in listeners]
     timeouts = asyncio.create_task(_close_late(clients))
     try:
-        ready(_url(listeners[0], host))
+        ready(_url("https" if tls else "http", host, listeners[0]))
         await stop.wait()
     finally:
         for task in tasks:
@@ -113,7 +116,9 @@ async def _listen(host: str, port: int) -> list[socket.socket]:
 
 
 async def _accept(
-    listener: socket.socket, clients: ClientConnections, factory: Callable[[], Connection]
+    listener: socket.socket,
+    clients: ClientConnections,
+    connect: Callable[[socket.socket, str], Coroutine[None, None, None]],
 ) -> None:
     """Accept connections for as long as the server runs.
 
@@ -124,24 +129,18 @@ async def _accept(
     entering: set[asyncio.Task[None]] = set()
     warned = -inf
 
-    async def enter(client: socket.socket) -> None:
-        try:
-            await loop.connect_accepted_socket(factory, client)
-        except OSError:
-            client.close()  # it has left already
-
-    def admit(client: socket.socket) -> None:
+    def admit(client: socket.socket, address: tuple[Any, ...]) -> None:
         client.setblocking(False)
-        task = loop.create_task(enter(client))
+        task = loop.create_task(connect(client, address[0]))
         entering.add(task)
         task.add_done_callback(entering.discard)
 
     try:
         while True:
             try:
-                admit((await loop.sock_accept(listener))[0])
+                admit(*await loop.sock_accept(listener))
                 for _ in range(ACCEPT_BATCH):
-                    admit(listener.accept()[0])
+                    admit(*listener.accept())
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 continue
             except OSError as error:
@@ -152,12 +151,16 @@ async def _accept(
                 clients.evict(now)
                 await asyncio.sleep(ACCEPT_RETRY_DELAY)
     finally:
+        # Every task must have begun, so that it closes its socket.
+        await asyncio.sleep(0)
+        for task in entering:
+            task.cancel()
         await asyncio.gather(*entering, return_exceptions=True)
 
 
-def _url(listener: socket.socket, host: str) -> str:
+def _url(scheme: str, host: str, listener: socket.socket) -> str:
     port = listener.getsockname()[1]
-    return f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
+    return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
 
 
 async def _close_late(clients: ClientConnections) -> None:
@@ -185,45 +188,16 @@ async def _finish(clients: ClientConnections, grace: float) -> None:
     await asyncio.sleep(0)
 
 
-# HTTPS with HTTP/2 on a port of its own, if a certificate is configured.
-#
-# Kubo fetches over the network only from gateways with TLS and HTTP/2, which hypercorn (the extra
-# `dpip[h2]`) provides for the same application.
-
-
-async def serve_tls(application: Any, settings: Settings, stop: asyncio.Event) -> None:
-    """Serve HTTPS on `tls_port` until `stop` is set. Raises UsageError for invalid settings."""
-    config = configure(settings)
-    from hypercorn.asyncio import serve as run
-
-    async def stopped() -> None:
-        await stop.wait()
-
-    await run(application, config, shutdown_trigger=stopped, mode="asgi")
-
-
-def configure(settings: Settings) -> Any:
-    """Return hypercorn's configuration for these settings. Raises UsageError."""
+def tls_context(certificate: str, key: str) -> ssl.SSLContext:
+    """Return the context for serving HTTPS with these PEM files. Raises UsageError."""
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.set_alpn_protocols(["http/1.1"])
     try:
-        from hypercorn.config import Config
-    except ImportError:
+        # The empty password keeps OpenSSL from asking for one on a terminal.
+        context.load_cert_chain(certificate, key or None, password="")
+    except OSError as error:
         raise UsageError(
-            "HTTPS needs the hypercorn package",
-            hint="install dpip from its clone with the extra: '.[h2]'",
+            f"cannot load the certificate {certificate!r} with the key {key!r}: {error}",
+            hint="set tls_certificate and tls_key to PEM files; the key must have no password",
         ) from None
-    for name in ("tls_certificate", "tls_key"):
-        path = getattr(settings, name)
-        if not path or not Path(path).is_file():
-            raise UsageError(f"setting {name}: there is no file {path!r}")
-    config = Config()
-    host = f"[{settings.host}]" if ":" in settings.host else settings.host
-    config.bind = [f"{host}:{settings.tls_port}"]
-    config.certfile, config.keyfile = settings.tls_certificate, settings.tls_key
-    config.alpn_protocols = ["h2", "http/1.1"]
-    config.accesslog = None
-    config.loglevel = "WARNING"
-    config.graceful_timeout = 2
-    # Kubo rejects gateways with large headers.
-    config.include_server_header = False
-    config.include_date_header = True
-    return config
+    return context

@@ -140,8 +140,7 @@ class CompressedBlocks:
             else:
                 parts.append(message.get("body", b""))
 
-        # Without extensions, the gateway returns the bytes instead of using sendfile.
-        await self._gateway({**scope, "extensions": {}}, receive, collect)
+        await self._gateway(scope, receive, collect)
         await _send(send, head, b"".join(parts))
 
 

@@ -24,7 +24,7 @@ from dpip.errors import DpipError
 from dpip.peers.fleet.client import CONTENT, HELLO, STORED, Hello
 from dpip.peers.fleet.members import MAX_MEMBERS
 from dpip.peers.fleet.rules import PREFIX_LENGTH, Stage, proof
-from dpip.simple.server.asgi import ZEROCOPY, header, send_whole
+from dpip.simple.server.asgi import header, send_file, send_whole
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
 
 MIN_PIECE = 2**20
 MAX_PIECE = 2**23
-READ_SIZE = 2**17
 PAUSES = (0.01, 0.02, 0.04, 0.08, 0.1, 0.1, 0.15)
 """Seconds between checks while a request waits for a piece."""
 
@@ -186,13 +185,7 @@ async def _send_piece(
         await send_whole(send, 200, _headers(*holding, 0))
         return
     await send({"type": "http.response.start", "status": 200, "headers": _headers(*holding, count)})
-    if is_local and ZEROCOPY in scope.get("extensions", ()):
-        await send({"type": ZEROCOPY, "file": file, "offset": offset, "count": count})
-        return
-    file.seek(offset)
-    while count and (data := await asyncio.to_thread(file.read, min(count, READ_SIZE))):
-        count -= len(data)
-        await send({"type": "http.response.body", "body": data, "more_body": count > 0})
+    await send_file(send, file, offset, count, is_local=is_local)
 
 
 def _headers(stage: Stage, available: int, length: int) -> Headers:

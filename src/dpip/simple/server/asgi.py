@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import Awaitable, Callable, MutableMapping
-from typing import Any
+from typing import Any, BinaryIO
 
 import msgspec
 
@@ -25,7 +26,8 @@ Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 Headers = list[tuple[bytes, bytes]]
 
-ZEROCOPY = "http.response.zerocopysend"
+READ_SIZE = 2**18
+"""Bytes of a file that each client being served holds in memory."""
 
 
 class BadRequest(DpipError):
@@ -83,6 +85,21 @@ async def send_whole(send: Send, status: int, headers: Headers, body: bytes = b"
     """Send a complete response."""
     await send({"type": "http.response.start", "status": status, "headers": headers})
     await send({"type": "http.response.body", "body": body})
+
+
+async def send_file(send: Send, file: BinaryIO, offset: int, count: int, *, is_local: bool) -> None:
+    """Send `count` bytes of a file as the whole body. Raises FileNotFound if it is shorter.
+
+    A local file is read in the event loop, because a thread would cost more than the read.
+    """
+    file.seek(offset)
+    while count:
+        length = min(READ_SIZE, count)
+        data = file.read(length) if is_local else await asyncio.to_thread(file.read, length)
+        if not data:
+            raise FileNotFound("the stored file was truncated while it was being sent")
+        count -= len(data)
+        await send({"type": "http.response.body", "body": data, "more_body": count > 0})
 
 
 async def send_error(send: Send, error: DpipError, *, status: int | None = None) -> None:

@@ -11,12 +11,12 @@ import asyncio
 import contextlib
 import hashlib
 from collections.abc import AsyncGenerator
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING
 
 from dpip.simple.model import is_valid_filename
 from dpip.simple.render import is_file_key
 from dpip.simple.repository import FileNotFound, FileUnreadable, Vouching, WholeFile
-from dpip.simple.server.asgi import ZEROCOPY, BadRequest, CannotResume, header, send_whole
+from dpip.simple.server.asgi import BadRequest, CannotResume, header, send_file, send_whole
 from dpip.simple.server.conditions import (
     Span,
     Unsatisfiable,
@@ -39,7 +39,6 @@ RANGES = (b"accept-ranges", b"bytes")
 FOREVER = (b"cache-control", b"public, max-age=365000000, immutable")
 UNSURE = (b"cache-control", b"no-cache")
 BRIEFLY = (b"cache-control", b"max-age=600")
-READ_SIZE = 2**18
 
 
 class FileResponses:
@@ -100,7 +99,7 @@ async def _send_whole_file(scope: Scope, send: Send, found: WholeFile, key: str)
         answer = await _begin(scope, send, found, found.archive.size, key)
         if answer is not None:
             is_local = found.archive.path is not None
-            await _send_span(scope, send, file, answer, is_local=is_local)
+            await send_file(send, file, answer.start, answer.length, is_local=is_local)
 
 
 async def _begin(
@@ -146,23 +145,6 @@ def _span(scope: Scope, etag: str, size: int, *, checked: bool) -> Span | None:
             raise CannotResume("the partial file may be wrong, because an earlier download failed")
         return None
     return parse_range(wanted, size)
-
-
-async def _send_span(
-    scope: Scope, send: Send, file: BinaryIO, span: Span, *, is_local: bool
-) -> None:
-    if is_local and ZEROCOPY in scope.get("extensions", ()):
-        await send({"type": ZEROCOPY, "file": file, "offset": span.start, "count": span.length})
-        return
-    loop = asyncio.get_running_loop()
-    offset = file.seek(span.start)
-    while offset < span.end:
-        length = min(READ_SIZE, span.end - offset)
-        data = await loop.run_in_executor(None, file.read, length)
-        if not data:
-            raise FileNotFound("the stored file was truncated while it was being sent")
-        offset += len(data)
-        await send({"type": "http.response.body", "body": data, "more_body": offset < span.end})
 
 
 async def _send_arriving(scope: Scope, send: Send, found: ArrivingFile, key: str) -> None:
