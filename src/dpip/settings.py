@@ -17,12 +17,6 @@ DEFAULT_INDEX_FILE = Path(__file__).with_name("default-index.txt")
 """Written by `make release INDEX=…`: the published index that a new installation follows."""
 THIS_MACHINE = ("127.0.0.0/8", "::1/128")
 ENVIRONMENT_PREFIX = "DPIP_"
-CONFIG_NAME = "config.toml"
-MIRROR_NAME = "mirror.toml"
-"""The configuration of a mirror, see `dpip.mirror.rules.config`."""
-GUARD_NAME = "guard"
-RULINGS_NAME = f"{GUARD_NAME}/rulings.sqlite3"
-"""Blocks and exceptions, see `dpip.guard.store`."""
 SECRETS = frozenset({"fleet_secret", "kubo_authorization"})
 """Settings that hold a password or a token. URLs may contain one too."""
 MIN_SECRET_LENGTH = 32
@@ -256,7 +250,7 @@ def load(
     given = {key: value for key, value in (flags or {}).items() if value is not None}
     environ = os.environ if environ is None else environ
     home = find_home(given.get("home"), environ)
-    merged = {**from_file(home / CONFIG_NAME), **_from_environment(environ), **given}
+    merged = {**from_file(Home(home).config), **_from_environment(environ), **given}
     merged["home"] = home
     return Settings(**{key: coerce(key, value) for key, value in merged.items()})
 
@@ -282,7 +276,7 @@ def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
 def origins(home: Path) -> dict[str, str]:
     """Return where the value of each setting comes from: "environment", "file" or "default"."""
     from_environment = _from_environment(os.environ)
-    in_file = from_file(home / CONFIG_NAME)
+    in_file = from_file(Home(home).config)
     return {
         name: "environment"
         if name in from_environment

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings, toml_files
 from dpip.cli.arguments import add_home, add_json
 from dpip.errors import HomeNotWritable, UsageError
-from dpip.home import prepare
+from dpip.home import Home, prepare
 from dpip.output import OutputFile
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ def change(home: Path, name: str, value: str | None) -> None:
         raise UsageError(
             "home cannot be set in its own configuration file", hint="use DPIP_HOME or --home"
         )
-    path = home / settings.CONFIG_NAME
+    path = Home(home).config
     document = toml_files.read(path)
     if value is not None:
         document[name] = _plain(settings.coerce(name, value))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
+from dpip.home import Home
 from dpip.ipfs import car
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.kubo.blockstore import KuboBlockstore
@@ -44,7 +45,7 @@ def is_chosen(settings: Settings) -> bool:
 def jobs(settings: Settings) -> Iterator[JobQueue]:
     """Open the job queue of a home."""
     with ipfs_errors():
-        opened = JobQueue(settings.home / "kubo.sqlite3")
+        opened = JobQueue(Home(settings.home).kubo_jobs)
     try:
         yield opened
     finally:
