@@ -11,6 +11,7 @@ from setuptools import Extension, setup
 
 DEPENDENCIES = [
     "aiohttp>=3.14",
+    "cachetools>=7",
     "cryptography>=45",
     "dnspython>=2.7",
     "docutils>=0.22",

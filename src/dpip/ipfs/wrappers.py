@@ -6,9 +6,10 @@ SingleFlight(FailoverBlockstore([disk, VerifiedBlockstore(remote)]))
 from __future__ import annotations
 
 import threading
-from collections import OrderedDict
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
+
+from cachetools import LRUCache
 
 from .blockstore import Block
 from .cid import CID, inline, verify
@@ -81,9 +82,7 @@ class CachedBlockstore(BlockstoreWrapper):
 
     def __init__(self, inner: Blockstore, capacity: int) -> None:
         super().__init__(inner)
-        self._capacity = capacity
-        self._blocks: OrderedDict[bytes, bytes] = OrderedDict()
-        self._size = 0
+        self._blocks: LRUCache[bytes, bytes] = LRUCache(capacity, getsizeof=len)
         self._lock = threading.Lock()
 
     def get(self, cid: CID) -> bytes:
@@ -91,11 +90,11 @@ class CachedBlockstore(BlockstoreWrapper):
         key = cid.multihash
         with self._lock:
             if key in self._blocks:
-                self._blocks.move_to_end(key)
                 return self._blocks[key]
         data = self.inner.get(cid)
-        with self._lock:
-            self._keep(key, data)
+        if len(data) <= self._blocks.maxsize:
+            with self._lock:
+                self._blocks[key] = data
         return data
 
     def delete(self, cids: Iterable[CID]) -> None:
@@ -104,16 +103,7 @@ class CachedBlockstore(BlockstoreWrapper):
         self.inner.delete(gone)
         with self._lock:
             for cid in gone:
-                self._size -= len(self._blocks.pop(cid.multihash, b""))
-
-    def _keep(self, key: bytes, data: bytes) -> None:
-        if key in self._blocks or len(data) > self._capacity:
-            return
-        self._blocks[key] = data
-        self._size += len(data)
-        while self._size > self._capacity:
-            _, oldest = self._blocks.popitem(last=False)
-            self._size -= len(oldest)
+                self._blocks.pop(cid.multihash, None)
 
 
 class FailoverBlockstore(BlockstoreWrapper):

@@ -4,6 +4,8 @@ Each value has exactly one encoding: shortest integers and lengths, 64-bit float
 by length and then by bytes, no duplicate keys, no indefinite lengths, no tags except 42 (a CID), no
 NaN or infinity. The decoder rejects all other encodings, and never allocates memory by an
 unverified length.
+
+libipld cannot replace this module: see decision 8.
 """
 
 from __future__ import annotations

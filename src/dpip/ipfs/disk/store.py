@@ -13,8 +13,9 @@ from __future__ import annotations
 
 import threading
 import time
-from collections import OrderedDict
 from typing import TYPE_CHECKING
+
+from cachetools import LRUCache
 
 from ..cid import CID, RAW, verify
 from ..errors import ContentMismatch, Damaged, NotFound
@@ -64,8 +65,7 @@ class DiskBlockstore:
         self.index = BlockIndex(place)
         self.journal = Journal(folder / "journal.jsonl")
         self.clock = clock
-        self._cache: OrderedDict[int, bytes] = OrderedDict()
-        self._cached = 0
+        self._cache: LRUCache[int, bytes] = LRUCache(CACHE, getsizeof=len)
         self._lock = threading.Lock()
         if not remaking:
             if self.stray_packs():
@@ -195,8 +195,6 @@ class DiskBlockstore:
     def _read(self, frame: int, start: int, size: int) -> bytes:
         with self._lock:
             cached = self._cache.get(frame)
-            if cached is not None:
-                self._cache.move_to_end(frame)
         if cached is not None:
             return cached[start : start + size]
         pack, at, length, data_at, plain, zstd = self._frame(frame)
@@ -204,16 +202,10 @@ class DiskBlockstore:
             return self.packs.read(pack, at + data_at + start, size)
         payload = self.packs.read(pack, at + data_at, length - data_at)
         data = frames.decompress(payload, plain)
-        self._add_to_cache(frame, data)
-        return data[start : start + size]
-
-    def _add_to_cache(self, frame: int, data: bytes) -> None:
-        with self._lock:
-            if frame not in self._cache:
+        if len(data) <= CACHE:
+            with self._lock:
                 self._cache[frame] = data
-                self._cached += len(data)
-            while self._cached > CACHE:
-                self._cached -= len(self._cache.popitem(last=False)[1])
+        return data[start : start + size]
 
 
 def _has_bytes(path: Path) -> bool:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections import OrderedDict
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
+
+from cachetools import LRUCache
 
 from ..errors import IpfsError
 from .answer import SHARED_HEADERS, GatewayResponse
@@ -63,7 +65,7 @@ class GatewayApplication:
         other_url: Callable[[CID], str | None] = lambda _: None,
     ) -> None:
         self._source = ContentSource(store, records, clock, dns, other_url)
-        self._cache = ResponseCache(CACHE_SIZE)
+        self._cache: LRUCache[Key, CachedResponse] = LRUCache(CACHE_SIZE, attrgetter("cost"))
 
     def forget(self) -> None:
         """Clear the cache of responses, for example after blocks were deleted."""
@@ -98,7 +100,7 @@ class GatewayApplication:
             prepared = _prepare(request, found, self._source.clock())
             is_lasting = found.is_final and found.status < 400 and found.status != 307
             if is_lasting and len(repr(key)) <= MAX_CACHED_KEY:
-                self._cache.put(key, prepared)
+                self._cache[key] = prepared
             await send(prepared.start)
             await send(prepared.body)
             return
@@ -185,39 +187,3 @@ class CachedResponse:
     def cost(self) -> int:
         """Approximate memory use in bytes."""
         return len(self.body["body"]) + 2048
-
-
-class ResponseCache:
-    """LRU cache of responses, up to `capacity` bytes."""
-
-    def __init__(self, capacity: int) -> None:
-        self._capacity = capacity
-        self._responses: OrderedDict[Key, CachedResponse] = OrderedDict()
-        self._size = 0
-
-    def get(self, key: Key) -> CachedResponse | None:
-        """Return a response, or None. The caller checks its expiry."""
-        found = self._responses.get(key)
-        if found is not None:
-            self._responses.move_to_end(key)
-        return found
-
-    def put(self, key: Key, prepared: CachedResponse) -> None:
-        """Add a response and remove the least recently used ones if the cache is full."""
-        self.discard(key)
-        self._responses[key] = prepared
-        self._size += prepared.cost
-        while self._size > self._capacity:
-            _, oldest = self._responses.popitem(last=False)
-            self._size -= oldest.cost
-
-    def discard(self, key: Key) -> None:
-        """Remove a response."""
-        old = self._responses.pop(key, None)
-        if old is not None:
-            self._size -= old.cost
-
-    def clear(self) -> None:
-        """Remove all responses."""
-        self._responses.clear()
-        self._size = 0
