@@ -1,4 +1,4 @@
-"""`dpip peers`, and its alias `dpip koi`, with real nodes and without."""
+"""`dpip peers` with real nodes and without."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from dpip.cli.main import main
 pytestmark = pytest.mark.process
 
 
-def koi(running: NodeProcess | Path, *words: str) -> Any:
+def peers(running: NodeProcess | Path, *words: str) -> Any:
     home = running if isinstance(running, Path) else running.home
-    done = dpip("koi", *words, "--json", DPIP_HOME=str(home))
+    done = dpip("peers", *words, "--json", DPIP_HOME=str(home))
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
 
 
 def refused(running: NodeProcess | Path, *words: str) -> dict[str, Any]:
     home = running if isinstance(running, Path) else running.home
-    done = dpip("koi", *words, "--json", DPIP_HOME=str(home))
+    done = dpip("peers", *words, "--json", DPIP_HOME=str(home))
     assert done.returncode != 0, done.stdout
     found: dict[str, Any] = json.loads(done.stderr)
     return found
@@ -40,11 +40,11 @@ def test_a_home_without_a_network_says_so(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
-    for words in (["status"], ["peers"], ["events"], ["rids"], ["get", "orn:a.b:c"], []):
-        assert main(["koi", *words]) == main(["peers", *words]) == 6
+    for words in (["status"], ["list"], ["events"], ["rids"], ["get", "orn:a.b:c"], []):
+        assert main(["peers", *words]) == 6
         assert "hint: start one" in capsys.readouterr().err.replace("start a node", "start one")
-    for words in (["add", "http://127.0.0.1:9"], ["drop", "x"], ["forget", "orn:a.b:c"]):
-        assert main(["koi", *words]) == 6
+    for words in (["add", "http://127.0.0.1:9"], ["remove", "x"], ["forget", "orn:a.b:c"]):
+        assert main(["peers", *words]) == 6
         assert "no node runs" in capsys.readouterr().err
 
 
@@ -62,7 +62,7 @@ def test_peers_can_be_added_inspected_and_removed(tmp_path: Path) -> None:
         _an_object_is_forgotten(a, b)
         _a_dropped_node_stays_dropped(a, b, index)
         b.stop()
-        status = koi(b, "status")
+        status = peers(b, "status")
         assert status["running"] is None
         assert status["rid"]
 
@@ -74,9 +74,9 @@ def _believing(home: Path, other: str) -> AbstractContextManager[NodeProcess]:
 
 
 def _two_nodes_meet(a: NodeProcess, b: NodeProcess) -> None:
-    assert koi(b, "peers") == []
-    assert koi(b, "add", a.url) == {"added": rid(a.url)}
-    [peer] = until(lambda: [row for row in koi(b, "peers") if row["tells_us"] == "approved"])
+    assert peers(b, "list") == []
+    assert peers(b, "add", a.url) == {"added": rid(a.url)}
+    [peer] = until(lambda: [row for row in peers(b, "list") if row["tells_us"] == "approved"])
     assert peer["rid"] == rid(a.url)
     assert peer["trusted"]
     assert not peer["private"]
@@ -84,29 +84,29 @@ def _two_nodes_meet(a: NodeProcess, b: NodeProcess) -> None:
 
 
 def _what_is_known_is_shown(a: NodeProcess, b: NodeProcess) -> None:
-    status = koi(b, "status")
+    status = peers(b, "status")
     assert status["running"] == b.url
     assert status["peers"] == 1
     assert status["held"]["orn:pypi.file"] == 1
     file = "orn:pypi.file:demo/demo-1.0-py3-none-any.whl"
-    assert koi(b, "rids", "orn:pypi.file") == [file]
-    assert file in koi(b, "rids")
-    found = koi(b, "get", file)
+    assert peers(b, "rids", "orn:pypi.file") == [file]
+    assert file in peers(b, "rids")
+    found = peers(b, "get", file)
     assert found["contents"]["filename"] == "demo-1.0-py3-none-any.whl"
     assert found["source"] == rid(a.url)
     assert refused(b, "get", "orn:pypi.project:none")["error"] == "not-held"
-    text = dpip("koi", "status", DPIP_HOME=str(b.home)).stdout
+    text = dpip("peers", "status", DPIP_HOME=str(b.home)).stdout
     assert text.startswith(status["rid"])
     assert "Peers: 1\n" in text
     listed = dpip("peers", DPIP_HOME=str(b.home)).stdout
-    assert listed == dpip("koi", "peers", DPIP_HOME=str(b.home)).stdout
+    assert listed == dpip("peers", "list", DPIP_HOME=str(b.home)).stdout
     assert "subscribed in both directions" in listed
     assert "trusted" in listed
-    assert json.loads(dpip("peers", "--json", DPIP_HOME=str(b.home)).stdout) == koi(b, "peers")
+    assert json.loads(dpip("peers", "--json", DPIP_HOME=str(b.home)).stdout) == peers(b, "list")
 
 
 def _news_is_followed(a: NodeProcess, b: NodeProcess, index: FixtureIndex) -> None:
-    command = [sys.executable, "-m", "dpip", "koi", "events", "--follow", "--json", "-n", "1"]
+    command = [sys.executable, "-m", "dpip", "peers", "events", "--follow", "--json", "-n", "1"]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, text=True, env={**os.environ, "DPIP_HOME": str(b.home)}
     ) as following:
@@ -122,35 +122,35 @@ def _news_is_followed(a: NodeProcess, b: NodeProcess, index: FixtureIndex) -> No
 
 def _an_object_is_forgotten(a: NodeProcess, b: NodeProcess) -> None:
     file = "orn:pypi.file:later/later-1.0-py3-none-any.whl"
-    until(lambda: file in koi(b, "rids"))
-    assert koi(a, "forget", file) == {"forgot": file}
-    until(lambda: file not in koi(b, "rids"))
-    [last] = [row for row in koi_lines(b, "events", "-n", "5") if row["rid"] == file]
+    until(lambda: file in peers(b, "rids"))
+    assert peers(a, "forget", file) == {"forgot": file}
+    until(lambda: file not in peers(b, "rids"))
+    [last] = [row for row in json_lines(b, "events", "-n", "5") if row["rid"] == file]
     assert last["what"] == "forgotten"
     assert "unknown object" in refused(a, "forget", file)["message"]
 
 
 def _a_dropped_node_stays_dropped(a: NodeProcess, b: NodeProcess, index: FixtureIndex) -> None:
     gone = rid(a.url)
-    assert koi(b, "drop", a.url) == {"dropped": gone}
-    until(lambda: koi(b, "peers") == [])
+    assert peers(b, "remove", a.url) == {"dropped": gone}
+    until(lambda: peers(b, "list") == [])
     # It may introduce itself as often as it likes.
-    introduced = koi(a, "peers")[0]["rid"]
+    introduced = peers(a, "list")[0]["rid"]
     assert introduced == rid(b.url)
-    dpip("koi", "add", b.url, DPIP_HOME=str(a.home))
+    dpip("peers", "add", b.url, DPIP_HOME=str(a.home))
     index.add("demo", wheel("demo", "2.0"))
     assert len(filenames(a.url, "demo")) == 2
-    assert koi(b, "peers") == []
+    assert peers(b, "list") == []
     assert len(filenames(b.url, "demo")) == 1
-    assert "unknown node" in refused(b, "drop", gone)["message"]
+    assert "unknown node" in refused(b, "remove", gone)["message"]
     removed = dpip("peers", "remove", gone, DPIP_HOME=str(b.home))
     assert (removed.returncode, "unknown node" in removed.stderr) == (1, True)
-    assert koi(b, "add", a.url) == {"added": gone}
+    assert peers(b, "add", a.url) == {"added": gone}
     until(lambda: len(filenames(b.url, "demo")) == 2)
 
 
-def koi_lines(running: NodeProcess, *words: str) -> list[dict[str, Any]]:
-    done = dpip("koi", *words, "--json", DPIP_HOME=str(running.home))
+def json_lines(running: NodeProcess, *words: str) -> list[dict[str, Any]]:
+    done = dpip("peers", *words, "--json", DPIP_HOME=str(running.home))
     return [json.loads(line) for line in done.stdout.splitlines()]
 
 

@@ -14,7 +14,7 @@ import pytest
 from tests.attacks.uploading import upload
 from tests.ipfs.gateway import fixtures as made
 from tests.ipfs.gateway.checking import check
-from tests.ipfs.gateway.clauses import EVERY
+from tests.ipfs.gateway.clauses import OURS
 from tests.ipfs.gateway.test_clauses import over_http
 from tests.node.nodes import dpip, node
 from tests.node.test_ipfs_content import RECORD, ask
@@ -69,7 +69,7 @@ def put_records(fixtures: made.Fixtures, running: NodeProcess) -> None:
 
 def check_all(fixtures: made.Fixtures, running: NodeProcess) -> None:
     failed = []
-    for clause in EVERY:
+    for clause in OURS:
         try:
             check(fixtures, clause, functools.partial(over_http, running.url))
         except AssertionError as error:

@@ -236,6 +236,13 @@ def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
 
 
 @pytest.mark.process
+def test_a_readme_is_plain_text_without_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "nh3", None)
+    html = asyncio.run(ReadmeRenderer().render("# <b>", "text/markdown"))
+    assert "the extra <code>readme</code>" in html
+    assert html.endswith("<pre># &lt;b&gt;</pre>")
+
+
 def test_a_readme_that_takes_too_long_is_plain_text() -> None:
     html = asyncio.run(ReadmeRenderer(timeout=0).render("<b>", "text/markdown"))
     assert html == "<pre>&lt;b&gt;</pre>"

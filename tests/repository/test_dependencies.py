@@ -54,7 +54,7 @@ def test_the_lock_holds_what_the_project_asks_for() -> None:
     extras = project["optional-dependencies"]
     wanted = [*PROJECT["build-system"]["requires"], *dependencies()]
     wanted += KOINODE["dependencies"]
-    wanted += [*extras["provenance"], *extras["examples"], *extras["dev"]]
+    wanted += [*extras["provenance"], *extras["readme"], *extras["examples"], *extras["dev"]]
     wanted = [text for text in wanted if not text.startswith("dpip[")]
     assert not missing(wanted, LOCKS / "dev.txt"), "run `make lock`"
 
@@ -86,6 +86,6 @@ def test_every_dependency_is_imported(source: str) -> None:
     declared = {Requirement(text).name for text in wanted}
     declared -= {"pip"}  # run as a program
     declared -= {"httptools"}  # uvicorn parses with it where it is installed
-    modules = {"dnspython": "dns", "markdown-it-py": "markdown_it"}
+    modules = {"dnspython": "dns"}
     declared = {modules.get(name, name) for name in declared}
     assert not {name for name in declared if name.replace("-", "_") not in imported}

@@ -50,7 +50,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "who-has": ("dpip.cli.commands.guard", "Find the machines that have a package"),
     "explain": ("dpip.cli.commands.guard", "Show why a release is served or not, and its alarms"),
     "osv": ("dpip.cli.commands.guard", "Load or export vulnerability and malware records"),
-    "peers": ("dpip.cli.commands.peers", "List, add and remove peers (also: dpip koi)"),
+    "peers": ("dpip.cli.commands.peers", "List, add and remove peers"),
     "index": ("dpip.cli.commands.index", "Publish an index over IPFS, or follow one"),
     "verify": ("dpip.cli.commands.verify", "Compare stored packages with the upstream index"),
     "pin": ("dpip.cli.commands.pin", "Protect files from garbage collection"),
@@ -58,7 +58,6 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "fsck": ("dpip.cli.commands.fsck", "Check and repair the content store"),
     "ipfs": ("dpip.cli.commands.ipfs", "Add, read and publish IPFS content"),
     "completion": ("dpip.cli.commands.completion", "Print a script for shell completion"),
-    "koi": ("dpip.cli.commands.peers", "Alias of `dpip peers`"),
 }
 """Command name to (module, summary)."""
 
@@ -194,7 +193,7 @@ def _suggestion(word: str, pip_commands: frozenset[str]) -> str:
     owners = []
     for name, (module, _) in COMMANDS.items():
         parser = Parser(prog=f"dpip {name}")
-        if name not in RAW_COMMANDS and name != "koi":
+        if name not in RAW_COMMANDS:
             importlib.import_module(module).add_arguments(parser)
         if word in subcommands(parser):
             owners.append(f"`dpip {name} {word}`")

@@ -11,7 +11,7 @@ public conformance suite group by group:
 | block, ranges of one, orders of fields | 5 + 2 + 5 | `RAW`: 8, `ORDERS_RAW`: 4 |
 | IPNS records | 5 | `RECORDS`: 8 |
 | path-unixfs (53): listing | 4 | `LISTING`: 4 |
-| caching, under a CID | 13 + 3 | `CACHE`: 17; a listing's own etag: `test_unixfs.py` |
+| caching, under a CID | 13 + 3 | `CACHE`: 17 |
 | caching, under a name (path-ipns, too) | 5 | `NAMES_CACHE`: 6 |
 | symlinks; ranges, names | 3; 8 | `SYMLINKS`: 3, `RANGES`: 7 |
 | CORS; orders of fields | 2; 4 | `CORS`: 2, `ORDERS`: 4 |
@@ -65,6 +65,8 @@ class Clause:
     """Label of the IPNS record in the body."""
     holds: tuple[str, ...] = ()
     lacks: tuple[str, ...] = ()
+    is_listing: bool = False
+    """Whether it asks for the listing of a directory, which our gateway does not have."""
 
     def __str__(self) -> str:
         sent = "".join(f" {name}={value}" for name, value in self.sent.items())
@@ -214,7 +216,12 @@ _HASH = (
     '?filename=file-%25C5%25BA%25C5%2582.txt">'
 )
 LISTING = [
-    Clause("/ipfs/{listing}/", holds=("Index of",), lacks=('<a href="/ipfs/{listing}/">..</a>',)),
+    Clause(
+        "/ipfs/{listing}/",
+        holds=("Index of",),
+        lacks=('<a href="/ipfs/{listing}/">..</a>',),
+        is_listing=True,
+    ),
     Clause(_DIR, status=(301,), headers={"location": _DIR + "/"}),
     Clause(
         _DIR + "/",
@@ -226,6 +233,7 @@ LISTING = [
             '<a href="/ipfs/{listing}/%C4%85/%C4%99/file-%C5%BA%C5%82.txt">file-źł.txt</a>',
             _HASH,
         ),
+        is_listing=True,
     ),
     Clause("/ipfs/{listing}/i-do-not-exist", status=(404,)),
 ]
@@ -244,6 +252,7 @@ def _cached(base: str, plain: str, listed: str) -> list[Clause]:
             f"{base}{path}",
             headers={"cache-control": cache, "x-ipfs-path": f"{base}{path}",
                      "x-ipfs-roots": roots(count), "etag": etag},
+            is_listing="DirIndex" in etag,
         )  # fmt: skip
 
     return [
@@ -278,13 +287,18 @@ CACHE = [
             (_FILE, f'"fakeEtag1", "fakeEtag2", "{{{_ROOTS[4]}}}"'),
             (_FILE, f'W/"{{{_ROOTS[4]}}}"'),
             (_FILE, "*"),
-            ("/ipfs/{cache}/root2/root3/", 'W/"{cache/root2/root3}"'),
         )
+    ),
+    Clause(
+        "/ipfs/{cache}/root2/root3/",
+        {"if-none-match": 'W/"{cache/root2/root3}"'},
+        status=(304,),
+        is_listing=True,
     ),
 ]
 NAMES_CACHE = _cached("/ipns/{ipns:9j12zfhe}", SOON, SOON)
 SYMLINKS = [
-    Clause("/ipfs/{symlink}/", holds=(">foo<", ">bar<")),
+    Clause("/ipfs/{symlink}/", holds=(">foo<", ">bar<"), is_listing=True),
     Clause("/ipfs/{symlink}?format=raw", body="symlink"),
     Clause("/ipfs/{symlink}/bar", text="foo"),
 ]
@@ -346,7 +360,7 @@ PATH_IPNS = [
         Clause(f"/ipns/{asked}/root2/", status=(302,), headers={"location": f"/ipns/{name}/root2/"})
         for asked, name in _SPELLINGS
     ),
-    Clause("/ipns/{ipns:dojlm57c}/", holds=("Index of", "root3")),
+    Clause("/ipns/{ipns:dojlm57c}/", holds=("Index of", "root3"), is_listing=True),
     Clause("/ipns/{ipns:dojlm57c}/root3/root4/index.html", text="hello\n"),
 ]  # fmt: skip
 
@@ -369,3 +383,8 @@ EVERY = [
     *LISTING, *CACHE, *NAMES_CACHE, *SYMLINKS, *RANGES, *CORS, *ORDERS,
     *PATH_RAW, *PATH_IPNS,
 ]  # fmt: skip
+OURS = [
+    Clause(clause.path, clause.sent, status=(501,)) if clause.is_listing else clause
+    for clause in EVERY
+]
+"""What is expected of our gateway."""

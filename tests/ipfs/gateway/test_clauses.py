@@ -12,7 +12,7 @@ import pytest
 from tests.ipfs.gateway import fixtures as made
 from tests.ipfs.gateway.asking import Reply, World
 from tests.ipfs.gateway.checking import check
-from tests.ipfs.gateway.clauses import EVERY
+from tests.ipfs.gateway.clauses import EVERY, OURS
 
 from dpip.ipfs.errors import InvalidRecord
 from dpip.ipfs.gateway.server import GatewayApplication
@@ -43,7 +43,7 @@ def ours(fixtures: made.Fixtures) -> World:
     return world
 
 
-@pytest.mark.parametrize("clause", EVERY, ids=str)
+@pytest.mark.parametrize("clause", OURS, ids=str)
 def test_own_gateway(fixtures: made.Fixtures, ours: World, clause: Clause) -> None:
     def ask(method: str, path: str, headers: dict[str, str]) -> Reply:
         return ours.send(path, headers, method)

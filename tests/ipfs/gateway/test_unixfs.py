@@ -9,10 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.ipfs.gateway.asking import LONG
 
-from dpip.ipfs.cid import DAG_CBOR, DAG_JSON
-from dpip.ipfs.codecs import dagcbor
+from dpip.ipfs.cid import DAG_JSON
 from dpip.ipfs.codecs.dagpb import Link, PBNode, encode
-from dpip.ipfs.gateway import sniff
 from dpip.ipfs.gateway.ranges import parse_range
 from dpip.ipfs.unixfs.nodes import DIRECTORY
 
@@ -54,28 +52,33 @@ def test_directory_redirects_to_trailing_slash(world: World, query: str) -> None
     assert reply.headers["location"] == f"/ipfs/{world.cids['root']}/sub/{query}"
 
 
-def test_a_listing_links_every_entry(world: World) -> None:
+def test_a_directory_without_index_html_is_not_listed(world: World) -> None:
     reply = world.ask("/ipfs/{root}/sub/")
-    page, cids = reply.body.decode(), world.cids
-    assert reply.headers["content-type"] == "text/html"
-    assert reply.headers["etag"].startswith('"DirIndex-')
-    assert "immutable" not in reply.headers["cache-control"]
-    assert "Index of" in page
-    assert f'<a href="/ipfs/{cids["root"]}/sub/hello.txt">hello.txt</a>' in page
-    assert f'href="/ipfs/{cids["hello"]}?filename=hello.txt"' in page
-    assert f'<a href="/ipfs/{cids["root"]}/sub/..">..</a>' in page
-    assert ">..<" not in world.ask("/ipfs/{root}/").body.decode()
-    assert world.ask("/ipfs/{root}/sub/", if_none_match=reply.headers["etag"]).status == 304
+    assert reply.status == 501
+    assert b"dpip ipfs ls" in reply.body
 
 
-def test_names_are_escaped_in_pages_headers_and_redirects(world: World) -> None:
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("", "application/octet-stream"),
+        ("a.whl", "application/octet-stream"),
+        ("a.tar.gz", "application/gzip"),
+        ("index.json", "application/json"),
+        ("index.html", "text/html"),
+    ],
+)
+def test_media_type_depends_on_the_name_alone(world: World, name: str, expected: str) -> None:
+    cid, _ = world.add(b"<!doctype html><script></script>")
+    assert world.ask(f"/ipfs/{cid}?filename={name}").headers["content-type"] == expected
+
+
+def test_names_are_escaped_in_headers_and_redirects(world: World) -> None:
     nasty = '<b>"&\r\nx: y ą%2C'
     hello = world.add(b"hello world")
     below = world.directory(inner=hello)
     block = encode(PBNode((Link(below[0], nasty, 1),), DIRECTORY))
     cid, _ = world.block(block, 0x70)
-    page = world.ask(f"/ipfs/{cid}/").body.decode()
-    assert "<b>" not in page
     quoted = "%3Cb%3E%22&%0D%0Ax:%20y%20%C4%85%252C"
     assert world.ask(f"/ipfs/{cid}/{quoted}/inner").body == b"hello world"
     for reply in (world.ask(f"/ipfs/{cid}/{quoted}/inner"), world.ask(f"/ipfs/{cid}/{quoted}")):
@@ -106,33 +109,6 @@ def test_symlink_returns_its_target(world: World) -> None:
 def test_paths_are_normalized_by_redirect(world: World, asked: str, tidy: str) -> None:
     reply = world.ask(asked)
     assert (reply.status, reply.headers["location"]) == (307, tidy.format(**world.cids))
-
-
-def test_browsers_get_an_html_page_for_data_blocks(world: World) -> None:
-    browser = "text/html,application/xhtml+xml,*/*;q=0.8"
-    reply = world.ask("/ipfs/{data}", accept=browser)
-    assert (reply.status, reply.headers["location"]) == (301, f"/ipfs/{world.cids['data']}/")
-    reply = world.ask("/ipfs/{data}/", accept=browser)
-    page = reply.body.decode()
-    assert reply.headers["content-type"] == "text/html"
-    assert "cache-control" not in reply.headers
-    assert f'href="/ipfs/{world.cids["hello"]}"' in page
-    assert '"?format=raw"' in page
-    assert (
-        world.ask("/ipfs/{data}/", accept=browser, if_none_match=reply.headers["etag"]).status
-        == 304
-    )
-    assert world.ask("/ipfs/{data}/").headers["content-type"].endswith("dag-cbor")
-    assert world.ask("/ipfs/{data}?format=raw", accept=browser).status == 200
-
-
-def test_data_page_is_escaped_and_limited(world: World) -> None:
-    value = {"<b>": ["</dl><script>"] * 40_000, "bytes": b"\0" * 5000, "deep": {"x": [{"y": None}]}}
-    cid, _ = world.block(dagcbor.encode(value), DAG_CBOR)
-    page = world.ask(f"/ipfs/{cid}/", accept="text/html").body.decode()
-    assert "<b>" not in page
-    assert "<script>" not in page
-    assert len(page) < 3_000_000
 
 
 def test_data_blocks_are_not_converted(world: World) -> None:
@@ -228,25 +204,3 @@ def test_any_range_header_is_parsed_or_rejected(text: str, size: int) -> None:
         found = parse_range(header, size)
         if isinstance(found, tuple):
             assert 0 <= found[0] < found[1] <= size
-
-
-@pytest.mark.parametrize(
-    ("start", "expected"),
-    [
-        (b'{"a": [1]}', "application/json"),
-        (b'[{"a": "'.ljust(512), "application/json"),
-        (b"[section]", "text/plain; charset=utf-8"),
-        (b"plain", "text/plain; charset=utf-8"),
-        (b"", "text/plain; charset=utf-8"),
-        (b"\x00\x01", "application/octet-stream"),
-        (b"\x89PNG\r\n\x1a\n....", "image/png"),
-        (b"  <!DOCTYPE HTML>", "text/html"),
-        (b"<svg xmlns=", "image/svg+xml"),
-        (b"PK\x03\x04", "application/zip"),
-        ("ü".encode() * 300, "text/plain; charset=utf-8"),
-        (b"x" + ("ü".encode() * 300)[:511], "text/plain; charset=utf-8"),
-        (b"\xff\xfe", "application/octet-stream"),
-    ],
-)
-def test_media_type_detection(start: bytes, expected: str) -> None:
-    assert sniff.by_content(start) == expected

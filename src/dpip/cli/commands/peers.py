@@ -1,7 +1,6 @@
 """`dpip peers`: the other nodes that this one knows, and what it learnt from them.
 
-`dpip koi` is an alias. What only reads also works while no node runs; the rest is done by the
-running node.
+What only reads also works while no node runs; the rest is done by the running node.
 """
 
 from __future__ import annotations
@@ -24,8 +23,6 @@ if TYPE_CHECKING:
 
 TIMEOUT = 15.0
 POLL_INTERVAL = 0.2
-_ALIASES = {"peers": "list", "drop": "remove"}
-"""Commands of `dpip koi` under their first names."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -52,8 +49,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     forget.add_argument("argument", metavar="RID")
     add_home(parser, *actions.choices.values())
     add_json(parser, *actions.choices.values())
-    for alias, name in _ALIASES.items():
-        actions.choices[alias] = actions.choices[name]
 
 
 def run(args: argparse.Namespace) -> int:
@@ -62,7 +57,7 @@ def run(args: argparse.Namespace) -> int:
     from dpip.peers.status import KoiState
 
     config = settings.load()
-    action = _ALIASES.get(args.action, args.action or "list")
+    action = args.action or "list"
     if action in _ORDERS:
         order, done = _ORDERS[action]
         rid = _order(config, order, args.argument)

@@ -104,13 +104,6 @@ class CachePolicy:
         return f"public, max-age={self.max_age}" if self.max_age else None
 
     @property
-    def listing_cache_control(self) -> str | None:
-        """Cache-Control header for generated pages, which may change between releases."""
-        if self.max_age:
-            return f"public, max-age={self.max_age}, stale-while-revalidate=2678400"
-        return None if self.mutable else "public, max-age=604800, stale-while-revalidate=2678400"
-
-    @property
     def last_modified(self) -> str | None:
         """When the IPNS name was resolved; None for immutable content."""
         return formatdate(self.resolved_at, usegmt=True) if self.mutable else None

@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from ..cid import CBOR, CID, DAG_CBOR, DAG_JSON, JSON
-from ..codecs import dagcbor
-from ..errors import InvalidBlock
+from ..cid import CBOR, DAG_CBOR, DAG_JSON, JSON
 from ..unixfs import dag
-from . import html_pages
 from .answer import (
     GatewayResponse,
     disposition,
     error_response,
     etag_matches,
     not_modified,
-    redirect_to_slash,
 )
 from .formats import FORMATS
 from .ranges import parse_range
@@ -47,8 +43,6 @@ def data(
             f"paths inside data blocks are not supported: {inside!r} in {resolved.cid}",
         )
     cid = resolved.cid
-    if not target.format.media_type and "text/html" in target.request.header("accept"):
-        return _page(source, target, cid, headers)
     media_type = target.format.media_type or _OWN[cid.codec]
     if media_type != _OWN[cid.codec] and _SAME.get(media_type) != cid.codec:
         message = f"{cid.codec_name} cannot be converted to other formats"
@@ -73,32 +67,3 @@ def data(
         return GatewayResponse(HTTPStatus.OK, headers, block)
     headers["content-range"] = f"bytes {wanted[0]}-{wanted[1] - 1}/{len(block)}"
     return GatewayResponse(HTTPStatus.PARTIAL_CONTENT, headers, block[wanted[0] : wanted[1]])
-
-
-def _page(
-    source: ContentSource, target: ContentRequest, cid: CID, headers: dict[str, str]
-) -> GatewayResponse:
-    """Return an HTML page that shows a block, at a path that ends with a slash."""
-    if not target.request.path.endswith("/"):
-        found = redirect_to_slash(target.request)
-        found.headers["x-ipfs-roots"] = headers["x-ipfs-roots"]
-        return found
-    # The page may change between releases, so it is cached by its ETag only.
-    headers.pop("cache-control", None)
-    headers["etag"] = f'"DagIndex-{html_pages.VERSION}_CID-{cid}"'
-    if etag_matches(target.request.header("if-none-match"), headers["etag"]):
-        return not_modified(headers)
-    value = _value(cid, dag.get(source.store, cid))
-    headers |= {"content-type": "text/html", "x-content-type-options": "nosniff"}
-    return GatewayResponse(
-        HTTPStatus.OK, headers, html_pages.data_page(cid, value, target.request.subdomain)
-    )
-
-
-def _value(cid: CID, block: bytes) -> Any:
-    """Decode a data block. Raises InvalidBlock."""
-    if cid.codec in {JSON, DAG_JSON}:
-        return dag.read_json(block)
-    if cid.codec in {CBOR, DAG_CBOR}:
-        return dagcbor.decode(block)
-    raise InvalidBlock(f"cannot read {cid.codec_name}")

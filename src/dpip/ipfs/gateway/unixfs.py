@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mimetypes
 from http import HTTPStatus
 from itertools import chain
 from typing import TYPE_CHECKING
@@ -9,10 +10,9 @@ from typing import TYPE_CHECKING
 from ..cid import CBOR, CID, DAG_CBOR, DAG_JSON, DAG_PB, JSON, RAW
 from ..errors import ArchiveUnreadable, NoLink
 from ..unixfs import dag, files, nodes
-from . import codecs, html_pages, sniff
+from . import codecs
 from .answer import (
     GatewayResponse,
-    buffered,
     disposition,
     error_response,
     etag_matches,
@@ -31,10 +31,12 @@ if TYPE_CHECKING:
 SMALL = 256 * 1024
 """Maximum size of files that are read at once and can be cached, in bytes."""
 _DATA_CODECS = frozenset({JSON, CBOR, DAG_JSON, DAG_CBOR})
+# The system's tables are not used, so that a file has the same type on all machines.
+_MEDIA_TYPES = mimetypes.MimeTypes(filenames=())
 
 
 def deserialized(source: ContentSource, target: ContentRequest) -> GatewayResponse:
-    """Return the file, directory page or data at the end of the path."""
+    """Return the file, a directory's index.html, or the data at the end of the path."""
     resolved = dag.resolve(source.store, target.root, target.segments)
     try:
         return _resolved(source, target, resolved)
@@ -58,7 +60,7 @@ def _resolved(
         return error_response(HTTPStatus.NOT_IMPLEMENTED, f"{cid.codec_name} is not supported")
     entry = dag.load(source.store, cid)
     if entry.is_directory:
-        return _directory(source, target, cid, entry, headers)
+        return _directory(source, target, cid, headers)
     if entry.kind is nodes.Kind.SYMLINK:
         return _symlink(target, entry, headers)
     return _file(source, target, cid, headers, target.path.filename)
@@ -111,7 +113,7 @@ def _file(
         kind = "attachment" if request.query.get("download") == "true" else "inline"
         headers["content-disposition"] = disposition(kind, filename)
     size = files.size(source.store, cid)
-    headers["content-type"] = _content_type(source.store, cid, filename or name)
+    headers["content-type"] = _content_type(filename or name)
     headers["accept-ranges"] = "bytes"
     if_range = request.header("if-range")
     skip = bool(if_range) and if_range != headers["etag"]
@@ -127,11 +129,16 @@ def _file(
     return GatewayResponse(status, headers, _body(source.store, cid, start, stop), stop - start)
 
 
-def _content_type(store: Blockstore, cid: CID, name: str) -> str:
-    found = sniff.by_name(name) if name else None
+def _content_type(name: str) -> str:
+    """Return the media type for a file name. Content is never examined."""
+    found, encoding = _MEDIA_TYPES.guess_type(name.rpartition("/")[2], strict=True)
+    if encoding is not None:
+        return f"application/{'gzip' if encoding == 'gzip' else 'x-' + encoding}"
     if found is None:
-        found = sniff.by_content(b"".join(files.read(store, cid, 0, sniff.SNIFFED)))
-    return found
+        return "application/octet-stream"
+    # HTML declares its own encoding.
+    is_text = found.startswith("text/") and found != "text/html"
+    return f"{found}; charset=utf-8" if is_text else found
 
 
 def _body(store: Blockstore, cid: CID, start: int, stop: int) -> bytes | Iterator[bytes]:
@@ -145,11 +152,7 @@ def _body(store: Blockstore, cid: CID, start: int, stop: int) -> bytes | Iterato
 
 
 def _directory(
-    source: ContentSource,
-    target: ContentRequest,
-    cid: CID,
-    entry: nodes.UnixfsEntry,
-    headers: dict[str, str],
+    source: ContentSource, target: ContentRequest, cid: CID, headers: dict[str, str]
 ) -> GatewayResponse:
     request = target.request
     if not request.path.endswith("/") and request.query.get("go-get") != "1":
@@ -159,32 +162,6 @@ def _directory(
     try:
         index = dag.resolve(source.store, cid, ["index.html"]).cid
     except NoLink:
-        return _listing(source, target, cid, entry, headers)
+        message = "directories are not listed: use `dpip ipfs ls`, or add ?format=car"
+        return error_response(HTTPStatus.NOT_IMPLEMENTED, message)
     return _file(source, target, index, headers, "index.html")
-
-
-def _listing(
-    source: ContentSource,
-    target: ContentRequest,
-    cid: CID,
-    entry: nodes.UnixfsEntry,
-    headers: dict[str, str],
-) -> GatewayResponse:
-    # Clients may also send the directory's CID as the ETag.
-    known = target.request.header("if-none-match")
-    if etag_matches(known, headers["etag"]) and known.strip() != "*":
-        return not_modified(headers)
-    headers.pop("cache-control", None)
-    headers["etag"] = f'"DirIndex-{html_pages.VERSION}_CID-{cid}"'
-    if target.cache_policy.listing_cache_control:
-        headers["cache-control"] = target.cache_policy.listing_cache_control
-    if etag_matches(known, headers["etag"]):
-        return not_modified(headers)
-    headers["content-type"] = "text/html"
-    if target.request.method == "HEAD":
-        return GatewayResponse(HTTPStatus.OK, headers)
-    links = dag.entries(source.store, entry)
-    page = html_pages.directory_page(
-        target.path, target.request.path, cid, links, target.request.subdomain
-    )
-    return GatewayResponse(HTTPStatus.OK, headers, buffered(page))

@@ -2,7 +2,7 @@
 
 Anybody can publish a README, and parsers of markup can be made to run for hours. So `markup.py`
 runs as a process of its own with a time limit, which also keeps its libraries out of the node's
-memory. If it fails, the README is shown as plain text.
+memory. If it fails, or the extra `readme` is not installed, the README is plain text.
 """
 
 from __future__ import annotations
@@ -12,10 +12,13 @@ import html
 import subprocess
 import sys
 from contextlib import suppress
+from importlib.util import find_spec
 
 TIMEOUT = 10.0
 MAX_CACHED = 16
 _FORMATS = frozenset({"text/markdown", "text/x-rst"})
+_LIBRARIES = ("docutils", "markdown_it", "nh3")
+_HINT = '<p class="note">To format READMEs, install dpip with the extra <code>readme</code>.</p>'
 
 
 class ReadmeRenderer:
@@ -38,7 +41,10 @@ class ReadmeRenderer:
         return self._cache.get(key, "")
 
     def _convert(self, text: str, content_type: str) -> str:
+        plain = f"<pre>{html.escape(text)}</pre>"
         if content_type in _FORMATS:
+            if not all(map(find_spec, _LIBRARIES)):
+                return _HINT + plain
             with suppress(OSError, subprocess.SubprocessError):
                 return subprocess.run(
                     [sys.executable, "-P", "-m", f"{__package__}.markup", content_type],
@@ -47,4 +53,4 @@ class ReadmeRenderer:
                     timeout=self._timeout,
                     check=True,
                 ).stdout.decode()
-        return f"<pre>{html.escape(text)}</pre>"
+        return plain
