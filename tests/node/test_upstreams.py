@@ -170,7 +170,6 @@ def raw(url: str, request: bytes) -> bytes:
     with socket.create_connection((parts.hostname or "", parts.port or 0), timeout=10) as client:
         try:
             client.sendall(request)
-            client.shutdown(socket.SHUT_WR)
             return client.recv(4096)
         except OSError:
             return b""
