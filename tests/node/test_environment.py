@@ -6,10 +6,16 @@ import ssl
 import subprocess
 import sys
 import time
+from contextlib import AbstractContextManager, closing
+from http.client import HTTPSConnection
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
+from dpip.http.credentials import basic
+from dpip.node.tools import environment
+from dpip.node.tools.certificates import certificate_for, trusted
 from dpip.node.tools.environment import (
     OUTSIDE,
     CommandNotFound,
@@ -37,6 +43,56 @@ def test_the_users_own_proxy_and_indexes_without_tls_are_behind_ours() -> None:
     for indexes, environ in (([INDEX], {"ALL_PROXY": "http://p.invalid"}), ([NEAR], {})):
         assert proxy_variables(PROXY, indexes, environ)["http_proxy"] == PROXY
     assert proxy_variables(PROXY, [NEAR], {})["NO_PROXY"] == ""
+
+
+@pytest.mark.parametrize("cached", ["none", "old", "empty"])
+def test_parallel_commands_trust_their_own_proxy(
+    cached: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def start() -> AbstractContextManager[dict[str, str]]:
+        node = NodeAccess("http://127.0.0.1:9", "token")
+        environ = {"PIP_CONFIG_FILE": os.devnull, "SSL_CERT_FILE": os.devnull}
+        return through_node(node, ["https://index.invalid"], tmp_path / "tools", environ)
+
+    def spoil_cache() -> None:
+        for path in tmp_path.glob("tools/*.pem"):
+            if cached == "none":
+                path.unlink()
+            elif cached == "old":
+                os.utime(path, (0, 0))
+            else:
+                path.write_bytes(b"")
+
+    def after_another_command(own: str, certificate: Path) -> bytes:
+        """Let a second command create its certificate between two steps of the first."""
+        with monkeypatch.context() as patch:
+            patch.setattr(environment, "trusted", trusted)
+            spoil_cache()
+            with start() as second:
+                shake_hands(second, "SSL_CERT_FILE")
+        return trusted(own, certificate)
+
+    monkeypatch.setattr(environment, "trusted", after_another_command)
+    with start() as first:
+        shake_hands(first, "SSL_CERT_FILE")
+        shake_hands(first, "REQUESTS_CA_BUNDLE")
+
+
+def shake_hands(environ: dict[str, str], bundle: str) -> None:
+    """Connect to the index through the proxy, and verify its certificate as a tool does."""
+    proxy = urlsplit(environ["HTTPS_PROXY"])
+    context = ssl.create_default_context(cafile=environ[bundle])
+    with closing(HTTPSConnection("127.0.0.1", proxy.port, timeout=10, context=context)) as tool:
+        password = basic(proxy.username or "", proxy.password or "")
+        tool.set_tunnel("index.invalid", headers={"Proxy-Authorization": password})
+        tool.connect()
+
+
+def test_the_next_command_reuses_the_certificate(tmp_path: Path) -> None:
+    first, second = (
+        certificate_for(["index.invalid"], tmp_path / name, tmp_path / "cache") for name in "ab"
+    )
+    assert first.read_bytes() == second.read_bytes()
 
 
 def test_own_certificates_stay_trusted(tmp_path: Path) -> None:

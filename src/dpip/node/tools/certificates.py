@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import importlib.util
 import time
+from contextlib import suppress
 from hashlib import sha256
 from ipaddress import ip_address, ip_network
 from pathlib import Path
@@ -25,23 +26,45 @@ VALID = 14 * DAY
 """Seconds for which a certificate is valid. It is used for half of them, so that it outlasts the
 command."""
 _BEGIN = b"-----BEGIN CERTIFICATE-----"
+_END = b"-----END CERTIFICATE-----"
 
 
-def certificate_for(hosts: Collection[str], directory: Path) -> Path:
-    """Return a file with a certificate for `hosts`, its authority and its key.
+def certificate_for(hosts: Collection[str], directory: Path, cache: Path | None = None) -> Path:
+    """Write a certificate for `hosts`, its authority and its key to a file in `directory`.
 
-    It is kept in `directory`, because creating one takes longer than a short command.
+    Creating one takes longer than a short command, so it is kept in the directory `cache`. Other
+    commands may replace it there at any moment: it is read once, and the caller gets a copy.
     """
     name = sha256("\n".join(sorted(hosts)).encode()).hexdigest()[:16]
     path = directory / f"proxy-{name}.pem"
     now = time.time()
-    for other in directory.glob("proxy-*.pem"):
-        if not now - VALID / 2 < other.stat().st_mtime <= now:
-            other.unlink(missing_ok=True)
-    if not path.exists():
-        directory.mkdir(0o700, parents=True, exist_ok=True)
-        replace(str(path), _create(hosts, now), mode=0o600)
+    content = _cached(cache / path.name, now) if cache else None
+    if content is None:
+        content = _create(hosts, now)
+        if cache:
+            # A node still serves if the disk of its home is full.
+            with suppress(OSError):
+                _write(cache / path.name, content)
+    _write(path, content)
     return path
+
+
+def _cached(path: Path, now: float) -> bytes | None:
+    """Return a certificate if it is fresh and complete, and delete the old ones beside it."""
+    try:
+        for other in path.parent.glob("proxy-*.pem"):
+            # The margin is for one that another command has written since `now`.
+            if not now - VALID / 2 < other.stat().st_mtime <= now + DAY / 2:
+                other.unlink(missing_ok=True)
+        content = path.read_bytes()
+    except OSError:
+        return None
+    return content if content.count(_END) == 2 else None
+
+
+def _write(path: Path, content: bytes) -> None:
+    path.parent.mkdir(0o700, parents=True, exist_ok=True)
+    replace(str(path), content, mode=0o600)
 
 
 def trusted(own: str, certificate: Path) -> bytes:

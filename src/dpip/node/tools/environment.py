@@ -74,11 +74,7 @@ def through_node(
     with contextlib.ExitStack() as stack:
         with disk_errors(Path(environ.get("TMPDIR") or "/tmp")):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dpip-")))
-            try:
-                certificate = certificate_for(hosts, directory)
-            except OSError:
-                # A node still serves if the disk of its home is full.
-                certificate = certificate_for(hosts, folder)
+            certificate = certificate_for(hosts, folder, cache=directory)
         proxy = stack.enter_context(Proxy(node, indexes, certificate, settings, proxied))
         changed = proxy_variables(proxy.url, places, environ)
         if environ.get("PIP_PROXY") or pip.get("proxy"):
