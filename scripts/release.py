@@ -17,6 +17,7 @@ from pathlib import Path
 
 from dpip.errors import UsageError
 from dpip.mirror.published.indexes import Subscription
+from dpip.unpack import unpack_tar
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -70,7 +71,7 @@ def build(scratch: Path, index: Subscription | None, tools: Path, output: Path) 
 def wheel(source: Path, output: Path, *, pure: bool = False) -> Path:
     """Build a wheel from a source archive."""
     with tempfile.TemporaryDirectory() as scratch, tarfile.open(source) as archive:
-        archive.extractall(scratch, filter="data")
+        unpack_tar(archive, Path(scratch))
         (tree,) = Path(scratch).iterdir()
         return backend("build_wheel", tree, output, pure=pure)
 

@@ -66,7 +66,7 @@ def test_disk_full_while_unpacking_is_not_blamed_on_the_archive(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), "/tmp/x")
 
     index.add("src", source("src", []), wheel("src", "0.9"))
-    monkeypatch.setattr(tarfile.TarFile, "extractall", full)
+    monkeypatch.setattr(tarfile.TarFile, "extractfile", full)
     assert main.main(["resolve", "src", "--index-url", index.url]) == 1
     assert "error: cannot write /tmp/x: No space left" in capsys.readouterr().err
 

@@ -30,6 +30,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     backup = commands.add_parser(
         "backup", help="Write a backup of the home to a file; the node may be running"
     )
+    backup.add_argument(
+        "--packages-only", action="store_true", help="Leave out keys, tokens and settings"
+    )
     restore = commands.add_parser("restore", help="Restore a backup into an empty home")
     for command in (backup, restore):
         command.add_argument("file", type=Path, metavar="FILE")
@@ -64,7 +67,7 @@ def _copy(config: settings.Settings, args: argparse.Namespace) -> int:
     from dpip.mirror.check.backup import backup, restore
 
     if args.action == "backup":
-        done = backup(config.home, args.file)
+        done = backup(config.home, args.file, packages_only=args.packages_only)
         text = f"wrote {args.file}: {done.files} files, {done.size:,} bytes"
     else:
         done = restore(args.file, config.home)

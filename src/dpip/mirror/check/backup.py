@@ -22,12 +22,15 @@ from dpip.home import from_os
 from dpip.mirror.catalog.database import from_sqlite
 from dpip.mirror.files.content_store import PARTIAL
 from dpip.mirror.files.disk_reserve import NAME as RESERVE
+from dpip.unpack import unpack_tar
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 DATABASES = (".sqlite", ".sqlite3")
 LEFT_OUT = ("node.", "refresh.", PARTIAL, RESERVE)
+PACKAGES = ("archives/", "blocks/", "catalog.", "extra-indexes/")
+"""The parts of a home with pages and files of packages. Keys and settings are in none of them."""
 TRIES = 5
 
 
@@ -52,11 +55,11 @@ class CopySummary:
     size: int
 
 
-def backup(home: Path, target: Path) -> CopySummary:
+def backup(home: Path, target: Path, *, packages_only: bool = False) -> CopySummary:
     """Write a backup of the home to `target`, atomically; the node may be running.
 
-    It contains private keys, so only its owner can read it. Raises BackupFailed, DiskFull,
-    OutputNotWritable and HomeNotWritable.
+    Only its owner can read it. It contains private keys, tokens and settings, except with
+    `packages_only`. Raises BackupFailed, DiskFull, OutputNotWritable and HomeNotWritable.
     """
     if not home.is_dir():
         raise BackupFailed(f"home directory not found: {home}")
@@ -67,7 +70,7 @@ def backup(home: Path, target: Path) -> CopySummary:
     output.check(target)
     for _ in range(1 if output.is_stream(target) else TRIES):
         try:
-            return _write(home, target)
+            return _write(home, target, PACKAGES if packages_only else ("",))
         except FileNotFoundError:
             continue  # a pack or an archive was moved during the copy
         except BrokenPipeError:
@@ -90,7 +93,7 @@ def restore(source: Path, home: Path) -> CopySummary:
             into.mkdir(mode=0o700)
             with tarfile.open(source) as archive:
                 members = [member for member in archive if member.isfile()]
-                archive.extractall(into, members, filter="data")
+                unpack_tar(archive, into, members)
             if home.exists():
                 home.rmdir()
             into.rename(home)
@@ -103,13 +106,13 @@ def restore(source: Path, home: Path) -> CopySummary:
     return CopySummary(len(members), sum(member.size for member in members))
 
 
-def _write(home: Path, target: Path) -> CopySummary:
+def _write(home: Path, target: Path, prefixes: tuple[str, ...]) -> CopySummary:
     files = size = 0
     with (
         output.OutputFile(target, private=True) as file,
         tarfile.open(fileobj=file, mode="w|") as archive,
     ):
-        for path, name in _files(home):
+        for path, name in _files(home, prefixes):
             archive.add(path, name, recursive=False, filter=_owner_only)
             files, size = files + 1, size + path.stat().st_size
     return CopySummary(files, size)
@@ -120,12 +123,12 @@ def _owner_only(member: tarfile.TarInfo) -> tarfile.TarInfo:
     return member
 
 
-def _files(home: Path) -> Iterator[tuple[Path, str]]:
+def _files(home: Path, prefixes: tuple[str, ...]) -> Iterator[tuple[Path, str]]:
     """Yield (path, name in the archive): a snapshot of each database, then all other files."""
     names = sorted(path.relative_to(home).as_posix() for path in home.rglob("*") if path.is_file())
     with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
         for name in names:
-            if name.endswith(DATABASES) and ".damaged" not in name:
+            if name.startswith(prefixes) and name.endswith(DATABASES) and ".damaged" not in name:
                 snapshot = Path(folder) / "snapshot"
                 _snapshot(home / name, snapshot)
                 yield snapshot, name
@@ -133,7 +136,7 @@ def _files(home: Path) -> Iterator[tuple[Path, str]]:
     # Listed only now, so that every file that the snapshots refer to is included.
     for path in sorted(home.rglob("*")):
         name = path.relative_to(home).as_posix()
-        if path.is_file() and not _is_excluded(name):
+        if name.startswith(prefixes) and path.is_file() and not _is_excluded(name):
             yield path, name
 
 

@@ -25,6 +25,7 @@ from dpip.resolve.metadata import core_metadata
 from dpip.resolve.metadata.core_metadata import CoreMetadata
 from dpip.resolve.metadata.isolated_build import BuildSystem
 from dpip.simple.archive_metadata import is_zip, read_source
+from dpip.unpack import unpack_tar
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
@@ -150,7 +151,7 @@ def unpack(path: Path, directory: Path, filename: str) -> Path:
                 archive.extractall(directory)
         else:
             with tarfile.open(path) as archive:
-                archive.extractall(directory, filter="data")
+                unpack_tar(archive, directory)
     except OSError as error:
         if error.errno in LOCAL_ERRORS:
             raise CannotWrite.because(error) from None
