@@ -7,13 +7,11 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-latest
-    env:
-      DPIP_HOME: ${{ github.workspace }}/.dpip
     steps:
       - uses: actions/checkout@v5
       - uses: actions/cache@v4
         with:
-          path: .dpip
+          path: ~/dpip-cache.tar
           key: dpip-${{ runner.os }}-${{ hashFiles('requirements.txt') }}
           restore-keys: dpip-${{ runner.os }}-
       - name: Install dpip
@@ -24,7 +22,8 @@ jobs:
           pipx install "$RUNNER_TEMP/dpip"
       - name: Install dependencies
         run: |
+          if [ -f ~/dpip-cache.tar ]; then dpip node restore ~/dpip-cache.tar; fi
           python3 -m venv .venv
           dpip install -r requirements.txt
-          dpip node stop
+          dpip node backup --packages-only ~/dpip-cache.tar
       - run: .venv/bin/python -m unittest

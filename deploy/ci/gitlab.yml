@@ -7,14 +7,19 @@ test:
     docker:
       user: root # the runner restores the cache as root
   variables:
-    DPIP_HOME: $CI_PROJECT_DIR/.dpip
     DPIP_HOST: 127.0.0.1
   cache:
     key: dpip
-    paths: [.dpip]
+    paths: [dpip-cache.tar]
   before_script:
-    - python3 -m venv .venv
-    - dpip install -r requirements.txt
-    - dpip node stop
+    # GitLab caches only files in the checkout. While the job runs, this one is elsewhere.
+    - if [ -f dpip-cache.tar ]; then mv dpip-cache.tar ~; fi
+    - |
+      if [ -f ~/dpip-cache.tar ]; then dpip node restore ~/dpip-cache.tar; fi
+      python3 -m venv .venv
+      dpip install -r requirements.txt
+      dpip node backup --packages-only ~/dpip-cache.tar
   script:
     - .venv/bin/python -m unittest
+  after_script:
+    - mv ~/dpip-cache.tar .

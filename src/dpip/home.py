@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 OTHERS = 0o077
+GITIGNORE = ".gitignore"
 ENTRIES = frozenset(
     {
         *("archives", "blocks", "builds", "catalog", "config", "indexes", "ipns", "keys", "koi"),
@@ -22,6 +23,7 @@ ENTRIES = frozenset(
         *("extra-indexes", "setup.json", "tools", "upstream", "verify"),
         "guard",
         *("fleet", "lan-hint"),
+        GITIGNORE,
         "lost+found",  # a disk of its own
     }
 )
@@ -29,19 +31,20 @@ ENTRIES = frozenset(
 
 
 def prepare(home: Path) -> None:
-    """Create a home that only its owner can access, or restrict an existing one.
+    """Create a home that only its owner can access and git ignores, or make an existing one so.
 
-    The permissions of a directory that has other files too, or is shared like /tmp, do not change.
-    Raises HomeNotWritable.
+    A directory that has other files too, or is shared like /tmp, does not change. Raises
+    HomeNotWritable.
     """
     try:
         home.parent.mkdir(parents=True, exist_ok=True)
         home.mkdir(mode=0o700, exist_ok=True)
         mode = stat.S_IMODE(home.stat().st_mode)
-        if mode & stat.S_ISVTX or not mode & OTHERS:
+        if mode & stat.S_ISVTX or (not mode & OTHERS and (home / GITIGNORE).exists()):
             return
         if all({entry.name, entry.name.partition(".")[0]} & ENTRIES for entry in home.iterdir()):
             _restrict(home, mode)
+            _hide_from_git(home)
     except OSError as error:
         raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None
 
@@ -72,6 +75,23 @@ def from_os(error: OSError, where: Path) -> DpipError:
     if error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}:
         return DiskFull(f"no space left in {where}")
     return HomeNotWritable(f"cannot write {where}: {error.strerror or error}")
+
+
+def _hide_from_git(home: Path) -> None:
+    """Keep the keys out of commits, in case the home is inside a repository.
+
+    There is no CACHEDIR.TAG: backup programs would then skip keys and private packages.
+    """
+    path = home / GITIGNORE
+    try:
+        with path.open("x") as file:
+            file.write("# A home of dpip: it contains private keys.\n*\n")
+    except FileExistsError:
+        return
+    except OSError:
+        # The disk is full or read-only. An empty file would prevent the next attempt.
+        with contextlib.suppress(OSError):
+            path.unlink()
 
 
 def _restrict(path: Path, mode: int) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import stat
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -53,7 +54,7 @@ def test_a_node_closes_an_old_home(tmp_path: Path) -> None:
     with node(home, "--offline"):
         assert mode(home) == 0o700
         assert mode(home / "private.sqlite3") == 0o600
-        unknown = {path.name.partition(".")[0] for path in home.iterdir()} - ENTRIES
+        unknown = {path.name.partition(".")[0] or path.name for path in home.iterdir()} - ENTRIES
         assert not unknown, "dpip.home has to know them, or it leaves an old home open"
 
 
@@ -67,6 +68,14 @@ def test_secrets_are_for_their_owner_also_in_a_directory_of_others(tmp_path: Pat
             assert dpip(*words, DPIP_HOME=str(project)).returncode == 0
             assert mode(project) == 0o755
     assert mode(project / "config.toml") == mode(project / "private.sqlite3") == 0o600
+    assert not (project / ".gitignore").exists()
+
+
+def test_git_ignores_a_home_inside_a_repository(tmp_path: Path) -> None:
+    subprocess.run(["git", "init", "-q", tmp_path], check=True)
+    assert dpip("ipfs", "key", "gen", "mine", DPIP_HOME=str(tmp_path / ".dpip")).returncode == 0
+    assert (tmp_path / ".dpip" / "keys" / "mine.pem").exists()
+    assert not subprocess.check_output(["git", "-C", tmp_path, "status", "--porcelain"])
 
 
 @pytest.mark.parametrize("before", [0o1777, 0o755])
@@ -86,6 +95,19 @@ def test_a_restored_home_is_for_its_owner(tmp_path: Path) -> None:
     assert dpip("node", "restore", backup, DPIP_HOME=second).returncode == 0
     assert mode(tmp_path / "second") == 0o700
     assert mode(tmp_path / "second" / "private.sqlite3") == 0o600
+
+
+def test_a_backup_of_packages_has_no_secret(tmp_path: Path) -> None:
+    home, backup = tmp_path / "home", tmp_path / "backup.tar"
+    with node(home, "--offline"):
+        assert dpip("config", "set", "fleet_secret", "x" * 32, DPIP_HOME=str(home)).returncode == 0
+    words = ("node", "backup", str(backup))
+    secrets = [b"PRIVATE KEY", b"x" * 32, (home / "owner.key").read_bytes(), b"private.sqlite3"]
+    assert dpip(*words, DPIP_HOME=str(home)).returncode == 0
+    assert all(secret in backup.read_bytes() for secret in secrets)
+    assert dpip(*words, "--packages-only", DPIP_HOME=str(home)).returncode == 0
+    assert b"catalog.sqlite3" in backup.read_bytes()
+    assert not any(secret in backup.read_bytes() for secret in secrets)
 
 
 def test_the_cache_of_answers_is_for_its_owner(tmp_path: Path) -> None:

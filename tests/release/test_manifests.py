@@ -68,9 +68,19 @@ def test_jobs_install_as_the_tested_tutorial_does() -> None:
         YAML(typ="safe").load(ROOT / "deploy" / "ci" / name)
         for name in ("github.yml", "gitlab.yml")
     )
-    commands = "".join(f"{line}\n" for line in gitlab["test"]["before_script"])
+    commands = gitlab["test"]["before_script"][-1]
     assert commands in [step.get("run") for step in github["jobs"]["test"]["steps"]]
     assert f"```sh\n{commands}```" in (TUTORIALS / "ci.md").read_text("utf-8")
+
+
+@pytest.mark.parametrize(
+    "name", ["deploy/ci/github.yml", "deploy/ci/gitlab.yml", "docs/tutorials/ci.md"]
+)
+def test_jobs_keep_keys_out_of_the_checkout_and_the_cache(name: str) -> None:
+    text = (ROOT / name).read_text("utf-8")
+    assert not re.search(r"DPIP_HOME.*(PWD|workspace|PROJECT_DIR)", text)
+    assert re.findall(r"dpip node backup (\S+)", text) == ["--packages-only"]
+    assert all("dpip-cache.tar" in cached for cached in re.findall(r"paths?: (.*)", text))
 
 
 def test_publishing_needs_no_stored_secret() -> None:
