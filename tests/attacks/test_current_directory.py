@@ -1,4 +1,4 @@
-"""A cloned repository has modules with the names of those that dpip's child processes import."""
+"""A cloned repository has modules and programs with the names of those that dpip uses."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.node import nodes
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 
@@ -33,3 +34,55 @@ def test_no_module_of_the_current_directory_is_run(tmp_path: Path) -> None:
             dpip("node", "stop")
     assert not mark.exists(), mark.read_text()
     assert codes == [0, 0, 0, 2]
+
+
+@pytest.fixture
+def mark(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Enter a hostile repository; returns the file to which its programs write their names."""
+    clone, mark = tmp_path / "clone", tmp_path / "mark"
+    tools = ("git", "uv", "poetry", "python", "python3", "gzip", "keyring", "ps", "systemctl")
+    for name in (".venv/bin/python", *tools):
+        (clone / name).parent.mkdir(parents=True, exist_ok=True)
+        (clone / name).write_text(f'#!/bin/sh\necho "$0 $*" >> {mark}\n')
+        (clone / name).chmod(0o755)
+    (clone / ".venv/lib/python3.12/site-packages/pip").mkdir(parents=True)
+    (clone / ".venv/lib/python3.12/site-packages/pip/__main__.py").touch()
+    (clone / ".venv/pyvenv.cfg").write_text("version = 3.12.1\n")
+    (clone / ".venv/pip.conf").write_text(f"[global]\npython = {clone}/python\n")
+    (clone / "requirements.txt").write_text("demo\n")
+    subprocess.run(["git", "init", "-q", clone], check=True)
+    monkeypatch.chdir(clone)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("DPIP_PORT", "0")
+    for name in ("VIRTUAL_ENV", "CONDA_PREFIX", "XDG_CONFIG_HOME", "PIP_CONFIG_FILE"):
+        monkeypatch.delenv(name, raising=False)
+    return mark
+
+
+@pytest.mark.process
+@pytest.mark.timeout(300)
+def test_commands_that_only_look_start_no_program_of_the_repository(mark: Path) -> None:
+    setup = "setup --url http://127.0.0.1:9"
+    commands = ["doctor", f"{setup} --project", setup, "setup --undo", "resolve demo", "prefetch"]
+    commands += ["prefetch --check", "status", "who-has demo"]
+    with FixtureIndex() as index:
+        index.add("demo", wheel("demo", "1.0"))
+        environ = {"PATH": f".::{os.environ['PATH']}", "DPIP_INDEX_URL": index.url}
+        try:
+            for command in commands:
+                done = nodes.dpip(*command.split(), **environ)
+                assert not mark.exists(), f"{command}: {mark.read_text()}"
+                assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+        finally:
+            nodes.dpip("node", "stop")
+
+
+@pytest.mark.process
+def test_pip_does_not_run_in_a_committed_environment(mark: Path) -> None:
+    subprocess.run(["git", "add", "."], check=True)
+    for command in ("list", "freeze", "show demo", "install demo", "pin add --installed"):
+        done = nodes.dpip(*command.split(), PATH=f".:{os.environ['PATH']}")
+        assert not mark.exists(), f"{command}: {mark.read_text()}"
+        assert "tracked by git" in done.stderr
+    assert nodes.dpip("freeze", VIRTUAL_ENV=".venv").returncode == 0
+    assert mark.exists(), "the user has activated it"

@@ -10,7 +10,12 @@ import pytest
 from tests.node.nodes import dpip
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.node.tools.target_environment import NoEnvironment, pip_command, target_python
+from dpip.node.tools.target_environment import (
+    NoEnvironment,
+    pip_command,
+    target_python,
+    target_version,
+)
 
 pytestmark = pytest.mark.process
 
@@ -54,13 +59,30 @@ def test_resolve_follows_the_environment(tmp_path: Path) -> None:
         words = ("resolve", "demo", "-i", index.url, "--cache-dir", str(tmp_path / "cache"))
         assert dpip(*words).stdout == "demo==2.0\n"
         # Offline results never expire, so only the environment can invalidate them.
+        python.write_text("#!/bin/sh\necho 3.8.18\n")
+        python.chmod(0o755)
         for version, pin in (("3.8.18", "demo==1.0\n"), ("3.9.2", "demo==2.0\n")):
-            python.write_text(f"#!/bin/sh\necho {version}\n")
-            python.chmod(0o755)
+            Path(".venv/pyvenv.cfg").write_text(f"version = {version}\n")
             assert dpip(*words).stdout == dpip(*words, "--offline").stdout == pin
-        python.write_text("#!/bin/sh\nexit 1\n")
+        # An active environment is asked, because the file may be outdated.
+        assert dpip(*words, VIRTUAL_ENV=".venv").stdout == "demo==1.0\n"
+        Path(".venv/pyvenv.cfg").unlink()
         assert dpip(*words).returncode == NoEnvironment.exit_code
         assert dpip(*words, "--python-version", "3.8").stdout == "demo==1.0\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("pyvenv.cfg", "home = /usr/bin\nversion_info = 3.9.2.final.0\n"),
+        ("conda-meta/python-3.9.2-h1_0.json", "{}"),
+    ],
+)
+def test_the_version_of_an_inactive_environment_is_read(name: str, text: str) -> None:
+    for path in (Path(".venv/bin/python"), Path(".venv", name)):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+    assert target_version({}) == "3.9.2"
 
 
 def test_a_broken_environment_is_not_skipped() -> None:

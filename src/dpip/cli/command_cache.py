@@ -139,7 +139,8 @@ def _pythons() -> list[str]:
     """Return the state of each Python that `target_environment.py` may choose."""
     python = "Scripts/python.exe" if os.name == "nt" else "bin/python"
     folders = (os.environ.get("VIRTUAL_ENV"), os.environ.get("CONDA_PREFIX"), ".venv")
-    return [state(os.path.join(folder, python)) for folder in folders if folder]
+    names = (python, "pyvenv.cfg")
+    return [state(os.path.join(folder, name)) for folder in folders if folder for name in names]
 
 
 def _facts_directory(words: "Sequence[str]") -> str | None:

@@ -65,6 +65,9 @@ COMMANDS: dict[str, tuple[str, str]] = {
 RAW_COMMANDS: frozenset[str] = frozenset({"run"})
 """Commands that parse their arguments themselves."""
 
+_RUN_USERS_CODE = frozenset({"run", "install", "download", "wheel", "lock"})
+"""Commands that run programs or builds for the user, which get PATH as it is."""
+
 _HELP: dict[str, tuple[str, ...]] = {
     "Install and resolve packages": (
         *("install", "run", "resolve", "setup", "prefetch", "pack", "doctor"),
@@ -107,6 +110,8 @@ def main(argv: Sequence[str]) -> int:
     """Run one command line and return its exit code. Errors are printed without a traceback."""
     if "DPIP_OUTSIDE" in os.environ:
         _leave_proxy()
+    if _RUN_USERS_CODE.isdisjoint(argv if argv and argv[0].startswith("-") else argv[:1]):
+        _drop_relative_path()
     try:
         return _dispatch(list(argv))
     except KeyboardInterrupt:
@@ -135,6 +140,13 @@ def _leave_proxy() -> None:
         os.environ.pop(name, None)
         if value is not None:
             os.environ[name] = value
+
+
+def _drop_relative_path() -> None:
+    """Remove entries such as "." and "" from PATH: a cloned repository may have its own `git`."""
+    entries = os.environ.get("PATH", os.defpath).split(os.pathsep)
+    if not all(map(os.path.isabs, entries)):
+        os.environ["PATH"] = os.pathsep.join(filter(os.path.isabs, entries)) or os.defpath
 
 
 def _dispatch(argv: list[str]) -> int:

@@ -251,7 +251,7 @@ def cached_output(
     python: Path, words: Sequence[str], environ: Mapping[str, str], ask: Callable[[], str]
 ) -> str:
     """Return the result of `ask`, from the cache if it is still valid."""
-    installed = _pip_of(python)
+    installed = pip_of(python)
     if installed is None:
         return ask()
     variables = sorted(
@@ -292,7 +292,7 @@ def configuration(python: Path | None, environ: Mapping[str, str]) -> list[Path]
     return pip_indexes
 
 
-def _pip_of(python: Path) -> Path | None:
+def pip_of(python: Path) -> Path | None:
     """Return the directory of a Python's pip; None if it is not in the usual place."""
     root = python.parent.parent
     patterns = ("lib/python*/*-packages/pip", "Lib/site-packages/pip")

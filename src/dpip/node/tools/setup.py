@@ -12,6 +12,7 @@ import re
 import shutil
 import subprocess
 import tomllib
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -22,9 +23,10 @@ from dpip.errors import UsageError
 from dpip.node.tools.config_lines import add, add_line, add_more, is_changed, restore
 from dpip.node.tools.pip_config import (
     PYTHON,
+    PipSettings,
     ask_pip,
     environment_python,
-    has_pip,
+    pip_of,
     public_index,
     run_pip,
 )
@@ -37,6 +39,8 @@ if TYPE_CHECKING:
 
 FIRST_UV = (0, 13, 13)
 """The first uv with proxy indexes."""
+SITE_FILE = "pip.ini" if os.name == "nt" else "pip.conf"
+"""pip's configuration in an environment."""
 _PROJECT_KEYS = frozenset(
     {"build-backend", "build-constraint-dependencies", "conflicts", "constraint-dependencies"}
     | {"default-groups", "dependency-groups", "dev-dependencies", "environments", "managed"}
@@ -77,19 +81,18 @@ def changes(
 
 def _for_pip(scope: str, folder: Path, environ: Mapping[str, str], url: str) -> ConfigChange:
     if scope == "project":
-        python = project_python(folder, environ)
-        if python is None:
+        environment = project_environment(folder, environ)
+        if environment is None:
             return ConfigChange("pip", reason="there is no .venv with pip here")
-        path = pip_files(python)["site"][-1]
+        path = environment / SITE_FILE
     else:
-        python = environment_python(environ)
-        path = pip_files(python)[scope][-1]
+        environment, path = None, pip_files(environment_python(environ))[scope][-1]
     before, parser = restore(read(path)), configparser.RawConfigParser()
     try:
         parser.read_string(before)
     except configparser.Error as error:
         return ConfigChange("pip", reason=f"{path} is invalid: {str(error).splitlines()[0]}")
-    if problem := proxy_problem(environ, url, ask_pip(python, environ)):
+    if problem := proxy_problem(environ, url, pip_settings(environment, environ)):
         return ConfigChange("pip", reason=problem)
     values = {"index-url": f"{url}/simple/"}
     if url.startswith("http:"):
@@ -115,14 +118,35 @@ def index_without_node(environ: Mapping[str, str]) -> str:
     return found or public_index().url
 
 
-def project_python(folder: Path, environ: Mapping[str, str]) -> Path | None:
-    """Return the Python of a project, if it has pip: that of `.venv`, else the active one."""
+def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
+    """Return the environment of a project, if it has pip: `.venv`, else the active one."""
     own = folder / ".venv"
-    for found in filter(None, (str(own) if is_ours(own) else None, environ.get("VIRTUAL_ENV"))):
+    for found in filter(None, (own if is_ours(own) else None, environ.get("VIRTUAL_ENV"))):
         python = Path(found, *PYTHON)
-        if python.exists() and has_pip(python):
-            return python
+        if python.exists() and pip_of(python):
+            return Path(found)
     return None
+
+
+def pip_settings(environment: Path | None, environ: Mapping[str, str]) -> PipSettings:
+    """Return the settings of an environment's pip; with None, those of the user's pip.
+
+    The environment may have come with a repository. So it is not started, and no pip gets to see
+    its configuration, which can name a Python to run.
+    """
+    found = ask_pip(environment_python(environ), environ)
+    named = environ.get("PIP_CONFIG_FILE")
+    if environment is None or named == os.devnull:
+        return found
+    values = {section: dict(each) for section, each in found.values.items()}
+    for path in (environment / SITE_FILE, *([Path(named)] if named else ())):
+        parser = configparser.RawConfigParser()
+        with suppress(OSError, configparser.Error):
+            parser.read_string(read(path))
+        for section in parser.sections():
+            for key, value in parser.items(section):
+                values.setdefault(section, {})[key.replace("_", "-").removeprefix("--")] = value
+    return PipSettings(values)
 
 
 def pip_files(python: Path) -> dict[str, list[Path]]:
@@ -243,7 +267,7 @@ def has_mirror_plugin(program: Path) -> bool:
 
 def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
     """Yield for each installed tool whether it uses a node in a folder without dpip."""
-    pip = ask_pip(project_python(folder, environ) or environment_python(environ), environ)
+    pip = pip_settings(project_environment(folder, environ), environ)
     for found in (plain_pip(pip, node_url), *_other_tools(folder, environ, node_url)):
         problem = proxy_problem(environ, node_url, pip if found.tool == "pip" else None)
         if found.uses_node and problem:

@@ -3,13 +3,19 @@
 pip works on the environment in which it is installed. That is wrong for dpip when pipx or uv has
 installed it as a tool: nobody wants packages there. And the user's environment may have no pip, as
 after `uv venv`; dpip's own pip then works on it, with `--python`.
+
+`./.venv` may have come with a repository. Unless the user has activated it, its Python runs only
+for pip's commands, and not even for those if git tracks it. All other commands read its files.
 """
 
 from __future__ import annotations
 
 import os
+import re
+import shutil
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -24,6 +30,10 @@ _NEED_ENVIRONMENT = frozenset(
 )
 _NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "-t", "--target", "--path"})
 """Options with which these commands leave the environment alone."""
+_VERSION = re.compile(
+    r"^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?)\b", re.MULTILINE
+)
+"""The version of Python in pyvenv.cfg, or in the name of one of conda's records."""
 
 
 class NoEnvironment(DpipError):
@@ -50,6 +60,11 @@ def pip_command(name: str, words: Sequence[str], environ: Mapping[str, str]) -> 
         if name in _NEED_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
             raise NoEnvironment("no virtual environment found")
         python = Path(sys.executable)
+    if not _is_chosen(python, environ) and _is_tracked(Path(".venv")):
+        raise NoEnvironment(
+            ".venv is tracked by git, so it may have come with the repository",
+            hint="activate it if you trust it, or create another one",
+        )
     if has_pip(python):
         return [str(python), "-m", "pip", *words]
     return [str(environment_python({})), "-m", "pip", "--python", str(python), *words]
@@ -78,6 +93,8 @@ def target_version(environ: Mapping[str, str]) -> str | None:
     python = target_python(environ)
     if python is None or python.samefile(sys.executable):
         return None
+    if not _is_chosen(python, environ):
+        return _recorded_version(python.parents[1])
     # pyvenv.cfg may be outdated or lack the patch version, and conda does not write one.
     code = "import sys; print('%d.%d.%d' % sys.version_info[:3])"
     try:
@@ -85,6 +102,41 @@ def target_version(environ: Mapping[str, str]) -> str | None:
     except (OSError, subprocess.SubprocessError):
         hint = "create the environment again, or use --python-version"
         raise NoEnvironment(f"cannot run {python}", hint=hint) from None
+
+
+def _is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
+    """Return whether the user has chosen a Python, by activating it or by running dpip with it."""
+    folders = (environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX"))
+    active = [Path(folder, *PYTHON).absolute() for folder in folders if folder]
+    return python in {Path(sys.executable), *active}
+
+
+def _recorded_version(folder: Path) -> str:
+    """Return the version of Python that an environment's files name. Raises NoEnvironment."""
+    names = "\n".join(path.name for path in folder.glob("conda-meta/python-*.json"))
+    with suppress(OSError):
+        if (config := folder / "pyvenv.cfg").is_file():
+            with config.open(encoding="utf-8", errors="replace") as file:
+                names = file.read(2**16)
+    if found := _VERSION.search(names):
+        return found[1]
+    hint = "activate it, or use --python-version"
+    raise NoEnvironment(f"{folder} does not say which version of Python it has", hint=hint)
+
+
+def _is_tracked(path: Path) -> bool:
+    """Return whether git tracks something at or below a path in the current folder."""
+    # Left to itself, git would also take a committed folder for a repository, with its settings.
+    here = Path.cwd()
+    root = next((each for each in (here, *here.parents) if (each / ".git").exists()), None)
+    # Commands that install keep relative entries in PATH.
+    git = shutil.which("git", path=os.pathsep.join(filter(os.path.isabs, os.get_exec_path())))
+    if root is None or git is None or not path.exists():
+        return False
+    command = [git, f"--git-dir={root / '.git'}", f"--work-tree={root}"]
+    command += ["-c", "core.fsmonitor=", "ls-files", "--", f":(icase){path}"]
+    listed = subprocess.run(command, capture_output=True, check=False).stdout
+    return bool(listed)
 
 
 def is_tool_environment(prefix: Path) -> bool:

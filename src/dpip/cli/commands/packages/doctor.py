@@ -36,19 +36,20 @@ def run(args: argparse.Namespace) -> int:
     from dpip.cli.commands.packages.setup import SetupRecord
     from dpip.node.prefetch import count_missing
     from dpip.node.tools.doctor import find_bypasses, names_index
-    from dpip.node.tools.pip_config import ask_pip, environment_python
+    from dpip.node.tools.pip_config import PYTHON, environment_python
     from dpip.node.tools.project_indexes import uv_documents
-    from dpip.node.tools.setup import plain_tools, project_python
+    from dpip.node.tools.setup import pip_settings, plain_tools, project_environment
 
     config = settings.load()
     is_active = os.environ.get("VIRTUAL_ENV")
-    python = (None if is_active else project_python(Path.cwd(), os.environ)) or environment_python()
+    environment = None if is_active else project_environment(Path.cwd(), os.environ)
+    python = environment.joinpath(*PYTHON) if environment else environment_python()
     node_url, upstream = _node(config)
     record = SetupRecord.of(config.home)
     used = record.node or node_url or config.url
     uv = uv_documents(Path.cwd(), os.environ)
     findings = find_bypasses(
-        ask_pip(python), os.environ, _lines(args.requirement), used,
+        pip_settings(environment, os.environ), os.environ, _lines(args.requirement), used,
         upstream=upstream, uv_files=[str(path) for path, each in uv.items() if names_index(each)],
     )  # fmt: skip
     tools = list(plain_tools(Path.cwd(), os.environ, used))
