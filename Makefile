@@ -24,7 +24,7 @@ $(STAMP): $(VENV)/.complete pyproject.toml setup.py koinode/pyproject.toml
 	touch $@
 
 demo: $(STAMP)
-	@$(BIN)/python demo/demo.py
+	@$(BIN)/python -m demo
 
 test: lint types imports unit
 

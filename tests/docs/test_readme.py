@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
-import time
+from collections.abc import Iterator
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from tests import programs
+from tests.node.nodes import dpip, node
 from tests.node.test_clients import Place, place  # noqa: F401 - a fixture
 from tests.programs import ROOT
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 pytestmark = pytest.mark.process
+
+DEMO = [sys.executable, "-m", "demo"]
 
 
 def shown(word: str) -> list[str]:
@@ -52,6 +58,18 @@ def test_the_examples(heading: str, expected: str, request: pytest.FixtureReques
     assert not project.changes()
 
 
+def test_the_commands_of_the_three_parts(index: FixtureIndex) -> None:
+    commands = re.findall(
+        r"^\| \*\*.*?`dpip ([^`]+)`", (ROOT / "README.md").read_text("utf-8"), re.MULTILINE
+    )
+    assert len(commands) == 3
+    with node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url):
+        for command in commands:
+            done = dpip(*command.split())
+            assert done.returncode == 0, done.stderr
+            assert done.stdout
+
+
 def test_targets_of_make_exist() -> None:
     for command in shown("make"):
         target = command.split()[1]
@@ -62,45 +80,57 @@ def demo_folders() -> set[Path]:
     return set(Path(tempfile.gettempdir()).glob("dpip-demo-*"))
 
 
+@pytest.fixture
+def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIndex]:
+    """The index of the demo, which also gets a temporary directory of its own."""
+    with FixtureIndex() as found:
+        found.add("torch", wheel("torch", "2.0", requires=["needed"], size=3 * 10**6))
+        found.add("flask", wheel("flask", "3.0", requires=["needed"]))
+        found.add("needed", wheel("needed", "1.0"))
+        monkeypatch.setenv("TMPDIR", str(tmp_path))
+        monkeypatch.setenv("PIP_INDEX_URL", found.url)
+        yield found
+
+
+def run_demo() -> subprocess.CompletedProcess[str]:
+    return subprocess.run(DEMO, cwd=ROOT, capture_output=True, text=True, check=False, timeout=280)
+
+
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_an_interrupted_demo_leaves_nothing_behind(number: int, tmp_path: Path) -> None:
-    process = subprocess.Popen(
-        [sys.executable, str(ROOT / "demo" / "demo.py"), "demo"],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        env={**os.environ, "TMPDIR": str(tmp_path), "PIP_INDEX_URL": "http://127.0.0.1:9/simple/"},
-    )
-    assert process.stdout is not None
-    assert process.stderr is not None
-    with process.stdout, process.stderr:
-        process.stdout.readline()
-        ready = process.stdout.readline()
-        assert "ready http://127.0.0.1:" in ready
-        (folder,) = tmp_path.glob("dpip-demo-*")
-        time.sleep(0.2)
+def test_an_interrupted_demo_leaves_nothing_behind(
+    number: int, index: FixtureIndex, tmp_path: Path
+) -> None:
+    with subprocess.Popen(DEMO, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
+        assert process.stdout is not None
+        assert any("dpip install" in line for line in process.stdout)
+        (record,) = tmp_path.glob("dpip-demo-*/A/home/node.json")
+        url = urlsplit(json.loads(record.read_text())["url"])
         process.send_signal(number)
-        assert process.wait(30) == 130
-    assert not folder.exists()
+        assert process.wait(60) == 130
+    assert not list(tmp_path.glob("dpip-demo-*"))
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("127.0.0.1", url.port or 0)).close()
 
 
-def test_the_demo_from_start_to_end_with_a_small_index(tmp_path: Path) -> None:
-    with FixtureIndex() as index:
-        index.add("flask", wheel("flask", "3.0", requires=["needed"]))
-        index.add("needed", wheel("needed", "1.0"))
-        done = subprocess.run(
-            [sys.executable, str(ROOT / "demo" / "demo.py")],
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=100,
-            env={**os.environ, "TMPDIR": str(tmp_path), "PIP_INDEX_URL": index.url},
-        )
+@pytest.mark.timeout(300)
+def test_the_demo_from_start_to_end_with_a_small_index(index: FixtureIndex, tmp_path: Path) -> None:
+    done = run_demo()
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "questions to upstream: 0" in done.stdout
-    assert done.stdout.count("bafkrei") == 2
+    assert re.search(r"read [\d.]+ kB from the network; the wheels are 3.0 MB", done.stdout)
+    assert "received orn:ipns.name:k51" in done.stdout
+    assert done.stdout.count("flask-3.0 needed-1.0") == 2
+    downloads = [request.path for request in index.requests if request.path.endswith(".whl")]
+    assert sum("flask" in path for path in downloads) == 1
+    assert max(map(len, done.stdout.splitlines())) <= 100
     assert str(tmp_path) not in done.stdout
-    assert list(tmp_path.glob("dpip-demo-*")) == []
+    assert not list(tmp_path.glob("dpip-demo-*"))
+
+
+def test_without_an_index_the_demo_says_so_in_one_line(index: FixtureIndex) -> None:
+    index.stop()
+    done = run_demo()
+    assert (done.returncode, done.stdout) == (1, "")
+    assert done.stderr == "error: the demo needs a package index, and pip's cannot be reached\n"
 
 
 @pytest.mark.outside
@@ -111,5 +141,5 @@ def test_the_demo_with_the_real_index() -> None:
         ["make", "demo"], cwd=ROOT, capture_output=True, text=True, check=False, timeout=280
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "questions to upstream: 0" in done.stdout
+    assert "came from A" in done.stdout
     assert demo_folders() <= before

@@ -35,7 +35,7 @@ def test_every_link_leads_somewhere() -> None:
     broken = [
         f"{page.relative_to(ROOT)}: {target}"
         for page in pages
-        for target in re.findall(r"\]\(([^)#:]+)[^)]*\)", page.read_text("utf-8"))
+        for target in re.findall(r"\]\((?!https:)([^)#:]+)[^)]*\)", page.read_text("utf-8"))
         if not (page.parent / target).exists()
     ]
     assert not broken

@@ -30,9 +30,7 @@ _NEED_ENVIRONMENT = frozenset(
 )
 _NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "-t", "--target", "--path"})
 """Options with which these commands leave the environment alone."""
-_VERSION = re.compile(
-    r"^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?)\b", re.MULTILINE
-)
+_VERSION = re.compile(r"(?m)^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?)\b")
 """The version of Python in pyvenv.cfg, or in the name of one of conda's records."""
 
 

@@ -1,0 +1,273 @@
+"""The whole system on real packages: resolving from metadata, an index on IPFS, KOI-net events.
+
+The demo uses only the `dpip` command and HTTP, and measures every figure that it prints. Packages
+come from the index that your pip is configured with. Nodes get free ports, and homes in one
+temporary directory; both are removed at the end, also after an interrupt.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import textwrap
+import time
+import urllib.request
+import venv
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from demo.meter import LIMIT, Meter
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+T = TypeVar("T")
+
+DPIP = (sys.executable, "-P", "-m", "dpip")
+LARGE, SMALL = "torch", "flask"
+NO_INDEX = "https://nowhere.invalid/simple/"
+WIDTH = 100
+UNITS = (("GB", 10**9), ("MB", 10**6), ("kB", 10**3))
+TIMEOUT = 120.0
+"""Seconds for one command or event."""
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+class DemoError(Exception):
+    """A step has failed. The message is for the user."""
+
+
+class Machine:
+    """A folder with a home and an empty environment, in place of a computer."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.url = ""
+        venv.create(folder / ".venv", symlinks=os.name != "nt")
+        (folder / "no-links").mkdir()
+        own = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith("DPIP_") or name == "DPIP_INDEX_URL"
+        }
+        self.environ = own | {
+            "DPIP_HOME": str(folder / "home"),
+            "DPIP_CACHE_DIR": str(folder / "cache"),
+            "DPIP_NAME": folder.name,
+            "DPIP_PORT": "0",
+            "VIRTUAL_ENV": str(folder / ".venv"),
+            # Files from the user's cache or folders would not pass through the node.
+            "PIP_NO_CACHE_DIR": "1",
+            "PIP_FIND_LINKS": str(folder / "no-links"),
+            "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+        }
+
+    def run(self, *words: str, **environ: str) -> subprocess.CompletedProcess[str]:
+        """Run a command of dpip, whether it succeeds or not."""
+        return subprocess.run(
+            [*DPIP, *words],
+            cwd=self.folder, env=self.environ | environ, stdin=subprocess.DEVNULL,
+            capture_output=True, text=True, check=False, timeout=TIMEOUT,
+        )  # fmt: skip
+
+    def dpip(self, *words: str) -> str:
+        """Return the output of a command. Raises DemoError."""
+        done = self.run(*words)
+        if done.returncode:
+            raise DemoError(f"`dpip {' '.join(words)}` failed:\n{done.stderr.strip()}")
+        return done.stdout
+
+    def ask(self, *words: str) -> Any:
+        """Return the JSON output of a command."""
+        return json.loads(self.dpip(*words, "--json"))
+
+    def show(self, *words: str) -> str:
+        """Print a command, and return its output."""
+        say(f"{self.folder.name}$ dpip {' '.join(words)}")
+        return self.dpip(*words)
+
+    def remove_upstream(self) -> None:
+        """Give pip and the node an index that does not exist, and no other."""
+        self.environ.pop("PIP_EXTRA_INDEX_URL", None)
+        self.environ |= dict.fromkeys(("DPIP_INDEX_URL", "PIP_INDEX_URL"), NO_INDEX)
+        self.environ["PIP_CONFIG_FILE"] = os.devnull
+        say(f"{self.folder.name}$ export DPIP_INDEX_URL={NO_INDEX} PIP_INDEX_URL=$DPIP_INDEX_URL")
+
+    @contextmanager
+    def node(self, *options: str) -> Iterator[None]:
+        """Run the node until the end of the `with` block."""
+        words = ("node", "run", *options)
+        say(f"{self.folder.name}$ dpip {' '.join(words)} &")
+        log = self.folder / "errors.log"
+        with (
+            log.open("w") as errors,
+            subprocess.Popen(
+                [*DPIP, *words], env=self.environ, stdout=subprocess.PIPE, stderr=errors, text=True
+            ) as process,
+        ):
+            try:
+                assert process.stdout is not None
+                self.url = process.stdout.readline().removeprefix("ready").strip()
+                if not self.url:
+                    raise DemoError(f"the node did not start:\n{log.read_text().strip()}")
+                yield
+            finally:
+                process.terminate()
+
+    def metric(self, name: str) -> int:
+        """Return the sum of the node's metrics that begin with `name`."""
+        with HTTP.open(f"{self.url}/metrics", timeout=TIMEOUT) as response:
+            lines = response.read().decode().splitlines()
+        values = [float(line.split()[-1]) for line in lines if line.startswith(name)]
+        if not values:
+            raise DemoError(f"the node has no metric {name}")
+        return int(sum(values))
+
+    def install(self) -> list[str]:
+        """Install the small package; returns the names and versions in the environment."""
+        began = time.monotonic()
+        self.show("install", SMALL)
+        seconds = time.monotonic() - began
+        found = sorted(path.stem.lower() for path in self.folder.glob(".venv/**/*.dist-info"))
+        result(f"installed {len(found)} packages in {seconds:.1f} s: {' '.join(found)}")
+        return found
+
+
+def resolve(machine: Machine) -> None:
+    """Pin a large package, and compare the bytes that were read with the size of its wheels."""
+    words = ["resolve", LARGE, "--python-platform", "linux", "--python-version", "3.12"]
+    words += ["--only-binary", ":all:"]
+    began = time.monotonic()
+    with Meter() as meter:
+        done = machine.run(*words, "--format", "json", "--json", **meter.variables)
+    seconds = time.monotonic() - began
+    if done.returncode and not meter.received:
+        raise DemoError("the demo needs a package index, and pip's cannot be reached")
+    heading("1. Resolve from metadata alone")
+    say(f"$ dpip {' '.join(words)}")
+    if meter.received >= LIMIT:
+        result(f"stopped after {size(meter.received)}: this index serves only whole wheels")
+        return
+    if done.returncode:
+        raise DemoError(f"`dpip resolve` failed:\n{done.stderr.strip() or done.stdout.strip()}")
+    pins = sorted(json.loads(done.stdout)["packages"], key=lambda pin: -pin.get("size", 0))
+    largest = f"{pins[0]['name']}=={pins[0]['version']}"
+    result(f"pinned {largest} and {len(pins) - 1} more in {seconds:.1f} s, with an empty cache")
+    read = f"read {size(meter.received)} from the network"
+    if all("size" in pin for pin in pins):
+        wheels = sum(pin["size"] for pin in pins)
+        result(f"{read}; the wheels are {size(wheels)}, {wheels / meter.received:,.0f} times that")
+    else:
+        result(f"{read}; this index does not give the size of the wheels")
+
+
+def share(a: Machine, b: Machine, nodes: ExitStack) -> None:
+    """Let A install from the index and publish, and B install from A. `nodes` stops both."""
+    heading("2. Node A installs from the package index")
+    nodes.enter_context(a.node())
+    installed = a.install()
+    result(f"{size(a.metric('dpip_archive_bytes'))} stored, each file checked by its SHA-256")
+    name = a.show("ipfs", "key", "gen", "demo").split()[-1]
+    result(f"IPNS name {name}")
+
+    heading("3. Node B has no upstream. It joins A over KOI-net, and follows that name")
+    b.remove_upstream()
+    b.show("index", "use", "--only", name)
+    nodes.enter_context(b.node("--first-contact", a.url))
+    wait_for("B's subscription", lambda: any(p["tells_us"] == "approved" for p in b.ask("peers")))
+    if head(b):
+        raise DemoError("B has an index before A has published it")
+    result("subscribed to the events of A; nothing is published yet")
+
+    heading("4. A publishes an index on IPFS, and an event tells B")
+    say("A$ dpip index publish --key demo")
+    published = a.ask("index", "publish", "--key", "demo")
+    began = time.monotonic()
+    result(f"root {published['root']}")
+    say("B$ dpip peers events")
+    event = wait_for("the event", lambda: find_event(b, f"orn:ipns.name:{name}"))
+    result(f"received {event['rid']}")
+    wait_for("the new root", lambda: head(b) == f"/ipfs/{published['root']}")
+    result(f"B has the signed record and the same root after {time.monotonic() - began:.1f} s")
+
+    heading("5. B installs from A")
+    before = a.metric("dpip_upstream_transfers")
+    if b.install() != installed:
+        raise DemoError("B has installed other packages than A")
+    again = a.metric("dpip_upstream_transfers") - before
+    result(
+        f"{size(b.metric('dpip_archive_bytes'))} came from A; files that A fetched again: {again}"
+    )
+
+
+def head(machine: Machine) -> str | None:
+    """Return the root of the index that a machine follows, if it knows one."""
+    return next((row["root"] for row in machine.ask("index", "list") if row["root"]), None)
+
+
+def find_event(machine: Machine, rid: str) -> dict[str, Any] | None:
+    """Return the first event that a node has received about an object."""
+    lines = machine.dpip("peers", "events", "-n", "1000", "--json").splitlines()
+    return next((event for event in map(json.loads, lines) if event["rid"] == rid), None)
+
+
+def wait_for(what: str, look: Callable[[], T | None]) -> T:
+    """Return the first true result of `look`. Raises DemoError after TIMEOUT."""
+    deadline = time.monotonic() + TIMEOUT
+    while not (found := look()):
+        if time.monotonic() > deadline:
+            raise DemoError(f"{what} did not arrive in {TIMEOUT:.0f} s")
+        time.sleep(0.1)
+    return found
+
+
+def size(count: int) -> str:
+    """Format a number of bytes."""
+    unit, factor = next(each for each in UNITS if count >= each[1] or each == UNITS[-1])
+    return f"{count / factor:.1f} {unit}"
+
+
+def heading(text: str) -> None:
+    """Print the title of a step."""
+    print(f"\n{text}", flush=True)
+
+
+def say(text: str, indent: int = 3) -> None:
+    """Print a line of a step, wrapped to WIDTH."""
+    lines = textwrap.wrap(text, WIDTH - indent, break_on_hyphens=False)
+    print(textwrap.indent("\n".join(lines), " " * indent), flush=True)
+
+
+def result(text: str) -> None:
+    """Print what a command has done."""
+    say(text, indent=6)
+
+
+def main() -> int:
+    """Run the demo and clean up after it."""
+    for name in ("SIGINT", "SIGTERM", "SIGHUP"):
+        if hasattr(signal, name):
+            signal.signal(getattr(signal, name), signal.default_int_handler)
+    began = time.monotonic()
+    try:
+        with ExitStack() as stack:
+            scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dpip-demo-")))
+            a, b = Machine(scratch / "A"), Machine(scratch / "B")
+            resolve(a)
+            share(a, b, stack)
+    except (DemoError, subprocess.TimeoutExpired) as error:
+        print(f"error: {error}", file=sys.stderr)
+        return 1
+    except KeyboardInterrupt:
+        return 130
+    heading(f"Done in {time.monotonic() - began:.0f} s. Both nodes and their homes are removed.")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
