@@ -18,18 +18,16 @@ from typing import TYPE_CHECKING
 
 from dpip import output
 from dpip.errors import DpipError
-from dpip.home import from_os
+from dpip.home import Home, belongs_to_process, from_os
 from dpip.mirror.catalog.database import from_sqlite
-from dpip.mirror.files.content_store import PARTIAL
-from dpip.mirror.files.disk_reserve import NAME as RESERVE
 from dpip.unpack import unpack_tar
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 DATABASES = (".sqlite", ".sqlite3")
-LEFT_OUT = ("node.", "refresh.", PARTIAL, RESERVE)
-PACKAGES = ("archives/", "blocks/", "catalog.", "extra-indexes/")
+LEFT_OUT = (Home.partial_downloads, Home.reserve)
+PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.extra_indexes)
 """The parts of a home with pages and files of packages. Keys and settings are in none of them."""
 TRIES = 5
 
@@ -70,7 +68,7 @@ def backup(home: Path, target: Path, *, packages_only: bool = False) -> CopySumm
     output.check(target)
     for _ in range(1 if output.is_stream(target) else TRIES):
         try:
-            return _write(home, target, PACKAGES if packages_only else ("",))
+            return _write(home, target, PACKAGES if packages_only else (Path(),))
         except FileNotFoundError:
             continue  # a pack or an archive was moved during the copy
         except BrokenPipeError:
@@ -106,13 +104,13 @@ def restore(source: Path, home: Path) -> CopySummary:
     return CopySummary(len(members), sum(member.size for member in members))
 
 
-def _write(home: Path, target: Path, prefixes: tuple[str, ...]) -> CopySummary:
+def _write(home: Path, target: Path, parts: tuple[Path, ...]) -> CopySummary:
     files = size = 0
     with (
         output.OutputFile(target, private=True) as file,
         tarfile.open(fileobj=file, mode="w|") as archive,
     ):
-        for path, name in _files(home, prefixes):
+        for path, name in _files(home, parts):
             archive.add(path, name, recursive=False, filter=_owner_only)
             files, size = files + 1, size + path.stat().st_size
     return CopySummary(files, size)
@@ -123,12 +121,12 @@ def _owner_only(member: tarfile.TarInfo) -> tarfile.TarInfo:
     return member
 
 
-def _files(home: Path, prefixes: tuple[str, ...]) -> Iterator[tuple[Path, str]]:
+def _files(home: Path, parts: tuple[Path, ...]) -> Iterator[tuple[Path, str]]:
     """Yield (path, name in the archive): a snapshot of each database, then all other files."""
     names = sorted(path.relative_to(home).as_posix() for path in home.rglob("*") if path.is_file())
     with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
         for name in names:
-            if name.startswith(prefixes) and name.endswith(DATABASES) and ".damaged" not in name:
+            if _is_in(name, parts) and name.endswith(DATABASES) and ".damaged" not in name:
                 snapshot = Path(folder) / "snapshot"
                 _snapshot(home / name, snapshot)
                 yield snapshot, name
@@ -136,7 +134,7 @@ def _files(home: Path, prefixes: tuple[str, ...]) -> Iterator[tuple[Path, str]]:
     # Listed only now, so that every file that the snapshots refer to is included.
     for path in sorted(home.rglob("*")):
         name = path.relative_to(home).as_posix()
-        if name.startswith(prefixes) and path.is_file() and not _is_excluded(name):
+        if _is_in(name, parts) and path.is_file() and not _is_excluded(name):
             yield path, name
 
 
@@ -148,6 +146,11 @@ def _snapshot(database: Path, into: Path) -> None:
         raise from_sqlite(error, database) from None
 
 
+def _is_in(name: str, parts: tuple[Path, ...]) -> bool:
+    return any(map(Path(name).is_relative_to, parts))
+
+
 def _is_excluded(name: str) -> bool:
     database = name.endswith((*DATABASES, "-wal", "-shm", "-journal"))
-    return database or ".damaged" in name or name.startswith(LEFT_OUT) or name.endswith(".lock")
+    left_out = any(map(Path(name).is_relative_to, LEFT_OUT)) or belongs_to_process(Path(name))
+    return database or ".damaged" in name or left_out
