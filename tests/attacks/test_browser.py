@@ -117,5 +117,5 @@ def test_a_link_into_content_carries_no_private_name_off(
     evil.pages["/steal.js"] = STEAL.format(url="/simple/", site=evil.url)[8:-9]
     header = bytes([1, 0x55, 0, len(script)])
     inline = base64.b32encode(header + script).decode().lower().rstrip("=")
-    stolen = visit(f"{running.url}/ipfs/b{inline}", tmp_path, evil)
+    stolen = visit(f"{running.url}/ipfs/b{inline}?filename=a.html", tmp_path, evil)
     assert stolen.startswith("blocked")

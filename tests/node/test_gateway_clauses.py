@@ -99,7 +99,7 @@ def test_content_that_comes_to_a_running_node(
     home = tmp_path / "home"
     with node(home, "--offline", **environment(readers)) as running:
         add_private(running, readers)
-        path = f"/ipfs/{fixtures.cid('two')}/subdir/"
+        path = f"/ipfs/{fixtures.cid('two')}/subdir/ascii.txt"
         assert ask(running.url, path)[0] == 404
         fill_by_command(fixtures, home, tmp_path)
         assert ask(running.url, path)[0] == 200
