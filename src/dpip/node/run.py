@@ -11,6 +11,7 @@ import sys
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from dpip.allocator import use_one_heap
 from dpip.home import Home
 from dpip.node import process
 from dpip.node.monitoring.logs import logging_to
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
+TRIM_INTERVAL = 15.0
+"""Seconds after which free memory is returned. glibc keeps over 100 MB after large downloads."""
 
 
 def run(settings: Settings) -> int:
@@ -56,6 +59,7 @@ async def _serve(settings: Settings) -> None:
     from dpip.node.compose import build
     from dpip.node.http.server import serve
 
+    trim = use_one_heap()
     node = build(settings)
     stop = asyncio.Event()
     with contextlib.ExitStack() as until_stopped:
@@ -67,6 +71,10 @@ async def _serve(settings: Settings) -> None:
             sys.stdout.write(f"ready {url}\n")
             sys.stdout.flush()
             node.start_background(url, stop)
+            if trim is not None:
+                node.supervisor.start(
+                    "memory", lambda: asyncio.to_thread(trim), every=TRIM_INTERVAL
+                )
 
         _stop_on_signals(stop)
         try:
