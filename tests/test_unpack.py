@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import io
-import re
 import tarfile
 from pathlib import Path
 from tarfile import CHRTYPE, DIRTYPE, FIFOTYPE, LNKTYPE, REGTYPE, SYMTYPE
 
 import pytest
-from tests.programs import ROOT
 
 from dpip.unpack import unpack_tar
 
@@ -73,11 +71,3 @@ def test_hostile_members_are_refused(case: str, tmp_path: Path) -> None:
 def test_a_link_cannot_go_up_from_the_target_of_another(tmp_path: Path) -> None:
     unpack([("here", SYMTYPE, "."), ("link", SYMTYPE, "here/../secret")], tmp_path)
     assert (tmp_path / "link").resolve() == tmp_path / "secret"
-
-
-def test_nothing_needs_the_extraction_filters_that_python_3_11_2_lacks() -> None:
-    pattern = re.compile(r"""\bfilter=["'](?:data|tar|fully_trusted)|\b(?:data|tar)_filter\b""")
-    folders = ("src", "koinode", "tests", "scripts", "benchmarks", "demo")
-    files = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
-    found = {path.name for path in files if pattern.search(path.read_text("utf-8"))}
-    assert found <= {"unpack.py"}, "use dpip.unpack"

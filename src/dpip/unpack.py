@@ -1,6 +1,6 @@
 """Unpack tar files that nobody vouches for.
 
-tarfile's own protection, `filter="data"`, is missing before Python 3.11.4, as in Debian 12, and was
+tarfile's own protection, its filters, is missing before Python 3.11.4, as in Debian 12, and was
 bypassed several times since. So tarfile only reads here, and the order of writing gives the safety:
 
 1. Directories and files are written while no symbolic link exists, so a name without `..` stays

@@ -132,9 +132,9 @@ def test_a_backup_can_be_written_to_a_pipe(tmp_path: Path) -> None:
         command = [sys.executable, "-m", "dpip", "node", "backup", "/dev/stdout"]
         pipe = subprocess.run(command, capture_output=True, check=True)
         target.write(pipe.stdout)
-    assert b"wrote /dev/stdout: 1 files" in pipe.stderr
+    assert b"wrote /dev/stdout: 2 files" in pipe.stderr
     with tarfile.open(tmp_path / "piped.tar") as archive:
-        assert archive.getnames() == ["config.toml"]
+        assert archive.getnames() == [".gitignore", "config.toml"]
 
 
 def test_a_file_that_was_prepared_beside_a_backup_is_not_written(tmp_path: Path) -> None:

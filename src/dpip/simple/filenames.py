@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from packaging.version import Version
 
 _SAFE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._+!-]{0,254}")
-_ALL_SAFE = re.compile(rf"(?:{_SAFE.pattern}\n)*+")
+# `|(?!)` matches nothing. Without it, Python before 3.11.5 misreads possessive groups.
+_ALL_SAFE = re.compile(rf"(?:{_SAFE.pattern}\n|(?!))*+")
 Release = tuple["NormalizedName", "Version"]
 
 

@@ -33,9 +33,10 @@ HASHES = frozenset({"md5", "sha1", "sha224", "sha256", "sha384", "sha512", "blak
 
 _SERIAL = re.compile(r"\s*SERIAL\s+(\d{1,18})\s*")
 _START = re.compile(r"<(?:!--|([A-Za-z][^\s/>]*+))")
-_TAG_TAIL = re.compile(r"""((?:[^=>]++|=\s*+(?:"[^"]*+"|'[^']*+'|(?!["'])))*+)>""")
+# `|(?!)` matches nothing. Without it, Python before 3.11.5 misreads possessive groups.
+_TAG_TAIL = re.compile(r"""((?:[^=>]++|=\s*+(?:"[^"]*+"|'[^']*+'|(?!["']))|(?!))*+)>""")
 _ATTRIBUTE = re.compile(r"""([^\s"'>/=]+)(?:\s*+=\s*+(?:"([^"]*)"|'([^']*)'|([^\s>]+)))?""")
-_LINK_TEXT = re.compile(r"[^<]*+(?:<(?!/?a\b)[^<]*+)*+", re.IGNORECASE)
+_LINK_TEXT = re.compile(r"[^<]*+(?:<(?!/?a\b)[^<]*+|(?!))*+", re.IGNORECASE)
 _MARKUP = re.compile(r"<[^<>]*>")
 _TEXT_ENDS = {
     "": re.compile("-->"),

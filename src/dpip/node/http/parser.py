@@ -32,7 +32,8 @@ _INTERPRETED = frozenset(
 )
 """Headers that the server itself interprets."""
 
-_EMPTY_LINES = re.compile(rb"(?:\r\n)*+")
+# `|(?!)` matches nothing. Without it, Python before 3.11.5 misreads possessive groups.
+_EMPTY_LINES = re.compile(rb"(?:\r\n|(?!))*+")
 _VERSION = re.compile(rb"HTTP/[0-9]\.[0-9]")
 _HOST = re.compile(
     rb"(?:\[([0-9A-Fa-f:.]+)\]|(?:[A-Za-z0-9\-._~!$&'()*+,;=]|%[0-9A-Fa-f]{2})+)(?::[0-9]{0,5})?"
@@ -43,11 +44,12 @@ _LONGEST_SIZE_LINE = 2**12
 _SIZE_LINE = re.compile(
     rb"([0-9A-Fa-f]{1,15})"
     rb"(?:[ \t]*+;[ \t]*+[TOKEN]++"
-    rb"(?:[ \t]*+=[ \t]*+(?:[TOKEN]++|\"(?:[^\"\\\0-\x08\x0a-\x1f\x7f]|\\[\t -~\x80-\xff])*+\"))?+"
-    rb")*+\r\n".replace(b"TOKEN", re.escape(_TOKEN))
+    rb"(?:[ \t]*+=[ \t]*+(?:[TOKEN]++|"
+    rb"\"(?:[^\"\\\0-\x08\x0a-\x1f\x7f]|\\[\t -~\x80-\xff]|(?!))*+\")|(?!))?+"
+    rb"|(?!))*+\r\n".replace(b"TOKEN", re.escape(_TOKEN))
 )
 _SIZE_LINE_BEGINS = re.compile(
-    rb"(?:[0-9A-Fa-f]{1,15}(?:[ \t]*+(?:;[^\0-\x08\x0a-\x1f\x7f]*+)?+)\r?)?"
+    rb"(?:[0-9A-Fa-f]{1,15}(?:[ \t]*+(?:;[^\0-\x08\x0a-\x1f\x7f]*+|(?!))?+)\r?)?"
 )
 
 

@@ -121,7 +121,7 @@ def index_without_node(environ: Mapping[str, str]) -> str:
 def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
     """Return the environment of a project, if it has pip: `.venv`, else the active one."""
     own = folder / ".venv"
-    for found in filter(None, (own if is_ours(own) else None, environ.get("VIRTUAL_ENV"))):
+    for found in filter(None, (str(own) if is_ours(own) else None, environ.get("VIRTUAL_ENV"))):
         python = Path(found, *PYTHON)
         if python.exists() and pip_of(python):
             return Path(found)
