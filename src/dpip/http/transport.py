@@ -177,7 +177,8 @@ class Transport:
                 connection.close()
                 raise
         except (OSError, http.client.HTTPException) as error:
-            raise _unreachable(request.url, error) from None
+            # Python 3.11.2 leaves a refused tunnel open as long as the traceback refers to it.
+            raise _unreachable(request.url, error.with_traceback(None)) from None
 
     def _ask(self, connection: _Connection, request: Request) -> Response:
         parts = urlsplit(request.url)
