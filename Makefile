@@ -102,6 +102,15 @@ soak: $(STAMP)
 	$(BIN)/python -m tests.faults.soak --minutes $(MINUTES) --clients $(CLIENTS) --seed $(SEED) \
 		--json soak.json
 
+# Commands with and without dpip: see docs/development/parity.md.
+.PHONY: test-parity parity
+COUNT ?= 1000
+test-parity: $(STAMP)
+	$(BIN)/python -m tests.parity
+
+parity: $(STAMP)
+	$(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
+
 # Mutated requests, uploads, questions and recipes, for twenty minutes.
 fuzz: $(STAMP)
 	$(BIN)/python -m tests.attacks.fuzz

@@ -1,0 +1,202 @@
+"""The dimensions of a case, which combinations exist, and how they are selected."""
+
+from __future__ import annotations
+
+import itertools
+import random
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+DIMENSIONS = {
+    # `uv` is `uv sync`, `uv-pip` is `uv pip install`. The cheapest tool comes first.
+    "tool": ("uv-pip", "uv", "pip", "old-pip", "pdm", "poetry"),
+    # What the company's index is to the tool, and where the tool is told so.
+    "role": ("default", "extra", "explicit", "find-links"),
+    "where": ("option", "variable", "user-file", "project-file", "requirements"),
+    # `expiring`: an earlier command had another password. `wrong`: the index refuses it.
+    "login": ("none", "url", "netrc", "keyring", "variables", "certificate", "expiring", "wrong"),
+    # HTTPS through the user's proxy, HTTPS without a proxy, HTTP without a proxy.
+    "connection": ("proxy", "direct", "http"),
+    "server": ("imitation", "devpi", "pypiserver", "nginx"),
+    # `gzip` is compressed JSON, `latin-1` is chunked HTML, `own` is what a real server sends.
+    "page": ("html", "json", "gzip", "latin-1", "own"),
+    "hash": ("sha256", "sha512", "md5", "none", "sha1", "sha224", "sha384"),
+    # Whether the index has metadata files (PEP 658).
+    "metadata": ("no", "yes"),
+    # `signed`: a download is redirected to a signed URL on another host.
+    "files": ("same-host", "other-host", "signed"),
+    # The status for names that the index lacks; `slow` is 404, and a page that takes its time.
+    "answer": ("404", "401", "403", "slow"),
+    # All but `cold` run the command twice. In the last two the network is then down;
+    # `offline` also tells dpip so.
+    "state": ("cold", "warm", "outage", "offline"),
+}
+RARE = {("hash", "sha1"), ("hash", "sha224"), ("hash", "sha384")}
+"""Values that only seeded cases have: each would add eight cases to the pairwise selection."""
+
+_PIP = ("option", "variable", "user-file", "requirements")
+_UV = ("option", "variable", "user-file", "project-file")
+_ANY_NAME = ("default", "extra", "find-links")
+PLACES: dict[str, dict[str, tuple[str, ...]]] = {
+    "pip": dict.fromkeys(_ANY_NAME, _PIP),
+    "old-pip": dict.fromkeys(_ANY_NAME, _PIP),
+    "uv-pip": dict.fromkeys(_ANY_NAME, (*_UV, "requirements")),
+    "uv": {**dict.fromkeys(_ANY_NAME, _UV), "explicit": ("project-file",)},
+    "poetry": dict.fromkeys(("default", "extra", "explicit"), ("project-file",)),
+    "pdm": {
+        "default": ("variable", "user-file", "project-file"),
+        "extra": ("user-file", "project-file"),
+        "find-links": ("user-file", "project-file"),
+        "explicit": ("project-file",),
+    },
+}
+"""Where each tool can be told of an index in each role."""
+HASH_OF_SERVER = {"devpi": "sha256", "pypiserver": "md5", "nginx": "none"}
+
+Selection = Mapping[str, tuple[str, ...]]
+"""The values that are wanted, by dimension."""
+
+
+class Case(NamedTuple):
+    """One value of each dimension. A scenario starts from such a case, and has its own steps."""
+
+    tool: str = "pip"
+    role: str = "default"
+    where: str = "option"
+    login: str = "none"
+    connection: str = "proxy"
+    server: str = "imitation"
+    page: str = "html"
+    hash: str = "sha256"
+    metadata: str = "no"
+    files: str = "same-host"
+    answer: str = "404"
+    state: str = "cold"
+    scenario: str = ""
+
+    def __str__(self) -> str:
+        """Return the arguments that select this case alone."""
+        if self.scenario:
+            return f"scenario={self.scenario}"
+        return " ".join(f"{name}={getattr(self, name)}" for name in DIMENSIONS)
+
+    def has(self, **values: str) -> bool:
+        """Return whether each dimension has one of the values, as in `has(tool="pip old-pip")`."""
+        return self.is_in(parse({name: text.split() for name, text in values.items()}))
+
+    def is_in(self, selection: Selection) -> bool:
+        return all(getattr(self, name) in values for name, values in selection.items())
+
+
+def parse(wanted: Mapping[str, list[str]]) -> Selection:
+    """Raises ValueError for an unknown dimension or value: it would match nothing, silently."""
+    for name, values in wanted.items():
+        if name not in DIMENSIONS:
+            raise ValueError(f"no dimension {name!r}; there are {', '.join(DIMENSIONS)}")
+        if not set(values) <= set(DIMENSIONS[name]):
+            raise ValueError(f"{name} is one of {', '.join(DIMENSIONS[name])}")
+    return {name: tuple(values) for name, values in wanted.items()}
+
+
+def is_refused(case: Case) -> bool:
+    """Return whether the plain tool stops, or goes on to another index. So must it with dpip."""
+    # Only in its own files can uv be told to ignore a status.
+    has_no_file = case.tool.startswith("uv") and not case.where.endswith("file")
+    is_stopped = has_no_file and case.role == "extra" and case.answer in {"401", "403"}
+    return is_stopped or case.login == "wrong"
+
+
+def exists(case: Case) -> bool:
+    """Return whether the tool and the server can be set up that way."""
+    if case.where not in PLACES[case.tool].get(case.role, ()):
+        return False
+    if case.server == "imitation":
+        if case.page == "own" or (case.role == "find-links" and case.page in {"json", "gzip"}):
+            return False
+    elif (case.page, case.metadata, case.files, case.hash) != (
+        ("own", "no", "same-host", HASH_OF_SERVER[case.server])
+    ):
+        return False
+    # pdm reaches all hosts as it reaches its default index: here, without the proxy that has them.
+    is_unproxied = (case.tool, case.role) == ("pdm", "default") and case.connection != "proxy"
+    if is_unproxied and case.files != "same-host":
+        return False
+    if is_refused(case) and case.state not in {"cold", "warm"}:
+        return False
+    match case.login:
+        case "variables" if case.tool == "pdm":
+            return case.role == "default"
+        case "variables":
+            is_named = case.role != "find-links" and case.where != "requirements"
+            return is_named and case.tool not in {"pip", "old-pip"}
+        case "certificate":
+            return case.connection != "http"
+        case "expiring":
+            return case.state == "warm"
+        case "keyring":
+            # Old pip looks up the logins of indexes only.
+            return (case.tool, case.role) != ("old-pip", "find-links")
+    return True
+
+
+def _draw(chance: random.Random, choices: Selection) -> Iterator[Case]:
+    """Yield random cases that exist; end when there seem to be none."""
+    misses = 0
+    while misses < 2000:
+        values = {name: chance.choice(choices[name]) for name in DIMENSIONS}
+        if values["server"] != "imitation":
+            values |= {"page": "own", "metadata": "no", "files": "same-host"}
+            values["hash"] = HASH_OF_SERVER[values["server"]]
+        case = Case(**values)
+        if exists(case) and case.is_in(choices):
+            misses = 0
+            yield case
+        else:
+            misses += 1
+
+
+def seeded(count: int, seed: int, selection: Selection) -> list[Case]:
+    """Return `count` different random cases, or fewer if the selection has no more."""
+    # Real servers have few variants: most cases go to the imitation.
+    choices = {**DIMENSIONS, "server": ("imitation",) * 8 + DIMENSIONS["server"], **selection}
+    found: dict[Case, None] = {}
+    for case in itertools.islice(_draw(random.Random(seed), choices), count * 20):
+        found[case] = None
+        if len(found) == count:
+            break
+    return list(found)
+
+
+Pair = tuple[tuple[str, str], tuple[str, str]]
+
+
+def pairs_of(case: Case) -> set[Pair]:
+    return set(itertools.combinations(zip(DIMENSIONS, case, strict=False), 2))
+
+
+def pairwise() -> list[Case]:
+    """Return few cases in which every two values meet that can; always the same ones.
+
+    Greedy: from a random case with a missing pair, change one value at a time for as long as
+    that covers more missing pairs.
+    """
+    common = {
+        name: tuple(value for value in values if (name, value) not in RARE)
+        for name, values in DIMENSIONS.items()
+    }
+    pool = {case: pairs_of(case) for case in seeded(4000, 0, common)}
+    missing = set().union(*pool.values())
+
+    def gain(case: Case) -> tuple[int, int, int]:
+        cheap_tool = -DIMENSIONS["tool"].index(case.tool)
+        return len((pool.get(case) or pairs_of(case)) & missing), case.state == "cold", cheap_tool
+
+    chosen = []
+    while missing:
+        best, before = max(pool, key=gain), None
+        while best != before:
+            near = (best._replace(**{name: each}) for name in common for each in common[name])
+            best, before = max([best, *filter(exists, near)], key=gain), best
+        chosen.append(best)
+        missing -= pairs_of(best)
+    return chosen
