@@ -7,6 +7,7 @@ import collections
 import contextlib
 import os
 import shutil
+import signal
 import sys
 import tempfile
 import textwrap
@@ -123,6 +124,8 @@ def main() -> int:
     if options.list:
         print(*chosen, sep="\n")
         return 0
+    # The cases that have begun still stop their nodes.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     return run(chosen, options)
 
 

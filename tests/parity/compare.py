@@ -84,8 +84,8 @@ def _in_step(expected: Outcome, found: Outcome, before: list[Outcome]) -> Iterat
         paths = {path for path, _ in expected.files.items() ^ found.files.items()}
         yield "result", f"installed files differ: {', '.join(sorted(paths))}"
     elif expected.lock != found.lock:
-        lines = (each.lock.decode().splitlines() for each in (expected, found))
-        changes = [x for x in difflib.unified_diff(*lines, n=0, lineterm="") if x[0] != "@"][2:10]
+        old, new = (each.lock.decode().splitlines() for each in (expected, found))
+        changes = [x for x in difflib.unified_diff(old, new, n=0, lineterm="") if x[0] != "@"][2:10]
         yield "lock", "\n".join(["the lock differs (- plain, + dpip)", *changes])
     if is_same and found.allowed and found.code == 0 and not found.says(found.allowed):
         yield "message", f"{found.allowed}: dpip answered from its cache, and does not say so"

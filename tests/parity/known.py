@@ -136,8 +136,13 @@ KNOWN = [
     Known(
         "dpip does not say that an answer is stale, or that a rule has changed it.",
         _needs_cache,
-        "cooldown-chooses-an-older-release",
+        "cooldown-chooses-an-older-release ordinary-indexes-are-cached",
         kind="message",
+    ),
+    Known(
+        "The catalog has upstream's URL with its password.",
+        scenarios="password-in-setting-of-dpip",
+        kind="secret",
     ),
 ]
 

@@ -216,6 +216,14 @@ def login_that_only_uv_has(side: Side) -> str:
     return LAMP
 
 
+@scenario(where="variable", login="url")
+def password_in_setting_of_dpip(side: Side) -> str:
+    command = side.command()
+    command.variables["DPIP_INDEX_URL"] = command.variables["PIP_INDEX_URL"]
+    side.run(command)
+    return LAMP
+
+
 # Files without a SHA-256.
 
 
@@ -373,7 +381,16 @@ def long_header(side: Side) -> str:
     return LAMP
 
 
-# The user's rules.
+# Outages, and the user's rules.
+
+
+@scenario(role="extra", where="user-file", login="netrc", state="outage")
+def ordinary_indexes_are_cached(side: Side) -> str:
+    """dpip must not keep the law by passing everything through."""
+    expected = combination(side)
+    if side.outcomes[0].says("uncached"):
+        side.differences.append(Difference("traffic", "an index is not cached", 0))
+    return expected
 
 
 def _cooldown(side: Side, requirement: str) -> str:

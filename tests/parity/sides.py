@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from tests import programs
 from tests.parity import tools
 from tests.parity.cases import Case
 from tests.parity.compare import Difference, Outcome
@@ -182,14 +181,14 @@ class Side:
         }
 
     def _execute(self, command: Command, keep_lock: bool) -> Outcome:
-        folder, program = self.folder, programs.require(*tools.PROGRAMS[command.tool])
+        folder, program = self.folder, tools.program_of(command.tool)
         for name in ("user", "site", "venv", "tool-caches", *["project"] * (not keep_lock)):
             shutil.rmtree(folder / name, ignore_errors=True)
         for name, text in command.files.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(text)
             (folder / name).chmod(0o700)
-        words: list[str | Path] = [*([DPIP, "run", "--"] * self.is_dpip), program]
+        words: list[str | Path] = [DPIP, "run", "--", program] if self.is_dpip else [program]
         if command.tool in {"pip", "old-pip"}:
             words = [DPIP] if self.is_dpip else [program, "-m", "pip"]
             active = {"VIRTUAL_ENV": str(program.parent.parent)}

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
+from tests import programs
 from tests.parity.cases import Case
 
 USER = "me"
@@ -13,15 +14,6 @@ PIP_CONF = "user/.config/pip/pip.conf"
 PYPROJECT = "project/pyproject.toml"
 LOCKS = ("report.json", "uv.lock", "poetry.lock", "pdm.lock")
 """pip's report has what a lock has, and costs no second command."""
-PROGRAMS = {
-    "pip": ("pip", "pip/bin/python"),
-    "old-pip": ("old-pip", "old-pip/bin/python"),
-    "uv": ("uv", "uv/bin/uv"),
-    "uv-pip": ("uv", "uv/bin/uv"),
-    "poetry": ("poetry", "poetry/bin/poetry"),
-    "pdm": ("pdm", "pdm/bin/pdm"),
-}
-"""By tool, the name of the peer and its program."""
 _OPTIONS = {"default": "index-url", "extra": "extra-index-url", "find-links": "find-links"}
 _KEYRING = """#!/bin/sh
 case "$*" in *{host}*) ;; *) exit 1;; esac
@@ -58,6 +50,15 @@ class Command:
 
     def append(self, path: str, *lines: str) -> None:
         self.files[path] = self.files.get(path, "") + "".join(f"{line}\n" for line in lines)
+
+
+def program_of(tool: str) -> Path:
+    """Return the locked release of a tool, never one on PATH; for pip, its Python."""
+    peer = "uv" if tool == "uv-pip" else tool
+    path = programs.directory() / peer / "bin" / ("python" if peer.endswith("pip") else peer)
+    if not path.exists():
+        programs.absent(peer, "run .ci/peers/clients and .ci/peers/old-pip")
+    return path
 
 
 def with_login(url: str, password: str | None) -> str:
