@@ -73,8 +73,8 @@ def fresh(release: str, prefill: int = 0) -> Node:
 
 def fill_ours(home: Path, count: int) -> None:
     """Write our cache before the node starts."""
-    from koinode import Bundle, Cache
-    from koinode.rid import RID
+    from koinode import Bundle, Cache  # noqa: PLC0415 (not in every environment)
+    from koinode.rid import RID  # noqa: PLC0415 (not in every environment)
 
     cache = Cache(home / "rid_cache")
     for n in range(count):

@@ -35,6 +35,7 @@ MODULES = (
     "koinode.cache",
     "koinode.journal",
     "koinode.processor.interface",
+    "koinode.knowledge",
     "koinode.processor.knowledge_object",
     "koinode.processor.handler",
     "koinode.processor.kobj_queue",

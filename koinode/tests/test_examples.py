@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import importlib
 import json
 import os
 import socket
@@ -90,8 +91,6 @@ def test_what_cannot_be_is_said_in_a_line(
 def test_the_full_template_behind_fastapi(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(ROOT))
-    import importlib
-
     template = importlib.import_module("examples.full_node_template")
     with served(template.app) as port:
         until(lambda: template.node.cache.exists(template.node.identity.rid))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import tempfile
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -163,9 +165,6 @@ class Crashes(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        import tempfile
-        from pathlib import Path
-
         self._directory = tempfile.TemporaryDirectory()
         self._saved = module.LOADED_AT_ONCE
         module.LOADED_AT_ONCE = 6

@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import json
 import sys
+import urllib.request
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -98,8 +99,6 @@ def test_a_copy_of_a_message_brings_nothing(example: Served) -> None:
 
 
 def test_it_says_who_it_is(example: Served) -> None:
-    import urllib.request
-
     with urllib.request.urlopen(f"{example.url}/node", timeout=10) as answer:
         assert json.loads(answer.read())["manifest"]["rid"] == example.rid
 

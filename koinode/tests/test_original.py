@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import http.client
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from tests.interop.peers import ROOT
 from tests.nodes import partial_node, served, serving, until
 
 from koinode import RID, Bundle, KnowledgeSource
+from koinode.canonical import content_hash
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -151,8 +153,6 @@ def test_the_full_node_with_fastapi(home: Path) -> None:
             "timestamp": "2025-01-01T00:00:00Z",
             "sha256_hash": "0" * 64,
         }
-        from koinode.canonical import content_hash
-
         manifest["sha256_hash"] = content_hash(contents)
         event = {"rid": other, "event_type": "NEW", "manifest": manifest, "contents": contents}
         assert post(port, "/events/broadcast", {"events": [event]}) is None
@@ -162,8 +162,6 @@ def test_the_full_node_with_fastapi(home: Path) -> None:
         assert answer == {"manifests": [manifest], "not_found": ["orn:a.b:c"]}
         answer = post(port, "/bundles/fetch", {"rids": [other]})
         assert answer["bundles"] == [{"manifest": manifest, "contents": contents}]
-        from koinode import RID
-
         node.network.push_event_to(
             names["Event"](RID.from_string("orn:a.b:c"), "FORGET"), RID.from_string(other)
         )
@@ -242,8 +240,6 @@ def test_the_partial_node_runs_until_it_is_interrupted(home: Path) -> None:
 
 
 def _environment() -> dict[str, str]:
-    import os
-
     return {**os.environ, "PYTHONPATH": str(ROOT / "src")}
 
 

@@ -29,6 +29,7 @@ from koinode.processor import ProcessorInterface
 from koinode.processor.default_handlers import default_handlers
 from koinode.protocol.api_models import FetchRids
 from koinode.protocol.node import NodeProfile, NodeType
+from koinode.testing import MemoryCache
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -245,8 +246,6 @@ def test_profiles_can_be_changed_and_dumped_as_those_of_pydantic() -> None:
 
 @pytest.mark.parametrize("own_cache", [False, True])
 def test_a_node_can_be_made_to_survive_power_cuts(home: Path, own_cache: bool) -> None:
-    from koinode.testing import MemoryCache
-
     def made(*, sync: bool, name: str) -> NodeInterface:
         return NodeInterface(
             name,

@@ -16,7 +16,7 @@ from koinode import (
     NodeInterface,
     RIDType,
 )
-from koinode.network.upkeep import LONGEST, RECHECK_PAUSE, SOON
+from koinode.network.upkeep import LONGEST, RECHECK_PAUSE, RETRY_INTERVAL
 from koinode.protocol.edge import EdgeStatus
 from koinode.testing import Ring
 
@@ -182,7 +182,7 @@ def test_a_proposal_that_was_not_answered_is_made_again(tmp_path: Path) -> None:
 def _wait(ring: Ring) -> None:
     """Let the time pass in which a provider is noticed and asked."""
     for _ in range(2):
-        ring.advance(2 * SOON.total_seconds())
+        ring.advance(2 * RETRY_INTERVAL.total_seconds())
         ring.settle()
 
 
@@ -222,6 +222,6 @@ def test_a_note_whose_end_was_heard_first_is_forgotten(tmp_path: Path) -> None:
         )
         relay.processor.flush_kobj_queue()
         relay.network.outbox.drop(late.identity.rid)
-        ring.advance(SOON.total_seconds())
+        ring.advance(RETRY_INTERVAL.total_seconds())
         ring.settle()
         assert held(ring) == [None] * 3

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import base64
 import json
 from typing import Any
 
@@ -134,8 +135,6 @@ def test_any_bytes_are_a_message_or_malformed(body: bytes) -> None:
 
 
 def test_a_mirrored_signature_is_the_same_message_again() -> None:
-    import base64
-
     signature = KEY.sign(b"x")
     raw = base64.b64decode(signature)
     order = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551

@@ -10,9 +10,8 @@ from __future__ import annotations
 from .bundle import Bundle, Manifest
 from .cache import BundleCache, Cache
 from .errors import KoiError
+from .knowledge import STOP_CHAIN, HandlerType, KnowledgeHandler, KnowledgeObject, KnowledgeSource
 from .node import NodeInterface
-from .processor.handler import STOP_CHAIN, HandlerType, KnowledgeHandler
-from .processor.knowledge_object import KnowledgeObject, KnowledgeSource
 from .protocol.event import Event, EventType
 from .rid import HTTP, HTTPS, ORN, RID, KoiNetEdge, KoiNetNode, RIDType
 

@@ -6,6 +6,7 @@ In `Cache`, a listing is an index look-up, a write is atomic, and RIDs may be of
 
 from __future__ import annotations
 
+import logging
 from datetime import datetime
 from pathlib import Path
 from time import time
@@ -15,7 +16,7 @@ import msgspec
 
 from .bundle import Bundle, Manifest
 from .canonical import numberless_form, wire_form
-from .migration import import_cache
+from .migration import CACHE_IMPORTED, bundle_files, is_imported, mark_imported
 from .model import decode
 from .rid import RID
 from .store import Store
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from .rid import KoiNetNode, RIDType
+
+logger = logging.getLogger(__name__)
 
 FILE_NAME = "koi.sqlite3"
 PAGE = 1000
@@ -81,11 +84,30 @@ class Cache:
         self.store = store or Store(self.directory_path / FILE_NAME, sync=sync)
         if store is None:
             try:
-                import_cache(self)
+                self._import_files()
             except BaseException:
                 # An open transaction would lock the database for the next attempt.
                 self.store.abandon()
                 raise
+
+    def _import_files(self) -> None:
+        """Import the bundle files of the original package, once.
+
+        They do not say which node introduced an object; see `migration.claim`.
+        """
+        if is_imported(self.store, CACHE_IMPORTED):
+            return
+        count = 0
+        with self.store.change():
+            for bundle in bundle_files(self.directory_path):
+                held = self.record(bundle.rid)
+                if held is None or held.manifest.timestamp < bundle.manifest.timestamp:
+                    self.put(bundle, source="", verified=bundle.verified)
+                    count += 1
+            if count:
+                mark_imported(self.store, CACHE_IMPORTED)
+        if count:
+            logger.info("imported %d bundles from the files in %s", count, self.directory_path)
 
     def read(self, rid: RID) -> Bundle | None:
         """Return the bundle, or None."""

@@ -8,26 +8,28 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from .cache import BundleCache
-    from .components import Effector, EventQueue, KobjQueue, NetworkResolver
     from .identity import NodeIdentity
     from .network.graph import NetworkGraph
     from .network.request_handler import RequestHandler
-    from .node import NodeInterface
 
 
 class HandlerContext:
-    """The parts of the node that runs the handler, as attributes."""
+    """The parts of the node that runs the handler, as attributes.
 
-    node: NodeInterface
+    `node` is the `NodeInterface`. The classes of `kobj_queue`, `event_queue`, `resolver` and
+    `effector` are in `koinode.components`.
+    """
+
+    node: Any
     config: Any
     identity: NodeIdentity
     cache: BundleCache
     graph: NetworkGraph
-    kobj_queue: KobjQueue
-    event_queue: EventQueue
+    kobj_queue: Any
+    event_queue: Any
     request_handler: RequestHandler
-    resolver: NetworkResolver
-    effector: Effector
+    resolver: Any
+    effector: Any
 
     def __init__(self, **parts: Any) -> None:
         vars(self).update(parts)
@@ -40,7 +42,8 @@ class HandlerContext:
     @property
     def handle(self) -> Callable[..., None]:
         """Queue an object: the same as `kobj_queue.push`."""
-        return self.kobj_queue.push
+        push: Callable[..., None] = self.kobj_queue.push
+        return push
 
 
 __all__ = ["HandlerContext"]

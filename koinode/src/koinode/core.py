@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 def __getattr__(name: str) -> Any:
     """Import the node classes on first use: they need pydantic."""
     if name in {"Coordinator", "FullNode", "KobjQueue", "PartialNode"}:
-        from . import nodes
+        from . import nodes  # noqa: PLC0415 (the extra `config`)
 
         return getattr(nodes, name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -11,13 +11,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from .protocol import wire
-from .protocol.api_models import EventsPayload, PollEvents
+from .protocol.api_models import EventsPayload, PollEvents, ResponseModels
 from .protocol.event import ReceivedEvent
 from .responder import asking, refusal
 
 if TYPE_CHECKING:
     from .node import NodeInterface
-    from .protocol.api_models import ResponseModels
     from .protocol.wire import Opened
     from .rid import KoiNetNode
 
@@ -38,6 +37,10 @@ class Message(Generic[T]):
     sender: KoiNetNode | None
     _node: NodeInterface
     _token: bytes
+
+    def is_answer(self, payload: object) -> bool:
+        """Return whether `answer` accepts a model."""
+        return isinstance(payload, ResponseModels)
 
     def answer(self, payload: ResponseModels | None = None) -> bytes:
         """Return the response body; without a payload (as for a broadcast), it is null.

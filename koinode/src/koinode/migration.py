@@ -25,14 +25,13 @@ from .rid import RID, KoiNetNode
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from .cache import Cache
     from .outbox import Outbox
     from .protocol.node import NodeProfile
     from .store import Store
 
 logger = logging.getLogger(__name__)
 
-CACHE_TAKEN = "taken: cache"
+CACHE_IMPORTED = "taken: cache"
 
 
 class _Queues(msgspec.Struct):
@@ -40,39 +39,21 @@ class _Queues(msgspec.Struct):
     poll: dict[str, list[Event]] = {}
 
 
-def import_cache(cache: Cache) -> int:
-    """Import the bundle files in the cache's directory; return how many.
-
-    The original did not record which node introduced an object, so the source is unknown until
-    `claim`. Files that are not bundles, or whose name does not match their RID, are ignored.
-    """
-    if _taken(cache.store, CACHE_TAKEN):
-        return 0
-    count = 0
-    with cache.store.change():
-        for bundle in _bundles(cache.directory_path):
-            held = cache.record(bundle.rid)
-            if held is None or held.manifest.timestamp < bundle.manifest.timestamp:
-                cache.put(bundle, source="", verified=bundle.verified)
-                count += 1
-        if count:
-            _take(cache.store, CACHE_TAKEN)
-    if count:
-        logger.info("imported %d bundles from the files in %s", count, cache.directory_path)
-    return count
-
-
 def claim(store: Store, profile: NodeProfile) -> None:
     """Mark imported bundles of the types that this node provides as its own."""
     own = {str(kind) for kind in (*profile.provides.event, *profile.provides.state)}
     own -= {"orn:koi-net.node", "orn:koi-net.edge"}
-    if own and _taken(store, CACHE_TAKEN) and not _taken(store, f"{CACHE_TAKEN}, claimed"):
+    if (
+        own
+        and is_imported(store, CACHE_IMPORTED)
+        and not is_imported(store, f"{CACHE_IMPORTED}, claimed")
+    ):
         with store.change() as connection:
             for kind in own:
                 connection.execute(
                     "UPDATE bundle SET source=NULL WHERE source='' AND type=?", (kind,)
                 )
-            _take(store, f"{CACHE_TAKEN}, claimed")
+            mark_imported(store, f"{CACHE_IMPORTED}, claimed")
 
 
 def import_queues(path: Path | str, store: Store, outbox: Outbox) -> int:
@@ -86,7 +67,7 @@ def import_queues(path: Path | str, store: Store, outbox: Outbox) -> int:
     except OSError:
         return 0
     name = f"taken: queues {sha256(text).hexdigest()}"
-    if _taken(store, name):
+    if is_imported(store, name):
         return 0
     try:
         saved = decode(text, _Queues)
@@ -98,7 +79,7 @@ def import_queues(path: Path | str, store: Store, outbox: Outbox) -> int:
         for queues in (saved.webhook, saved.poll):
             for target, events in queues.items():
                 count += _queue(outbox, target, events)
-        _take(store, name)
+        mark_imported(store, name)
     return count
 
 
@@ -114,7 +95,8 @@ def _queue(outbox: Outbox, target: str, events: list[Event]) -> int:
     return len(events)
 
 
-def _bundles(directory: Path) -> Iterator[Bundle]:
+def bundle_files(directory: Path) -> Iterator[Bundle]:
+    """Yield the bundles in a cache directory, except those whose file name is not their RID."""
     for path in sorted(directory.glob("*.json")):
         try:
             rid = RID.from_string(_decoded(path.stem))
@@ -136,10 +118,12 @@ def _decoded(name: str) -> str:
         raise InvalidRid(f"not the name of a bundle's file: {name!r}") from None
 
 
-def _taken(store: Store, name: str) -> bool:
+def is_imported(store: Store, name: str) -> bool:
+    """Return whether the import with this name was done before."""
     return store.row("SELECT 1 FROM meta WHERE key=?", (name,)) is not None
 
 
-def _take(store: Store, name: str) -> None:
+def mark_imported(store: Store, name: str) -> None:
+    """Record that an import is done, so that it is not repeated."""
     with store.change() as connection:
         connection.execute("INSERT OR REPLACE INTO meta VALUES (?, '')", (name,))

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import msgspec
 
+from . import routes
 from .canonical import to_json_value, wire_form
 from .errors import InvalidContents, InvalidRid, MalformedMessage
 from .rid import RID, RIDType
@@ -73,9 +74,7 @@ class WireModel:
     @classmethod
     def __get_pydantic_core_schema__(cls, source: Any, handler: Any) -> Any:
         """Return pydantic's core schema of this model."""
-        from pydantic_core import core_schema
-
-        from . import routes
+        from pydantic_core import core_schema  # noqa: PLC0415 (optional)
 
         def read(value: Any) -> Any:
             signed = routes.read(value, cls) if isinstance(value, dict) else None

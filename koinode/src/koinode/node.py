@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import logging
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from .bundle import utc_now
@@ -23,9 +24,9 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import Self
 
+    from .knowledge import KnowledgeHandler
     from .network.background import Runner
     from .network.transport import Transport
-    from .processor.handler import KnowledgeHandler
     from .processor.policy import Policy
     from .protocol.node import NodeProfile
     from .rid import RIDType
@@ -61,9 +62,8 @@ class NodeInterface:
         """Return the subclass that reads `config`, if it is given as in koi-net 1.0 and 1.1."""
         if config is None or cls is not NodeInterface:
             return super().__new__(cls)
-        from .configured import ConfiguredNode
-
-        return super().__new__(ConfiguredNode)  # type: ignore[return-value]
+        subclass: type[Self] = config.node_class()
+        return super().__new__(subclass)
 
     def __init__(  # noqa: PLR0917 (the original signature)
         self,
@@ -141,7 +141,12 @@ class NodeInterface:
         self.processor.rid_types_of_interest = None if interest is None else list(interest)
         self.network.on_found = self.processor.accept
         self.network.delivery.on_gone = self._forget
-        self.network.upkeep = Upkeep(self)
+        self.network.upkeep = Upkeep(
+            self.network,
+            clock=self.processor.now,
+            wanted_types=partial(types_of_interest, self.processor),
+            subscribe=partial(subscribe, self.processor),
+        )
 
     def start(self) -> None:
         """Resume the work of the last run; without peers, call the first contact."""

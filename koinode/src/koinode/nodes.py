@@ -28,7 +28,6 @@ from .components import (
     NodeServer,
 )
 from .config import CoordinatorConfig
-from .configured import configured
 from .errors import InvalidNode
 from .infra import COMPONENT_TYPE, DEPENDS_ON, CompType
 from .node import NodeInterface
@@ -42,11 +41,11 @@ if TYPE_CHECKING:
     from .cache import BundleCache
     from .config import BaseNodeConfig
     from .identity import NodeIdentity
+    from .knowledge import KnowledgeHandler
     from .network.graph import NetworkGraph
     from .network.interface import NetworkInterface
     from .network.request_handler import RequestHandler
     from .network.response_handler import ResponseHandler
-    from .processor.handler import KnowledgeHandler
     from .processor.interface import ProcessorInterface
 
 T = TypeVar("T")
@@ -110,7 +109,10 @@ class BaseNode:
             "exception_queue": Queue(),
         }
         cache = self._build("cache", factories, ()) if "cache" in factories else None
-        node = configured(config, root, cache=cache, use_kobj_processor_thread=True)
+        node = NodeInterface(
+            **config.node_arguments(root), cache=cache, use_kobj_processor_thread=True
+        )
+        config.adopt(node.identity)
         pipeline = KnowledgePipeline(node)
         provided = {
             "node": node,

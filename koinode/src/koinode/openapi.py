@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import sys
 from typing import Any
 
 import msgspec
@@ -180,7 +182,4 @@ _VALIDATION_ERROR = {
 
 
 if __name__ == "__main__":
-    import json
-    import sys
-
     sys.stdout.write(json.dumps(document(), indent=2) + "\n")

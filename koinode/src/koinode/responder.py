@@ -8,11 +8,13 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from .errors import KoiError, MalformedMessage, QueueFull, Refused
+from .knowledge import received
 from .model import decode
 from .network.caller import RECEIVED_HEADER, SEQUENCE_HEADER
 from .processor.inbox import Numbered
-from .processor.knowledge_object import received
 from .protocol import wire
 from .protocol.api_models import EventsPayload, FetchBundles, FetchManifests, FetchRids, PollEvents
 from .protocol.consts import (
@@ -203,7 +205,5 @@ def _resumed(start: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
 
 def _detail(kind: str, message: str) -> bytes:
     """Return an error body in the format of FastAPI."""
-    import msgspec
-
     detail = [{"type": kind, "loc": ["body"], "msg": message[:500]}]
     return msgspec.json.encode({"detail": detail})

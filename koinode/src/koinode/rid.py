@@ -14,7 +14,9 @@ from __future__ import annotations
 
 import sys
 from functools import lru_cache
+from hashlib import sha256
 from typing import TYPE_CHECKING, Any, ClassVar, cast
+from uuid import uuid4
 
 from .errors import InvalidRid
 
@@ -75,7 +77,7 @@ class RIDType(type):
     @classmethod
     def __get_pydantic_core_schema__(cls, source: Any, handler: Any) -> Any:
         """Return a pydantic schema that accepts RID types as classes or as text."""
-        from pydantic_core import core_schema
+        from pydantic_core import core_schema  # noqa: PLC0415 (optional)
 
         return core_schema.no_info_plain_validator_function(
             cls.of,
@@ -244,7 +246,7 @@ class RID(metaclass=RIDType):
     @classmethod
     def __get_pydantic_core_schema__(cls, source: Any, handler: Any) -> Any:
         """Return a pydantic schema for RIDs; pydantic itself is not a dependency."""
-        from pydantic_core import core_schema
+        from pydantic_core import core_schema  # noqa: PLC0415 (optional)
 
         def read(value: Any) -> Any:
             rid = RID.of(value)
@@ -314,8 +316,6 @@ class KoiNetNode(ORN):
     @classmethod
     def generate(cls, name: str) -> KoiNetNode:
         """Return a new RID as in protocol 1.0, from the name and a random UUID."""
-        from uuid import uuid4
-
         return cls(name, str(uuid4()))
 
 
@@ -332,6 +332,4 @@ class KoiNetEdge(ORN):
     @classmethod
     def generate(cls, source: RID, target: RID) -> KoiNetEdge:
         """Return the RID of the edge between two nodes, as in protocol 1.1 and later."""
-        from hashlib import sha256
-
         return cls(sha256(f"{source}{target}".encode()).hexdigest())

@@ -9,7 +9,7 @@ response to it. Unsigned messages get plain responses.
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -17,48 +17,57 @@ import msgspec
 from .errors import MalformedMessage, Refused
 
 if TYPE_CHECKING:
-    from .messages import Message
-    from .node import NodeInterface
+    from collections.abc import Callable
 
-T = TypeVar("T")
-
-_nodes: WeakValueDictionary[str, NodeInterface] = WeakValueDictionary()
-_question: ContextVar[Message[Any] | None] = ContextVar("koinode question", default=None)
+    from .rid import KoiNetNode
 
 
-def attach(node: NodeInterface) -> None:
-    """Enable the routes of this program to respond to signed messages to a node."""
-    _nodes[str(node.identity.rid)] = node
+class Request(Protocol):
+    """A verified request; `messages.Message` implements this."""
+
+    @property
+    def request(self) -> Any:
+        """The payload."""
+        ...
+
+    def is_answer(self, payload: object) -> bool:
+        """Return whether a model is a response, as opposed to a part of one."""
+        ...
+
+    def answer(self, payload: Any) -> bytes:
+        """Return the body of the response."""
+        ...
 
 
-def read(body: Any, kind: type[T]) -> T | None:
+_receivers: WeakValueDictionary[str, Callable[[bytes, Any], Request]] = WeakValueDictionary()
+_current: ContextVar[Request | None] = ContextVar("koinode request", default=None)
+
+
+def attach(node: KoiNetNode, receive: Callable[[bytes, Any], Request]) -> None:
+    """Verify signed messages to a node with `receive`, for as long as the caller keeps that."""
+    _receivers[str(node)] = receive
+
+
+def read(body: Any, kind: type[Any]) -> Any:
     """Return the request in a signed message to an attached node; None for other bodies.
 
     Raises MalformedMessage if the signature is invalid.
     """
     signed = isinstance(body, dict) and "signature" in body
-    node = _nodes.get(str(body.get("target_node"))) if signed else None
-    if node is None:
+    receive = _receivers.get(str(body.get("target_node"))) if signed else None
+    if receive is None:
         return None
-    from .messages import receive
-
     try:
-        message = receive(node, msgspec.json.encode(body), kind)
+        message = receive(msgspec.json.encode(body), kind)
     except Refused as error:
         raise MalformedMessage(str(error)) from None
-    _question.set(message)
+    _current.set(message)
     return message.request
 
 
 def answer(payload: Any, plain: Any) -> Any:
     """Return the response to the message read by this task: signed if that was, else `plain`."""
-    message = _question.get()
-    if message is None or not _is_answer(payload):
+    message = _current.get()
+    if message is None or not message.is_answer(payload):
         return plain
     return msgspec.json.decode(message.answer(payload))
-
-
-def _is_answer(payload: Any) -> bool:
-    from .protocol.api_models import ResponseModels
-
-    return isinstance(payload, ResponseModels)

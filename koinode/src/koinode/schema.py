@@ -1,4 +1,4 @@
-"""Database schema of a node, and migrations from older versions.
+"""Database schema of a node.
 
 Each change of the cache has an increasing number; `sqlite_sequence` contains the last one of
 `bundle`. A bundle is stored under the number of its last change, so this table is also the
@@ -85,36 +85,6 @@ CREATE TABLE seen (token BLOB PRIMARY KEY, at INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE mark (source TEXT PRIMARY KEY, seq INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 """
-_SET_ASIDE = """
-DROP INDEX bundle_of_type;
-ALTER TABLE bundle RENAME TO former;
-"""
-_TAKEN_OVER = """
-INSERT INTO bundle
-  SELECT kept.seq, former.rid, type, source, verified, manifest, contents, kept.at
-  FROM kept JOIN former ON former.rid=kept.rid WHERE kept.forgotten IS NULL ORDER BY kept.seq;
-INSERT INTO gone SELECT seq, rid, at, forgotten FROM kept WHERE forgotten IS NOT NULL;
-UPDATE sqlite_sequence SET seq=(SELECT ifnull(max(seq), 0) FROM kept) WHERE name='bundle';
-DROP TABLE kept;
-DROP TABLE former;
-"""
-_FROM_3 = "ALTER TABLE lane ADD COLUMN failing INTEGER NOT NULL DEFAULT 0;"
-_FROM_1 = f"""{_FROM_3} {_READERS} {_SET_ASIDE}
-CREATE TABLE kept AS SELECT id AS seq, rid, 0 AS at, NULL AS forgotten FROM former;
-{_BUNDLE} {_NUMBERED} {_TAKEN_OVER}
-"""
-_FROM_2 = f"""{_FROM_3} {_SET_ASIDE}
-DROP TRIGGER bundle_new;
-DROP TRIGGER bundle_changed;
-DROP TRIGGER bundle_gone;
-ALTER TABLE journal RENAME TO kept;
-{_BUNDLE} {_NUMBERED} {_TAKEN_OVER}
-"""
 
-MISSING: Final = {
-    0: f"{_BUNDLE} {_NUMBERED} {_READERS} {_QUEUES}",
-    1: _FROM_1,
-    2: _FROM_2,
-    3: _FROM_3,
-}
-"""The statements that upgrade a database, by its version; 0 is an empty database."""
+TABLES: Final = f"{_BUNDLE} {_NUMBERED} {_READERS} {_QUEUES}"
+"""The statements that set up an empty database."""

@@ -14,6 +14,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .network.caller import NODE_PATH, RECEIVED_HEADER, SEQUENCE_HEADER
+from .pages import page
 from .protocol.consts import BROADCAST_EVENTS_PATH, PREFIX
 from .responder import REQUESTS, Reply, Responder
 
@@ -196,7 +197,7 @@ def server(
     node: NodeInterface, *, host: str = "127.0.0.1", port: int = 8000, **options: Any
 ) -> uvicorn.Server:
     """Return a uvicorn server for a full node, ready to `run`; accepts uvicorn's options."""
-    import uvicorn
+    import uvicorn  # noqa: PLC0415 (slow, and not needed by programs that only mount the app)
 
     given: dict[str, Any] = {"log_level": "warning", "access_log": False, "lifespan": "on"}
     given["timeout_graceful_shutdown"] = STOP_SECONDS
@@ -253,6 +254,4 @@ def _next(pieces: Iterator[bytes]) -> bytes:
 
 
 def _page(path: str) -> Reply:
-    from .pages import page
-
     return page(path) or NOT_FOUND

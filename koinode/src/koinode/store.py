@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from .errors import AlreadyRunning, UnreadableState
-from .schema import MISSING, VERSION
+from .schema import TABLES, VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -103,14 +103,13 @@ class Store:
         execute("PRAGMA cache_size=-16000")
         execute("PRAGMA wal_autocheckpoint=4000")  # in pages; each checkpoint takes a disk flush
         version = execute("PRAGMA user_version").fetchone()[0]
-        if version > VERSION:
-            raise UnreadableState(
-                f"{self.path} was written by a newer version; update, or move the file away"
-            )
-        missing = MISSING.get(version)
-        if missing is not None:
-            made = f"{missing} PRAGMA user_version={VERSION};"
-            self._connection.executescript(f"BEGIN IMMEDIATE; {made} COMMIT;")
+        if version == 0:
+            script = f"BEGIN IMMEDIATE; {TABLES} PRAGMA user_version={VERSION}; COMMIT;"
+            self._connection.executescript(script)
+        elif version != VERSION:
+            self._connection.close()
+            remedy = "a newer version; update, or" if version > VERSION else "an older version;"
+            raise UnreadableState(f"{self.path} was written by {remedy} move the file away")
 
     def change(self, *, later: bool = False) -> Change:
         """Return a context manager that holds the lock and a transaction.

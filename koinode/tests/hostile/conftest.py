@@ -3,6 +3,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from tests import raw
 from tests.interop.child import OURS, Child
 from tests.interop.subjects import Subject
 
@@ -35,6 +36,4 @@ def victim(running: Subject) -> Iterator[Subject]:
 
 
 def _note(rid: str) -> dict[str, object]:
-    from tests import raw
-
     return raw.event("NEW", rid, {"kept": True})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import http.client
 import socket
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
@@ -101,8 +102,6 @@ def test_what_is_not_http_is_not_answered_with_a_stack(victim: Subject) -> None:
 
 @pytest.mark.parametrize("path", [*PATHS, "/", "/openapi.json", "/docs", "/%00", "/../x"])
 def test_no_path_and_no_method_is_a_500(victim: Subject, path: str) -> None:
-    import http.client
-
     parts = urlsplit(victim.url)
     for method in ("GET", "HEAD", "PUT", "DELETE", "OPTIONS", "TRACE", "POST", "BREW"):
         connection = http.client.HTTPConnection(parts.netloc, timeout=10)

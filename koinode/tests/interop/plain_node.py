@@ -66,7 +66,7 @@ def make_node() -> Any:
             use_kobj_processor_thread=True,
             first_contact=ASK["first_contact"],
         )
-    from koi_net.config import KoiNetConfig, NodeConfig, ServerConfig
+    from koi_net.config import KoiNetConfig, NodeConfig, ServerConfig  # noqa: PLC0415 (not in every environment)
 
     koi = KoiNetConfig(
         node_name=ASK["name"],

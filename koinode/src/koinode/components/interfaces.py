@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import threading
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from ..processor.handler import STOP_CHAIN, HandlerType, StopChain
+from ..knowledge import STOP_CHAIN, HandlerType, StopChain
+from .effector import DerefHandler
 
 if TYPE_CHECKING:
     from logging import Logger
     from queue import Queue
 
-    from ..bundle import Bundle
     from ..protocol.event import EventType
     from ..protocol.knowledge_object import KnowledgeObject
     from ..rid import RIDType
-    from . import Effector, KnowledgePipeline
+    from .pipeline import KnowledgePipeline
 
 
 @dataclass
@@ -38,23 +38,6 @@ class KnowledgeHandler:
 
     def handle(self, kobj: KnowledgeObject) -> KnowledgeObject | StopChain | None:
         """Return None (no change), the changed object, or STOP_CHAIN."""
-        raise NotImplementedError
-
-
-@dataclass
-class DerefHandler:
-    """Obtains objects of `rid_types` from an external source, for `effector.deref`."""
-
-    log: Logger
-    effector: Effector
-
-    rid_types: tuple[RIDType, ...] = field(init=False, default=())
-
-    def __post_init__(self) -> None:
-        self.effector.register_handler(self)
-
-    def handle(self, rid: Any) -> Bundle | None:
-        """Return the bundle, or None if there is no such object."""
         raise NotImplementedError
 
 

@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from ..errors import InvalidConfig
-from ..processor.knowledge_object import KnowledgeSource
+from ..knowledge import KnowledgeSource
 from ..protocol.consts import PREFIX
 from ..server import STOP_SECONDS
 from ..server import app as protocol_app
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     import uvicorn
     from fastapi import APIRouter, FastAPI
 
-    from ..config import FullNodeConfig, PartialNodeConfig
     from ..node import NodeInterface
 
 START_SECONDS = 10.0
@@ -31,11 +30,11 @@ class NodeServer(ThreadedComponent):
     """The web server. Subclass it and add routes to `app` in `__post_init__`.
 
     `app` is a FastAPI application, created on first use. Requests that match none of its routes
-    go to the protocol's endpoints.
+    go to the protocol's endpoints. `config` is a `FullNodeConfig`.
     """
 
     node: NodeInterface
-    config: FullNodeConfig
+    config: Any
 
     server: uvicorn.Server | None = field(init=False, default=None)
 
@@ -45,14 +44,14 @@ class NodeServer(ThreadedComponent):
     @cached_property
     def app(self) -> FastAPI:
         """The FastAPI application, for additional routes."""
-        from fastapi import FastAPI
+        from fastapi import FastAPI  # noqa: PLC0415 (optional)
 
         return FastAPI(title=self.config.koi_net.node_name)
 
     @cached_property
     def router(self) -> APIRouter:
         """Routes below `/koi-net`."""
-        from fastapi import APIRouter
+        from fastapi import APIRouter  # noqa: PLC0415 (optional)
 
         return APIRouter(prefix=PREFIX)
 
@@ -69,7 +68,7 @@ class NodeServer(ThreadedComponent):
 
     def start(self) -> None:
         """Start listening; if the configured port is taken, use the next free one."""
-        import uvicorn
+        import uvicorn  # noqa: PLC0415 (slow, and not needed by partial nodes)
 
         listener = self._listen()
         options: dict[str, Any] = {"lifespan": "off", "log_config": None, "access_log": False}
@@ -131,7 +130,7 @@ class NodePoller(ThreadedComponent):
     """Polls the peers of a partial node every `poller.polling_interval` seconds."""
 
     node: NodeInterface
-    config: PartialNodeConfig
+    config: Any
 
     def run(self) -> None:
         """Poll until the node stops."""

@@ -7,12 +7,15 @@ the extra: `pip install './koinode[config]'`.
 
 from __future__ import annotations
 
+import logging
 import os
 from contextlib import contextmanager
 from dataclasses import dataclass
 from io import StringIO
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 try:
     from dotenv import load_dotenv
@@ -30,14 +33,20 @@ try:
 except ImportError as error:  # pragma: no cover (only without the extra)
     raise ImportError(f"{error}; run: pip install './koinode[config]'") from error
 
+from ..configured import ConfiguredNode
 from ..errors import InvalidConfig
 from ..files import write_atomically
+from ..model import to_plain
 from ..protocol.node import NodeProfile, NodeProvides, NodeType
 from ..rid import KoiNetEdge, KoiNetNode, RIDType
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import Self
+
+    from ..identity import NodeIdentity
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -212,6 +221,36 @@ class BaseNodeConfig(BaseModel):
         yield self
         self.save_to_yaml()
 
+    @staticmethod
+    def node_class() -> type[ConfiguredNode]:
+        """Return the class that `NodeInterface(config=…)` creates."""
+        return ConfiguredNode
+
+    def node_arguments(self, root: Path) -> dict[str, Any]:
+        """Return the arguments of `NodeInterface` for a node with its files below `root`."""
+        koi_net = self.koi_net
+        directory = root / koi_net.cache_directory_path
+        key = root / koi_net.private_key_pem_path
+        identity = directory / "identity"
+        _write_identity(koi_net, identity, key)
+        return {
+            "name": koi_net.node_name,
+            "profile": koi_net.node_profile,
+            "identity_file_path": identity,
+            "event_queues_file_path": root / koi_net.event_queues_path,
+            "cache_directory_path": directory,
+            "first_contact": koi_net.contact,
+            "allow_unsigned": bool(koi_net.allow_unsigned),
+            "rid_types_of_interest": koi_net.rid_types_of_interest,
+            "key_path": key,
+            "key_password": getattr(self.env, "priv_key_password", None),
+        }
+
+    def adopt(self, identity: NodeIdentity) -> None:
+        """Copy a node's RID and public key into the configuration; both share one profile."""
+        self.koi_net.node_rid = identity.rid
+        self.koi_net.node_profile = identity.profile
+
 
 class FullNodeConfig(BaseNodeConfig):
     """The configuration of a node with a web server."""
@@ -261,6 +300,20 @@ class NodeConfig(FullNodeConfig):
         if generate_missing:
             config.save_to_yaml()
         return config
+
+
+def _write_identity(koi_net: KoiNetConfig, path: Path, key: Path) -> None:
+    """Write the identity file with the configured RID, if its private key still exists."""
+    rid = koi_net.node_rid
+    path.parent.mkdir(parents=True, exist_ok=True)
+    if rid is None:
+        return
+    if rid.names_key and not key.exists():
+        logger.warning("%s is missing: %s gets a new key, and a new RID", key, koi_net.node_name)
+        path.unlink(missing_ok=True)
+        return
+    found = {"rid": str(rid), "profile": to_plain(koi_net.node_profile)}
+    path.write_bytes(msgspec.json.encode(found))
 
 
 def _update(held: dict[str, Any], data: dict[str, Any], section: object) -> None:

@@ -15,7 +15,7 @@ from ..bundle import Manifest
 from ..cache import Cache, Tombstones
 from ..errors import KoiError, UnusableAnswer
 from ..journal import NO_CURSOR, JournalRid, Page
-from ..processor.knowledge_object import KnowledgeObject, KnowledgeSource
+from ..knowledge import KnowledgeObject, KnowledgeSource
 from ..protocol.api_models import BundlesPayload, FetchBundles, FetchManifests, ManifestsPayload
 from ..protocol.consts import FETCH_BUNDLES_PATH, FETCH_MANIFESTS_PATH
 from ..protocol.errors import ErrorType

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ..errors import InvalidRid, KoiError
-from ..processor.knowledge_object import KnowledgeObject, KnowledgeSource
+from ..knowledge import KnowledgeObject, KnowledgeSource
 from ..protocol.api_models import BundlesPayload, FetchBundles
 from ..protocol.consts import FETCH_BUNDLES_PATH
 from ..protocol.event import EventType

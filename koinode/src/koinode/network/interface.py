@@ -13,7 +13,6 @@ from ..journal import Cursors, Journal
 from ..migration import claim, import_queues
 from ..model import decode
 from ..outbox import Outbox
-from ..processor.old_spool import import_spool
 from ..protocol.api_models import (
     BundlesPayload,
     EventsPayload,
@@ -29,6 +28,7 @@ from ..protocol.node import NodeType
 from ..protocol.wire import Envelopes
 from ..rid import RID, KoiNetNode, RIDType
 from .address import AddressPolicy
+from .background import Background
 from .caller import RECEIVED_HEADER, SEQUENCE_HEADER, Caller, Endpoint
 from .catch_up import CatchUp
 from .contact import Contact, contact_successor, introduce
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from ..bundle import Bundle, Manifest
     from ..cache import BundleCache
     from ..identity import NodeIdentity
-    from ..processor.knowledge_object import KnowledgeObject
+    from ..knowledge import KnowledgeObject
     from .background import Runner
     from .transport import Transport
     from .upkeep import Upkeep
@@ -56,12 +56,6 @@ LONGEST_SPAN = 200
 START_PAUSE = 0.3
 
 logger = logging.getLogger(__name__)
-
-
-def _background() -> Runner:
-    from .background import Background  # imports asyncio, which takes a fifth of the import time
-
-    return Background()
 
 
 class NetworkInterface:
@@ -102,8 +96,7 @@ class NetworkInterface:
         self.outbox = Outbox(self.store)
         claim(self.store, identity.profile)
         import_queues(file_path, self.store, self.outbox)
-        import_spool(self.store)
-        self.runner = runner or _background()
+        self.runner = runner or Background()
         self.transport = transport or HttpTransport(
             AddressPolicy.for_node(identity.profile.base_url, allowed=tuple(allowed_networks))
         )
@@ -292,7 +285,7 @@ class NetworkInterface:
             )
             self.runner.spawn(self._catch_up(work, node, rid_types, after=after))
         if self.upkeep is not None:
-            self.upkeep.begin()
+            self.upkeep.start()
 
     async def _catch_up(
         self, work: CatchUp, node: KoiNetNode, rid_types: Sequence[RIDType], *, after: float

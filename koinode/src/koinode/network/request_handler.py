@@ -26,13 +26,14 @@ from ..protocol.consts import (
 )
 from ..protocol.wire import Envelopes
 from .address import AddressPolicy
+from .background import Background
 from .caller import Caller
 from .transport import HttpTransport
 
 if TYPE_CHECKING:
     from ..cache import BundleCache
     from ..rid import RID, KoiNetNode
-    from .background import Background, Runner
+    from .background import Runner
     from .graph import NetworkGraph
 
 T = TypeVar("T")
@@ -59,8 +60,6 @@ class RequestHandler:
         self.cache = cache
         self.graph = graph
         if caller is None or runner is None:
-            from .background import Background
-
             own = Background()
             caller, runner = standalone(graph, own), own
             finalize(self, _end, own, caller)

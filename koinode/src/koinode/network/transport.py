@@ -1,7 +1,12 @@
-"""Transport interface for requests to other nodes, and its implementation with HTTP."""
+"""Transport interface for requests to other nodes, and its implementation with HTTP.
+
+aiohttp is imported on first use: it takes longer to import than the rest of this library, and a
+fifth of an idle node's memory.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import importlib
 import socket
 from collections.abc import Awaitable, Callable, Mapping
@@ -64,7 +69,7 @@ class HttpTransport:
         self, url: str, body: bytes | None, headers: Mapping[str, str], seconds: float
     ) -> Answer:
         """POST the body, or GET if it is None."""
-        import aiohttp
+        import aiohttp  # noqa: PLC0415 (see the top of this module)
 
         self.policy.check_url(url)
         session = self._opened()
@@ -106,7 +111,7 @@ class HttpTransport:
 
     def _opened(self) -> Any:
         if self._session is None:
-            import aiohttp
+            import aiohttp  # noqa: PLC0415 (see the top of this module)
 
             resolver: Any = CheckedResolver(self.policy, self._look_up)
             connector = aiohttp.TCPConnector(
@@ -169,8 +174,6 @@ class CheckedResolver:
 
 async def system_look_up(host: str, port: int) -> list[str]:
     """Return the addresses of a name from the system's resolver; raises OSError."""
-    import asyncio
-
     loop = asyncio.get_running_loop()
     infos = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, family=socket.AF_UNSPEC)
     return [str(address[0]) for *_, address in infos]

@@ -18,28 +18,30 @@ import logging
 import random
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from ..bundle import Bundle
 from ..journal import NO_CURSOR
-from ..processor.default_handlers import subscribe, types_of_interest
 from ..protocol.edge import EdgeStatus
 from ..protocol.event import Event, EventType
 from ..protocol.node import NodeType
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
-    from ..node import NodeInterface
+    from ..journal import Cursors
+    from ..protocol.node import NodeProfile
     from ..rid import KoiNetNode, RIDType
+    from .background import Runner
+    from .graph import NetworkGraph
 
 logger = logging.getLogger(__name__)
 
-BEAT = 5.0
+CHECK_INTERVAL = 5.0
 """The average number of seconds between two checks for due providers."""
-SOON = timedelta(seconds=5)
+RETRY_INTERVAL = timedelta(seconds=5)
 """How long a provider may be without a subscription of this node before one is proposed again."""
-FIRST_READING = timedelta(seconds=20)
+FIRST_READ_INTERVAL = timedelta(seconds=20)
 """When the journal of a new provider is read for the second time."""
 LONGEST = timedelta(minutes=5)
 """The longest interval between two reads of the same journal."""
@@ -49,131 +51,148 @@ RECHECK_PAUSE = 1.0
 """Seconds before a provider is asked about a change that another node reported."""
 
 
+class _Network(Protocol):
+    graph: NetworkGraph
+    cursors: Cursors
+    runner: Runner
+
+    def push_event_to(self, event: Event, node: KoiNetNode) -> None: ...
+
+    def catch_up(self, node: KoiNetNode, rid_types: Sequence[RIDType]) -> None: ...
+
+
 @dataclass(slots=True)
-class Turn:
-    """The schedule of one provider; `is_subscribed`: it has approved this node's subscription."""
+class Schedule:
+    """When to check one provider; `is_subscribed`: it has approved this node's subscription."""
 
     is_subscribed: bool
     at: datetime
-    pause: timedelta
+    interval: timedelta
 
     def is_due(self, now: datetime) -> bool:
         """Return True if the provider is due, also after the clock was set back."""
-        return self.at <= now or self.at > now + self.pause
+        return self.at <= now or self.at > now + self.interval
 
-    def passed(self, now: datetime) -> None:
+    def postpone(self, now: datetime) -> None:
         """Schedule the next check. Without a subscription, the interval has no upper limit."""
-        self.pause = min(self.pause * 2, LONGEST) if self.is_subscribed else self.pause * 2
-        self.at = now + self.pause
+        self.interval = min(self.interval * 2, LONGEST) if self.is_subscribed else self.interval * 2
+        self.at = now + self.interval
 
 
 class Upkeep:
-    """Reads the journals of a node's providers, and renews subscriptions. One for each node."""
+    """Reads the journals of a node's providers, and renews subscriptions. One for each node.
 
-    def __init__(self, node: NodeInterface) -> None:
-        self._node = node
-        self._turns: dict[KoiNetNode, Turn] = {}
-        self._doubted: set[KoiNetNode] = set()
-        self._begun = False
+    `wanted_types` returns the types of a provider that are of interest; `subscribe` proposes a
+    subscription to them.
+    """
+
+    def __init__(
+        self,
+        network: _Network,
+        *,
+        clock: Callable[[], datetime],
+        wanted_types: Callable[[NodeProfile], Sequence[RIDType]],
+        subscribe: Callable[[KoiNetNode, NodeProfile], None],
+    ) -> None:
+        self._network = network
+        self._graph = network.graph
+        self._me = network.graph.identity.rid
+        self._clock = clock
+        self._wanted_types = wanted_types
+        self._subscribe = subscribe
+        self._schedules: dict[KoiNetNode, Schedule] = {}
+        self._rechecking: set[KoiNetNode] = set()
+        self._running = False
         self.problem = ""
         """The error of the last check; empty if there was none."""
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start, unless it is running. A node without providers does not need this."""
-        if not self._begun:
-            self._begun = True
-            self._node.network.runner.spawn(self._run())
+        if not self._running:
+            self._running = True
+            self._network.runner.spawn(self._run())
 
     async def _run(self) -> None:
-        order = random.Random()  # prevents nodes from sending requests in step
+        jitter = random.Random(str(self._me))  # prevents nodes from sending requests in step
         try:
             while True:
-                await self._node.network.runner.sleep(order.uniform(0.5, 1.5) * BEAT)
+                await self._network.runner.sleep(jitter.uniform(0.5, 1.5) * CHECK_INTERVAL)
                 try:
-                    self.look()
+                    self.check()
                     self.problem = ""
                 except Exception as error:  # a later check may succeed
                     logger.exception("cannot synchronize with providers")
                     self.problem = str(error) or type(error).__name__
         finally:
-            self._begun = False
+            self._running = False
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Handle the providers that are due."""
-        node, now = self._node, self._node.processor.now()
-        subscribed = set(node.graph.get_neighbors("in", EdgeStatus.APPROVED))
-        turns = {}
-        for provider in providers(node):
-            turn = self._turns.get(provider)
-            if turn is None or turn.is_subscribed != (provider in subscribed):
-                is_lost = turn is not None and turn.is_subscribed
-                pause = FIRST_READING if provider in subscribed else SOON
-                turn = Turn(provider in subscribed, now if is_lost else now + pause, pause)
-            turns[provider] = turn
-        self._turns = turns
-        due = [one for one, turn in turns.items() if turn.is_due(now)]
-        for provider in sorted(due, key=lambda one: turns[one].at)[:MAX_CONCURRENT]:
-            turns[provider].passed(now)
-            if turns[provider].is_subscribed:
-                read_journal(node, provider)
+        now = self._clock()
+        subscribed = set(self._graph.get_neighbors("in", EdgeStatus.APPROVED))
+        schedules = {}
+        for provider in self._providers():
+            schedule = self._schedules.get(provider)
+            is_subscribed = provider in subscribed
+            if schedule is None or schedule.is_subscribed != is_subscribed:
+                is_lost = schedule is not None and schedule.is_subscribed
+                interval = FIRST_READ_INTERVAL if is_subscribed else RETRY_INTERVAL
+                schedule = Schedule(is_subscribed, now if is_lost else now + interval, interval)
+            schedules[provider] = schedule
+        self._schedules = schedules
+        due = [provider for provider, schedule in schedules.items() if schedule.is_due(now)]
+        for provider in sorted(due, key=lambda one: schedules[one].at)[:MAX_CONCURRENT]:
+            schedules[provider].postpone(now)
+            if schedules[provider].is_subscribed:
+                self._read_journal(provider)
             else:
-                resubscribe(node, provider)
+                self._resubscribe(provider)
 
     def recheck(self, provider: KoiNetNode) -> None:
         """Read a provider's journal soon, because another node reported a change of its objects.
 
         May be called from any thread. Several reports within `RECHECK_PAUSE` cause one read.
         """
-        if provider not in self._doubted:
-            self._doubted.add(provider)
-            self._node.network.runner.spawn(self._recheck_later(provider))
+        if provider not in self._rechecking:
+            self._rechecking.add(provider)
+            self._network.runner.spawn(self._recheck_later(provider))
 
     async def _recheck_later(self, provider: KoiNetNode) -> None:
-        await self._node.network.runner.sleep(RECHECK_PAUSE)
-        self._doubted.discard(provider)
-        read_journal(self._node, provider)
-        turn = self._turns.get(provider)
-        if turn is None or turn.is_subscribed:  # the provider may not have received the change yet
-            self._turns[provider] = Turn(True, self._node.processor.now() + SOON, SOON)
+        await self._network.runner.sleep(RECHECK_PAUSE)
+        self._rechecking.discard(provider)
+        self._read_journal(provider)
+        schedule = self._schedules.get(provider)
+        if schedule is None or schedule.is_subscribed:  # it may not have received the change yet
+            at = self._clock() + RETRY_INTERVAL
+            self._schedules[provider] = Schedule(True, at, RETRY_INTERVAL)
 
+    def _providers(self) -> list[KoiNetNode]:
+        """Return the nodes that provide events of interest to this node."""
+        return [
+            rid
+            for rid, profile in self._graph.profiles()
+            if rid != self._me
+            and profile.node_type == NodeType.FULL
+            and self._wanted_types(profile)
+        ]
 
-def providers(node: NodeInterface) -> list[KoiNetNode]:
-    """Return the nodes that provide events of interest to this node."""
-    return [
-        rid
-        for rid, profile in node.graph.profiles()
-        if rid != node.identity.rid
-        and profile.node_type == NodeType.FULL
-        and types_of_interest(node.processor, profile)
-    ]
+    def _read_journal(self, provider: KoiNetNode) -> None:
+        """Fetch the changes at a provider since its journal was last read.
 
+        Providers without a journal are left out, because listing all their objects is expensive;
+        nodes of other libraries send every event to all subscribers.
+        """
+        edge = self._graph.get_edge_profile(source=provider, target=self._me)
+        if edge is not None and self._network.cursors.get(provider, edge.rid_types) != NO_CURSOR:
+            self._network.catch_up(provider, edge.rid_types)
 
-def types_to_read(node: NodeInterface, provider: KoiNetNode) -> Sequence[RIDType]:
-    """Return the types for which to read a provider's journal: those that a cursor covers.
-
-    Providers without a journal are left out, because listing all their objects is expensive;
-    nodes of other libraries send every event to all subscribers.
-    """
-    edge = node.graph.get_edge_profile(source=provider, target=node.identity.rid)
-    if edge is None or node.network.cursors.get(provider, edge.rid_types) == NO_CURSOR:
-        return ()
-    return edge.rid_types
-
-
-def read_journal(node: NodeInterface, provider: KoiNetNode) -> None:
-    """Fetch the changes at a provider since its journal was last read."""
-    node.network.catch_up(provider, types_to_read(node, provider))
-
-
-def resubscribe(node: NodeInterface, provider: KoiNetNode) -> None:
-    """Propose this node's subscription to a provider again."""
-    edge = node.graph.edge_between(provider, node.identity.rid)
-    held = None if edge is None else node.cache.read(edge)
-    if held is not None:
-        # With a new time, because the provider may have forgotten the old proposal.
-        bundle = Bundle.generate(held.rid, held.contents, now=node.processor.now())
-        node.network.push_event_to(Event.from_bundle(EventType.NEW, bundle), provider)
-        return
-    profile = node.graph.get_node_profile(provider)
-    if profile is not None:
-        subscribe(node.processor, provider, profile)
+    def _resubscribe(self, provider: KoiNetNode) -> None:
+        """Propose this node's subscription to a provider again."""
+        edge = self._graph.edge_between(provider, self._me)
+        proposal = None if edge is None else self._graph.cache.read(edge)
+        if proposal is not None:
+            # With a new time, because the provider may have forgotten the old proposal.
+            bundle = Bundle.generate(proposal.rid, proposal.contents, now=self._clock())
+            self._network.push_event_to(Event.from_bundle(EventType.NEW, bundle), provider)
+        elif (profile := self._graph.get_node_profile(provider)) is not None:
+            self._subscribe(provider, profile)

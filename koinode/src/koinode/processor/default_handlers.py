@@ -13,14 +13,20 @@ from typing import TYPE_CHECKING, Final
 
 from ..bundle import Bundle
 from ..errors import InvalidContents
+from ..knowledge import (
+    STOP_CHAIN,
+    HandlerType,
+    KnowledgeHandler,
+    KnowledgeObject,
+    KnowledgeSource,
+    StopChain,
+)
 from ..model import to_plain
 from ..protocol.edge import EdgeProfile, EdgeStatus, EdgeType, generate_edge_bundle
 from ..protocol.event import Event, EventType
 from ..protocol.node import NodeProfile, NodeType
 from ..rid import KoiNetEdge, KoiNetNode, RIDType
 from ..signing import key_id
-from .handler import STOP_CHAIN, HandlerType, KnowledgeHandler, StopChain
-from .knowledge_object import KnowledgeObject, KnowledgeSource
 
 if TYPE_CHECKING:
     from .view import Processor

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from ..context import HandlerContext
-from ..protocol.event import EventType
-from .knowledge_object import (
+from ..knowledge import (
     STOP_CHAIN,
     HandlerFunction,
     HandlerType,
@@ -12,6 +11,7 @@ from .knowledge_object import (
     KnowledgeObject,
     StopChain,
 )
+from ..protocol.event import EventType
 
 __all__ = [
     "STOP_CHAIN",

@@ -17,10 +17,10 @@ import msgspec
 from ..bundle import Manifest
 from ..canonical import to_json_value
 from ..errors import QueueFull
+from ..knowledge import KnowledgeObject, KnowledgeSource
 from ..model import decode
 from ..protocol.event import EventType
 from ..rid import RID, KoiNetNode
-from .knowledge_object import KnowledgeObject, KnowledgeSource
 
 if TYPE_CHECKING:
     import sqlite3

@@ -18,12 +18,18 @@ from typing import TYPE_CHECKING, Any
 from ..bundle import utc_now
 from ..cache import Cache, Record, Tombstones
 from ..errors import InvalidContents
+from ..knowledge import (
+    HandlerType,
+    KnowledgeEventType,
+    KnowledgeHandler,
+    KnowledgeObject,
+    KnowledgeSource,
+    StopChain,
+)
 from ..protocol.event import EventType, ReceivedEvent
 from ..rid import RID, KoiNetEdge, KoiNetNode, RIDType
 from .default_handlers import STANDARD_HANDLERS
-from .handler import HandlerType, KnowledgeHandler, StopChain
 from .inbox import Inbox, Item, Numbered
-from .knowledge_object import KnowledgeEventType, KnowledgeObject, KnowledgeSource
 from .kobj_queue import KnowledgeQueue
 from .pipeline import Broadcast, Effect, Fetch, UpdateCache, run
 from .policy import ANONYMOUS, Facts, SourcePolicy
@@ -35,9 +41,9 @@ if TYPE_CHECKING:
     from ..bundle import Bundle, Manifest
     from ..cache import BundleCache
     from ..identity import NodeIdentity
+    from ..knowledge import HandlerFunction
     from ..network.interface import NetworkInterface
     from ..protocol.event import Event
-    from .handler import HandlerFunction
     from .pipeline import Run
     from .policy import Policy
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from .knowledge_object import KnowledgeObject
+    from ..knowledge import KnowledgeObject
 
 
 class _Owner(Protocol):

@@ -19,10 +19,9 @@ from typing import Any, Literal
 import msgspec
 
 from ..canonical import matches
+from ..knowledge import HandlerType, KnowledgeObject, KnowledgeSource, StopChain
 from ..protocol.event import Event, EventType
 from ..rid import RID, KoiNetNode
-from .handler import HandlerType, StopChain
-from .knowledge_object import KnowledgeObject, KnowledgeSource
 
 Chain = Callable[[HandlerType, KnowledgeObject], "KnowledgeObject | StopChain"]
 Gate = Callable[[KnowledgeObject], bool]

@@ -24,10 +24,10 @@ from typing import Protocol
 import msgspec
 
 from ..cache import Record
+from ..knowledge import KnowledgeObject, KnowledgeSource
 from ..protocol.edge import EdgeProfile
 from ..protocol.event import EventType
 from ..rid import RID, KoiNetEdge, KoiNetNode
-from .knowledge_object import KnowledgeObject, KnowledgeSource
 
 ANONYMOUS = ""
 """The recorded source of unsigned objects."""

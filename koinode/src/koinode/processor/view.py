@@ -9,11 +9,11 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from ..bundle import Bundle, Manifest
+    from ..knowledge import KnowledgeEventType
     from ..network.graph import NetworkGraph
     from ..protocol.event import Event
     from ..protocol.node import NodeProfile
     from ..rid import RID, KoiNetNode, RIDType
-    from .knowledge_object import KnowledgeEventType
 
 
 class Identity(Protocol):

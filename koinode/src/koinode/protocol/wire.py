@@ -18,7 +18,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 import msgspec
 
@@ -44,8 +44,7 @@ from .node import NodeProfile
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from ..identity import NodeIdentity
-    from ..network.graph import NetworkGraph
+    from ..signing import PrivateKey
     from .event import Event
 
 T = TypeVar("T")
@@ -211,12 +210,19 @@ class Opened(Generic[T]):
     token: bytes = b""
 
 
+class _Identity(Protocol):
+    rid: KoiNetNode
+    key: PrivateKey
+
+
+class _Profiles(Protocol):
+    def get_node_profile(self, rid: KoiNetNode) -> NodeProfile | None: ...
+
+
 class Envelopes:
     """Signs messages to other nodes, and verifies messages from them."""
 
-    def __init__(
-        self, identity: NodeIdentity, graph: NetworkGraph, *, allow_unsigned: bool
-    ) -> None:
+    def __init__(self, identity: _Identity, graph: _Profiles, *, allow_unsigned: bool) -> None:
         self._identity = identity
         self._graph = graph
         self.allow_unsigned = allow_unsigned
