@@ -5,11 +5,21 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.sensors import COORDINATOR, NOTE_1, PROCESSOR, SENSOR, Sensors
 
-from koinode import RID, Bundle, HandlerType, KnowledgeHandler, KnowledgeSource, RIDType
+from koinode import (
+    RID,
+    Bundle,
+    Event,
+    EventType,
+    HandlerType,
+    KnowledgeHandler,
+    KnowledgeSource,
+    RIDType,
+)
 from koinode.processor.default_handlers import coordinator_handlers
 from koinode.rid import KoiNetEdge
-from koinode.testing import Ring
+from koinode.testing import MemoryCache, Ring
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -41,3 +51,47 @@ def test_what_a_provider_learned_before_it_approved_is_learned_too(
             ring.settle()
         assert ring[0].cache.exists(LATE.rid)
         assert ring[1].cache.exists(LATE.rid)
+
+
+@pytest.mark.parametrize("cache", [None, MemoryCache()], ids=["with a journal", "without one"])
+def test_introduction_during_the_approval_loses_no_object(
+    tmp_path: Path, cache: MemoryCache | None
+) -> None:
+    with Sensors(tmp_path, sensor_cache=cache, connect=False) as network:
+        sensor, processor = network[SENSOR], network[PROCESSOR]
+        for _ in range(5):
+            for number in (SENSOR, COORDINATOR):
+                network.work(number)
+        sensor.processor.handle(  # as if the coordinator had told the sensor already
+            bundle=processor.identity.bundle,
+            source=KnowledgeSource.External,
+            sender=processor.identity.rid,
+        )
+        sensor.processor.flush_kobj_queue()
+        for _ in range(10):  # the processor proposes and catches up; the sensor only queues
+            for number in (PROCESSOR, COORDINATOR):
+                network.work(number)
+        assert sensor.processor.queue_size
+        me = sensor.identity
+        events = [
+            Event.from_rid(EventType.FORGET, me.rid),
+            Event.from_bundle(EventType.NEW, me.bundle),
+        ]
+        sensor.network.request_handler.broadcast_events(url="http://node2/koi-net", events=events)
+        network.work(PROCESSOR)
+        assert processor.graph.edge_between(me.rid, processor.identity.rid) is None
+        sensor.cache.write(Bundle.generate(NOTE_1, {"version": 1}, now=network.clock()))
+        network.run(4)
+        assert network.received() == {"version": 1}
+
+
+def test_subscription_that_only_the_provider_lost_is_renewed(tmp_path: Path) -> None:
+    with Sensors(tmp_path, sensor_cache=MemoryCache()) as network:
+        sensor = network[SENSOR]
+        edge = sensor.graph.edge_between(sensor.identity.rid, network[PROCESSOR].identity.rid)
+        assert edge is not None
+        sensor.cache.delete(edge)
+        sensor.graph.generate()
+        network.publish(SENSOR, NOTE_1, {"version": 1})
+        network.run(40)
+        assert network.received() == {"version": 1}

@@ -39,7 +39,9 @@ def test_a_full_queue_sends_senders_away(tmp_path: Path, monkeypatch: pytest.Mon
         until(lambda: node.cache.exists(RID.from_string("orn:test.note:1")))
 
 
-def test_a_full_database_takes_nothing_new(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_database_takes_nothing_new(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     """What is known may still change, and what this node says itself is always kept."""
     monkeypatch.setattr(interface, "CHECK_EVERY", 1)
     node = make(tmp_path / "node", most_bytes=1)
@@ -53,10 +55,13 @@ def test_a_full_database_takes_nothing_new(tmp_path: Path, monkeypatch: pytest.M
     node.processor.flush_kobj_queue()
     assert node.cache.exists(own.rid)
     assert not node.cache.exists(new.rid)
+    assert f"refused {new.rid} from a node that does not sign: the database is full" in caplog.text
     node.close()
 
 
-def test_a_lane_keeps_the_newest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_lane_keeps_the_newest(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     """A node that never polls again costs a bounded amount, and loses what is oldest."""
     monkeypatch.setattr(outboxes, "MAX_PER_LANE", 500)
     store = Store(tmp_path / "x.sqlite3")
@@ -66,6 +71,7 @@ def test_a_lane_keeps_the_newest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         for _ in range(3000):
             outbox.push(event, [PEER], later=True)
     assert outbox.size(PEER) == 500
+    assert caplog.messages == [f"the queue for {PEER} is full, dropping its oldest events"]
     batch = outbox.hand_out(PEER)
     assert batch is not None
     assert batch.last == 3000

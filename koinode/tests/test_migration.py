@@ -9,10 +9,11 @@ from uuid import UUID
 
 import pytest
 
-from koinode import RID, Bundle, Cache, NodeInterface, RIDType
+from koinode import RID, Bundle, Cache, KnowledgeSource, NodeInterface, RIDType
 from koinode.errors import UnreadableKey
 from koinode.protocol.node import NodeProfile, NodeProvides, NodeType
 from koinode.rid import KoiNetNode
+from koinode.schema import IMPORTED
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -110,8 +111,21 @@ def test_who_may_change_what_was_taken_over(home: Path) -> None:
     node = started(home)
     assert isinstance(node.cache, Cache)
     records = [node.cache.record(bundle.rid) for bundle in (OWN, OTHERS)]
-    assert [record.source for record in records if record] == [None, ""]
+    assert [record.source for record in records if record] == [None, IMPORTED]
     assert all(record.verified for record in records if record)
+    node.close()
+
+
+def test_first_node_that_changes_an_imported_object_becomes_its_source(home: Path) -> None:
+    node = started(home)
+    for version, name in enumerate(["sensor", "stranger"]):
+        bundle = Bundle.generate(OTHERS.rid, {"version": version})
+        sender = KoiNetNode(name, "a" * 64)
+        node.processor.handle(bundle=bundle, source=KnowledgeSource.External, sender=sender)
+    node.processor.flush_kobj_queue()
+    found = node.cache.read(OTHERS.rid)
+    assert found is not None
+    assert found.contents == {"version": 0}
     node.close()
 
 

@@ -485,7 +485,10 @@ def test_a_stale_base_url_causes_a_warning(
 ) -> None:
     node = made(nodes, Coordinator, tmp_path)
     node.config.server.port = 0
+    caplog.set_level("INFO")
     node.start()
+    assert f"listening at {node.config.server.url}; other nodes connect to" in caplog.text
+    assert node.config.server.port != 8080
     assert "peers will connect to http://127.0.0.1:8080/koi-net" in caplog.text
 
 

@@ -18,13 +18,14 @@ from .bundle import Bundle, Manifest
 from .canonical import numberless_form, wire_form
 from .migration import CACHE_IMPORTED, bundle_files, is_imported, mark_imported
 from .model import decode
-from .rid import RID
+from .rid import RID, KoiNetNode
+from .schema import IMPORTED, SOURCE_TABLE
 from .store import Store
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from .rid import KoiNetNode, RIDType
+    from .rid import RIDType
 
 logger = logging.getLogger(__name__)
 
@@ -60,11 +61,20 @@ class BundleCache(Protocol):
 
 
 class Record(msgspec.Struct, frozen=True, gc=False):
-    """A bundle's row without its contents. `source`: None is this node, '' unknown."""
+    """A bundle's row without its contents.
+
+    `source` is the node that introduced it: None is this node, '' an unsigned message.
+    """
 
     manifest: Manifest
     source: str | None
     verified: bool
+
+    @property
+    def source_node(self) -> KoiNetNode | None:
+        """The other node that introduced the object, if it is known."""
+        node = RID.from_string(self.source) if self.source and self.source != IMPORTED else None
+        return node if isinstance(node, KoiNetNode) else None
 
 
 class Cache:
@@ -102,7 +112,7 @@ class Cache:
             for bundle in bundle_files(self.directory_path):
                 held = self.record(bundle.rid)
                 if held is None or held.manifest.timestamp < bundle.manifest.timestamp:
-                    self.put(bundle, source="", verified=bundle.verified)
+                    self.put(bundle, source=IMPORTED, verified=bundle.verified)
                     count += 1
             if count:
                 mark_imported(self.store, CACHE_IMPORTED)
@@ -193,6 +203,71 @@ def store_of(cache: BundleCache, file_path: Path | str, *, sync: bool = False) -
     return Store(Path(file_path).with_suffix(".sqlite3"), sync=sync)
 
 
+class Records(Protocol):
+    """The operations of `Cache` that know which node introduced an object."""
+
+    def record(self, rid: RID) -> Record | None:
+        """Return the metadata of a bundle."""
+        ...
+
+    def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> list[RID]:
+        """Return the RIDs of some types that a node introduced."""
+        ...
+
+    def put(
+        self, bundle: Bundle, *, source: str | None, verified: bool, later: bool = False
+    ) -> Bundle:
+        """Store the bundle; the source of a RID is the node that introduced it first."""
+        ...
+
+    def delete(self, rid: RID, *, later: bool = False) -> None:
+        """Delete the bundle, if there is one."""
+        ...
+
+
+def records_of(cache: BundleCache, store: Store) -> Records:
+    """Return a `Cache` itself; for any other cache, keep the sources of its objects in `store`."""
+    return cache if isinstance(cache, Cache) else _SeparateRecords(cache, store)
+
+
+class _SeparateRecords:
+    """Objects without a row in the table `source` are this node's own."""
+
+    def __init__(self, cache: BundleCache, store: Store) -> None:
+        self._cache = cache
+        self._store = store
+        with store.change() as connection:
+            connection.execute(SOURCE_TABLE)
+
+    def record(self, rid: RID) -> Record | None:
+        bundle = self._cache.read(rid)
+        if bundle is None:
+            return None
+        row = self._store.row("SELECT node FROM source WHERE rid=?", (str(rid),))
+        return Record(bundle.manifest, row[0] if row else None, verified=True)
+
+    def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> list[RID]:
+        rows = self._store.rows("SELECT rid FROM source WHERE node=?", (str(source),))
+        rids = (RID.from_string(rid) for (rid,) in rows)
+        return [rid for rid in rids if type(rid) in rid_types]
+
+    def put(
+        self, bundle: Bundle, *, source: str | None, verified: bool, later: bool = False
+    ) -> Bundle:
+        del verified, later  # the cache commits by itself, and hashes are checked when it is read
+        if not self._cache.exists(bundle.rid):
+            with self._store.change(later=True) as connection:
+                connection.execute("REPLACE INTO source VALUES (?, ?)", (str(bundle.rid), source))
+            # First, because after a crash an object without a source would count as this node's.
+            self._store.commit()
+        return self._cache.write(bundle)
+
+    def delete(self, rid: RID, *, later: bool = False) -> None:
+        self._cache.delete(rid)
+        with self._store.change(later=later) as connection:
+            connection.execute("DELETE FROM source WHERE rid=?", (str(rid),))
+
+
 class Tombstones:
     """Records of forgotten objects, so that a late copy does not restore them.
 
@@ -235,9 +310,10 @@ class Tombstones:
         return mine, latest
 
 
-_PUT = """
+_PUT = f"""
 INSERT INTO bundle (rid, type, source, verified, manifest, contents, at)
 VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT (rid) DO UPDATE SET id=excluded.id,
+source=iif(source='{IMPORTED}', excluded.source, source),
 verified=excluded.verified, manifest=excluded.manifest, contents=excluded.contents, at=excluded.at
 """
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from .bundle import Bundle
+from .bundle import Bundle, utc_now
 from .errors import KoiError, UnreadableKey, UnreadableState
 from .files import write_atomically
 from .model import decode, to_plain
@@ -18,7 +18,11 @@ from .rid import KoiNetNode
 from .signing import PrivateKey, key_id
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+    from datetime import datetime
+
     from .cache import BundleCache
+
 
 PASSWORD_VARIABLE = "PRIV_KEY_PASSWORD"
 
@@ -53,10 +57,12 @@ class NodeIdentity:
         key_path: str | Path | None = None,
         key_password: str | None = None,
         keyless: bool = False,
+        clock: Callable[[], datetime] = utc_now,
     ) -> None:
         self.name = name
         self.file_path = Path(file_path)
         self.cache = cache
+        self._clock = clock
         kept = self._kept_rid()
         self.signs = not keyless if kept is None else kept.names_key
         if self.signs:
@@ -78,7 +84,7 @@ class NodeIdentity:
         cached = self.cache.read(self.rid)
         if cached is not None and cached.contents == contents:
             return cached
-        return Bundle.generate(self.rid, contents)
+        return Bundle.generate(self.rid, contents, now=self._clock())
 
     def _open_key(self, path: Path, password: str | None) -> PrivateKey:
         password = password or os.environ.get(PASSWORD_VARIABLE) or None

@@ -68,6 +68,11 @@ class Page(msgspec.Struct, frozen=True):
     changed: list[Manifest] = []
     forgotten: list[Forgotten] = []
 
+    @property
+    def first_cursor(self) -> str:
+        """The cursor for the beginning of the same journal."""
+        return f"{self.cursor.partition(':')[0]}:0"
+
     @classmethod
     def read(cls, contents: dict[str, Any]) -> Page:
         """Parse the contents that a peer sent. Raises InvalidContents."""
@@ -155,6 +160,11 @@ class Cursors:
                 "REPLACE INTO cursor VALUES (?, ?, ?)",
                 (str(node), " ".join(sorted(_texts(types))), cursor),
             )
+
+    def remove(self, node: KoiNetNode) -> None:
+        """Delete the cursor for a node, so that all its objects are compared again."""
+        with self._store.change() as connection:
+            connection.execute("DELETE FROM cursor WHERE node=?", (str(node),))
 
     def clear(self) -> None:
         """Delete all cursors, because the types or rules of this node have changed."""

@@ -21,6 +21,7 @@ from .errors import InvalidRid, MalformedMessage
 from .model import decode
 from .protocol.event import Event
 from .rid import RID, KoiNetNode
+from .schema import IMPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -51,7 +52,7 @@ def claim(store: Store, profile: NodeProfile) -> None:
         with store.change() as connection:
             for kind in own:
                 connection.execute(
-                    "UPDATE bundle SET source=NULL WHERE source='' AND type=?", (kind,)
+                    "UPDATE bundle SET source=NULL WHERE source=? AND type=?", (IMPORTED, kind)
                 )
             mark_imported(store, f"{CACHE_IMPORTED}, claimed")
 

@@ -19,7 +19,7 @@ from .protocol.event import EventType
 from .rid import KoiNetNode
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from datetime import datetime
     from pathlib import Path
     from typing import Self
@@ -40,6 +40,7 @@ class NodeInterface:
     With only a name and a profile, the node uses protocol 1.0 and also signs: it accepts plain
     messages, and sends them to peers without a key. `allow_unsigned=False` restricts it to the
     signed protocol, `keyless=True` to the plain one. `first_contact` is a URL, or `RID@URL`.
+    `successors` are the nodes that replace others, by the old RID: see `hand_over`.
 
     State is stored in the identity file (with the key beside it) and the cache directory; for a
     cache that is not a `Cache`, also in a database beside `event_queues_file_path`. State of the
@@ -82,6 +83,7 @@ class NodeInterface:
         allow_unsigned: bool = True,
         rid_types_of_interest: Sequence[RIDType] | None = (KoiNetNode,),
         policy: Policy | None = None,
+        successors: Mapping[KoiNetNode, Sequence[KoiNetNode]] | None = None,
         allowed_networks: Sequence[str] = (),
         key_path: str | Path | None = None,
         key_password: str | None = None,
@@ -105,6 +107,7 @@ class NodeInterface:
                 key_path=key_path,
                 key_password=key_password,
                 keyless=keyless,
+                clock=clock,
             )
         )
         self.first_contact = first_contact
@@ -146,10 +149,29 @@ class NodeInterface:
             clock=self.processor.now,
             wanted_types=partial(types_of_interest, self.processor),
             subscribe=partial(subscribe, self.processor),
+            publish=lambda bundle: self.processor.handle(bundle=bundle, event_type=EventType.NEW),
         )
+        for predecessor, nodes in (successors or {}).items():
+            for successor in nodes:
+                self.network.successors.add(predecessor, successor)
+                self.network.cursors.remove(successor)
+
+    def hand_over(self, predecessor: KoiNetNode, successor: KoiNetNode) -> None:
+        """Let a node change and forget the objects that another one introduced here.
+
+        For a node that was rebuilt without its key, and has a new RID. Changes that were refused
+        before are fetched again. This lasts until the program ends; the argument `successors` does
+        the same at each start.
+        """
+        self.network.successors.add(predecessor, successor)
+        for node in (successor, *self.network.successors.of(successor)):
+            edge = self.graph.get_edge_profile(source=node, target=self.identity.rid)
+            self.network.cursors.remove(node)
+            if edge is not None:
+                self.network.catch_up(node, edge.rid_types)
 
     def start(self) -> None:
-        """Resume the work of the last run; without peers, call the first contact."""
+        """Resume the work of the last run, and call the first contact unless it is a neighbour."""
         self.graph.generate()
         self.processor.start()
         self.processor.handle(bundle=self.identity.bundle)

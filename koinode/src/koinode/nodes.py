@@ -224,10 +224,14 @@ class BaseNode:
             raise
         self.config.save_to_yaml()
         self.log.info("%s", self.identity.rid)
-        if url := self.identity.profile.base_url:
-            self.log.info("listening at %s", url)
-        else:
+        url = self.identity.profile.base_url
+        address = self.config.server.url if server else url
+        if address is None:
             self.log.info("polling for events")
+        elif address == url:
+            self.log.info("listening at %s", address)
+        else:
+            self.log.info("listening at %s; other nodes connect to %s", address, url)
 
     def stop(self) -> None:
         """Stop the started components in reverse order. Queued events stay queued."""

@@ -7,6 +7,7 @@ recognises the copy. Events returned to a poll stay queued until the next poll c
 
 from __future__ import annotations
 
+import logging
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
 
     from .rid import RID
     from .store import Store
+
+logger = logging.getLogger(__name__)
 
 MAX_PER_LANE = 100_000
 BATCH_EVENTS = 200
@@ -39,6 +42,7 @@ class Outbox:
 
     def __init__(self, store: Store) -> None:
         self._store = store
+        self._overflowed: set[str] = set()
         with store.change() as connection:
             # Polls of an earlier run may not have arrived, so their events are returned again.
             connection.execute("UPDATE lane SET handed=0 WHERE token=''")
@@ -56,7 +60,10 @@ class Outbox:
         connection.execute("INSERT INTO outbox VALUES (?, ?, ?)", (target, seq, event))
         if seq % 1000 == 0:
             oldest = (target, seq - MAX_PER_LANE)
-            connection.execute("DELETE FROM outbox WHERE target=? AND seq<=?", oldest)
+            dropped = connection.execute("DELETE FROM outbox WHERE target=? AND seq<=?", oldest)
+            if dropped.rowcount and target not in self._overflowed:
+                self._overflowed.add(target)
+                logger.warning("the queue for %s is full, dropping its oldest events", target)
 
     def targets(self) -> list[str]:
         """Return all targets with queued events."""

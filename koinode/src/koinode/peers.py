@@ -90,7 +90,7 @@ class Peers:
             return found
 
     def _evict(self) -> None:
-        for name in list(self._peers)[: len(self._peers) - MAX_PEERS]:
+        for name in list(self._peers)[: max(0, len(self._peers) - MAX_PEERS)]:
             if self._peers[name].url:
                 self._peers.move_to_end(name)
             else:
@@ -101,9 +101,9 @@ class Peers:
         with self._lock:
             self._peers.pop(name, None)
 
-    def is_replaced(self, node: KoiNetNode) -> bool:
+    def is_replaced(self, node: KoiNetNode | None) -> bool:
         """Return True if another node responds at this node's URL."""
-        found = self._peers.get(node)
+        found = None if node is None else self._peers.get(node)
         return found is not None and found.state is PeerState.REPLACED
 
     def items(self) -> list[tuple[RID | str, Peer]]:

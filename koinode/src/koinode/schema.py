@@ -10,6 +10,8 @@ from __future__ import annotations
 from typing import Final
 
 VERSION = 4
+IMPORTED = "?"
+"""The source of an object from the files of the original package, until a node changes it."""
 
 _BUNDLE = """
 CREATE TABLE bundle (
@@ -88,3 +90,8 @@ CREATE TABLE meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 
 TABLES: Final = f"{_BUNDLE} {_NUMBERED} {_READERS} {_QUEUES}"
 """The statements that set up an empty database."""
+
+SOURCE_TABLE: Final = """
+CREATE TABLE IF NOT EXISTS source (rid TEXT PRIMARY KEY, node TEXT) WITHOUT ROWID
+"""
+"""Replaces `bundle.source` for a node whose objects are in another database."""

@@ -122,7 +122,9 @@ class NodeServer(ThreadedComponent):
                     self.log.info("port %d is taken, using %d", wanted, server.port)
                 profile.base_url = self.node.identity.profile.base_url = server.url
             return listener
-        raise InvalidConfig(f"cannot listen on {server.host}:{wanted}: {problem}")
+        raise InvalidConfig(
+            f"server.host, server.port: cannot listen on {server.host}:{wanted}: {problem}"
+        )
 
 
 @dataclass

@@ -1,19 +1,22 @@
 """Node configuration: `config.yaml` and environment variables, as in koi-net 1.0 to 2.1.
 
 Subclass `FullNodeConfig` or `PartialNodeConfig`, give `koi_net` a default, and add sections as
-needed. Files written by koi-net are read unchanged, and unknown settings in them are kept. Needs
-the extra: `pip install './koinode[config]'`.
+needed. Files written by koi-net are read unchanged, and unknown settings in them are kept, with a
+warning. An invalid setting raises InvalidConfig; if nothing catches that, the program ends with one
+line that names the key. Needs the extra: `pip install './koinode[config]'`.
 """
 
 from __future__ import annotations
 
 import logging
 import os
+import re
 from contextlib import contextmanager
 from dataclasses import dataclass
 from io import StringIO
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
 import msgspec
 
@@ -25,6 +28,7 @@ try:
         Field,
         PrivateAttr,
         ValidationError,
+        field_validator,
         model_validator,
     )
     from pydantic_settings import BaseSettings, SettingsConfigDict
@@ -34,11 +38,14 @@ except ImportError as error:  # pragma: no cover (only without the extra)
     raise ImportError(f"{error}; run: pip install './koinode[config]'") from error
 
 from ..configured import ConfiguredNode
-from ..errors import InvalidConfig
+from ..errors import ForbiddenAddress, InvalidConfig
 from ..files import write_atomically
 from ..model import to_plain
+from ..network.address import endpoint, literal
+from ..network.contact import Contact
 from ..protocol.node import NodeProfile, NodeProvides, NodeType
 from ..rid import KoiNetEdge, KoiNetNode, RIDType
+from .problems import describe_invalid, describe_yaml, print_errors_briefly, unknown_keys
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -47,6 +54,8 @@ if TYPE_CHECKING:
     from ..identity import NodeIdentity
 
 logger = logging.getLogger(__name__)
+
+EXAMPLE_URL = "http://127.0.0.1:8080/koi-net"
 
 
 @dataclass(slots=True, kw_only=True)
@@ -70,6 +79,20 @@ class ServerConfig(BaseModel):
     port: int = Field(default=8000, ge=0, le=65535)
     path: str | None = "/koi-net"
 
+    @field_validator("host")
+    @classmethod
+    def _check_host(cls, host: str) -> str:
+        if literal(host) is None and not re.fullmatch(r"[A-Za-z0-9._-]+", host):
+            raise ValueError(f"expected a host name or an IP address, not {host!r}")
+        return host
+
+    @field_validator("path")
+    @classmethod
+    def _check_path(cls, path: str | None) -> str | None:
+        if path and not re.fullmatch(r"/[^\s?#]*", path):
+            raise ValueError(f"expected a path such as /koi-net, not {path!r}")
+        return path
+
     @property
     def url(self) -> str:
         """The base URL of the protocol's endpoints."""
@@ -89,12 +112,26 @@ class NodeContact(BaseModel):
     rid: KoiNetNode | None = None
     url: str | None = None
 
+    @field_validator("url")
+    @classmethod
+    def _check_contact_url(cls, url: str | None) -> str | None:
+        if url:
+            _check_url(url)
+        return url
+
+    @model_validator(mode="after")
+    def _check_complete(self) -> Self:
+        if self.rid is not None and not self.url:
+            raise ValueError("url is required with rid")
+        return self
+
 
 class KoiNetConfig(BaseModel):
     """Name, profile, subscriptions and files of a node.
 
     `first_contact` may also be text: a URL, or `RID@URL`. With `allow_unsigned`, the node also
-    talks to nodes of protocol 1.0, which do not sign.
+    talks to nodes of protocol 1.0, which do not sign. `successors` maps the RID of a node that no
+    longer exists to the nodes that may change its objects.
     """
 
     model_config = ConfigDict(extra="allow")
@@ -108,6 +145,34 @@ class KoiNetConfig(BaseModel):
     event_queues_path: Path = Path("event_queues.json")
     first_contact: NodeContact | str | None = Field(default_factory=NodeContact)
     allow_unsigned: bool | None = None
+    successors: dict[KoiNetNode, list[KoiNetNode]] = {}
+
+    @field_validator("node_name")
+    @classmethod
+    def _check_name(cls, name: str) -> str:
+        if "+" in name:
+            raise ValueError("must not contain '+', which separates name and key in a RID")
+        return name
+
+    @field_validator("node_profile")
+    @classmethod
+    def _check_profile(cls, profile: NodeProfile) -> NodeProfile:
+        if profile.base_url:
+            try:
+                _check_url(profile.base_url)
+            except ValueError as error:
+                raise ValueError(f"base_url: {error}") from None
+        return profile
+
+    @field_validator("first_contact", mode="before")
+    @classmethod
+    def _check_contact(cls, value: Any) -> Any:
+        """Choose between text and section, so that an error is not reported for both."""
+        if not isinstance(value, str):
+            return None if value is None else NodeContact.model_validate(value)
+        if value:
+            _check_url(Contact.parse(value).url)
+        return value
 
     @property
     def contact(self) -> str | None:
@@ -133,6 +198,7 @@ class EnvConfig(BaseSettings):
     priv_key_password: str | None = None
 
     def __init__(self, **values: Any) -> None:
+        print_errors_briefly()
         try:
             super().__init__(**values)
         except ValidationError as error:
@@ -142,7 +208,7 @@ class EnvConfig(BaseSettings):
                 if found["type"] == "missing"
             ]
             if not missing:
-                raise
+                raise InvalidConfig(f"environment variable {describe_invalid(error)}") from None
             raise InvalidConfig(
                 f"missing environment variables: {', '.join(missing)}; set them, or write them"
                 " into the file .env"
@@ -182,17 +248,22 @@ class BaseNodeConfig(BaseModel):
     @classmethod
     def load_from_yaml(cls, file_path: str | Path = "config.yaml") -> Self:
         """Read the file, or return the defaults if there is none; raise InvalidConfig."""
+        print_errors_briefly()
         path = Path(file_path)
         try:
             data = YAML(typ="safe").load(path.read_text("utf-8")) or {}
         except FileNotFoundError:
             data = {}
         except (OSError, UnicodeError, YAMLError) as error:
-            raise InvalidConfig(f"{path}: {error}") from None
+            raise InvalidConfig(f"{path}: {describe_yaml(error)}") from None
+        if not isinstance(data, dict):
+            raise InvalidConfig(f"{path}: expected sections such as 'koi_net:' and 'server:'")
         try:
             config = cls.model_validate(data)
         except ValidationError as error:
-            raise InvalidConfig(f"{path}: {_readable(error)}") from None
+            raise InvalidConfig(f"{path}: {describe_invalid(error)}") from None
+        for problem in unknown_keys(data, config):
+            logger.warning("%s: %s", path, problem)
         config._file_path = path  # noqa: SLF001 (of the same class)
         return config
 
@@ -232,7 +303,21 @@ class BaseNodeConfig(BaseModel):
         directory = root / koi_net.cache_directory_path
         key = root / koi_net.private_key_pem_path
         identity = directory / "identity"
-        _write_identity(koi_net, identity, key)
+        try:
+            _write_identity(koi_net, identity, key)
+        except OSError as error:
+            raise InvalidConfig(
+                f"{self._file_path}: koi_net.cache_directory_path: {error}"
+            ) from None
+        url = koi_net.node_profile.base_url
+        address = literal(urlsplit(url).hostname or "") if url else None
+        if address is not None and address.is_unspecified:
+            logger.warning(
+                "%s: koi_net.node_profile.base_url: other nodes cannot connect to %s; set it to"
+                " the URL at which they reach this node",
+                self._file_path,
+                url,
+            )
         return {
             "name": koi_net.node_name,
             "profile": koi_net.node_profile,
@@ -242,6 +327,7 @@ class BaseNodeConfig(BaseModel):
             "first_contact": koi_net.contact,
             "allow_unsigned": bool(koi_net.allow_unsigned),
             "rid_types_of_interest": koi_net.rid_types_of_interest,
+            "successors": koi_net.successors,
             "key_path": key,
             "key_password": getattr(self.env, "priv_key_password", None),
         }
@@ -332,9 +418,12 @@ def _update(held: dict[str, Any], data: dict[str, Any], section: object) -> None
             held[key] = value
 
 
-def _readable(error: ValidationError) -> str:
-    found = [f"{'.'.join(map(str, one['loc']))}: {one['msg']}" for one in error.errors()]
-    return "; ".join(found)
+def _check_url(url: str) -> None:
+    """Raise ValueError, which pydantic reports with the key, unless this is the URL of a node."""
+    try:
+        endpoint(url)
+    except ForbiddenAddress:
+        raise ValueError(f"expected a URL such as {EXAMPLE_URL}, not {url!r}") from None
 
 
 __all__ = [

@@ -311,7 +311,8 @@ class Caller:
             new = Event.from_bundle(EventType.NEW, self.identity.bundle)
             await self.broadcast(endpoint, [*before, new])
         except BaseException:
-            peer.state = earlier
+            if not self.peers.is_replaced(endpoint.rid):
+                peer.state = earlier
             raise
         self.introduced(endpoint.rid or endpoint.url)
         logger.info("introduced this node to %s", endpoint.rid or endpoint.url)
@@ -320,7 +321,9 @@ class Caller:
     def introduced(self, name: RID | str) -> None:
         """Record that an introduction to a peer was sent, or is in the queue for it."""
         peer = self.peers.record(name)
-        peer.state, peer.introduced = PeerState.INTRODUCED, self.runner.time()
+        peer.introduced = self.runner.time()
+        if peer.state is not PeerState.REPLACED:
+            peer.state = PeerState.INTRODUCED
 
 
 def _error_code(body: bytes) -> str:

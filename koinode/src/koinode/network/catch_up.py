@@ -12,7 +12,6 @@ import logging
 from typing import TYPE_CHECKING
 
 from ..bundle import Manifest
-from ..cache import Cache, Tombstones
 from ..errors import KoiError, UnusableAnswer
 from ..journal import NO_CURSOR, JournalRid, Page
 from ..knowledge import KnowledgeObject, KnowledgeSource
@@ -24,7 +23,7 @@ from ..protocol.event import EventType
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
 
-    from ..cache import BundleCache
+    from ..cache import Records, Tombstones
     from ..journal import Cursors, Forgotten
     from ..rid import RID, KoiNetNode, RIDType
     from .caller import Caller, Endpoint
@@ -40,26 +39,30 @@ MAX_PAGES = 100_000
 class CatchUp:
     """Queues the objects that a provider holds and the cache lacks.
 
-    `cursors` are the positions in the providers' journals; without them, the state is compared.
+    `cursors` are the positions in the providers' journals.
     For the types in `undated`, times do not show which of two objects is newer, so hashes are
-    compared.
+    compared. If `is_successor` returns True, the whole journal is read after a comparison,
+    because that does not show which objects of its predecessor the provider has forgotten.
     """
 
     def __init__(
         self,
-        cache: BundleCache,
+        records: Records,
         caller: Caller,
         accept: Callable[[list[KnowledgeObject]], None],
         *,
-        cursors: Cursors | None = None,
+        cursors: Cursors,
+        tombstones: Tombstones,
+        is_successor: Callable[[KoiNetNode], bool],
         undated: Collection[RIDType] = (),
     ) -> None:
-        self._cache = cache
+        self._records = records
         self._caller = caller
         self._accept = accept
         self._cursors = cursors
         self._undated = undated
-        self._tombstones = Tombstones(cache.store) if isinstance(cache, Cache) else None
+        self._tombstones = tombstones
+        self._is_successor = is_successor
 
     async def run(self, node: KoiNetNode, wanted: set[RIDType]) -> None:
         """Synchronise with one node until no types are wanted; others may add some meanwhile.
@@ -81,12 +84,11 @@ class CatchUp:
 
     async def _catch_up(self, node: KoiNetNode, rid_types: Sequence[RIDType]) -> None:
         peer = await self._caller.peer(node, None)
-        if self._cursors is None:
-            await self._compare(peer, node, rid_types)
-            return
         page = await self._page(peer, self._cursors.get(node, rid_types))
         if page is None or not page.known:
             await self._compare(peer, node, rid_types)
+            if page is not None and self._is_successor(node):
+                page = await self._page(peer, page.first_cursor)
         for _ in range(MAX_PAGES):
             if page is None:
                 return
@@ -127,7 +129,7 @@ class CatchUp:
         held = self._held(gone.rid)
         if held is not None and held.timestamp > gone.timestamp:
             return []
-        if held is None and self._tombstones is not None:
+        if held is None:
             stamp = self._tombstones.stamp(gone.rid, node)
             if stamp is not None and stamp >= gone.timestamp:
                 return []
@@ -138,7 +140,7 @@ class CatchUp:
         self, peer: Endpoint, node: KoiNetNode, rid_types: Sequence[RIDType]
     ) -> None:
         # Listed before the request: objects that arrive during it must not be forgotten.
-        before = self._introduced_by(node, rid_types)
+        before = self._records.introduced_by(node, rid_types)
         request = FetchManifests(rid_types=list(rid_types))
         state = await self._caller.ask(peer, FETCH_MANIFESTS_PATH, request, ManifestsPayload)
         await self._fetch(peer, node, self._wanted(state.manifests))
@@ -156,11 +158,8 @@ class CatchUp:
         return found
 
     def _held(self, rid: RID) -> Manifest | None:
-        if isinstance(self._cache, Cache):
-            record = self._cache.record(rid)
-            return None if record is None else record.manifest
-        bundle = self._cache.read(rid)
-        return None if bundle is None else bundle.manifest
+        record = self._records.record(rid)
+        return None if record is None else record.manifest
 
     def _is_newer(self, theirs: Manifest, mine: Manifest) -> bool:
         if type(theirs.rid) in self._undated:
@@ -186,12 +185,6 @@ class CatchUp:
                     if bundle.rid in asked
                 ]
             )
-
-    def _introduced_by(self, node: KoiNetNode, rid_types: Sequence[RIDType]) -> list[RID]:
-        found: list[RID] = []
-        if isinstance(self._cache, Cache):
-            found = self._cache.introduced_by(node, rid_types)
-        return found
 
 
 def _forget(node: KoiNetNode, rid: RID, manifest: Manifest | None = None) -> KnowledgeObject:

@@ -8,12 +8,15 @@ from typing import TYPE_CHECKING
 
 from ..errors import InvalidRid, KoiError
 from ..knowledge import KnowledgeObject, KnowledgeSource
+from ..peers import INTRODUCTION_SECONDS
 from ..protocol.api_models import BundlesPayload, FetchBundles
 from ..protocol.consts import FETCH_BUNDLES_PATH
 from ..protocol.event import EventType
 from ..rid import RID, KoiNetNode
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from .background import Runner
     from .caller import Caller
 
@@ -21,6 +24,8 @@ logger = logging.getLogger(__name__)
 
 FIRST_PAUSE = 0.5
 LONGEST_PAUSE = 60.0
+ANSWER_SECONDS = 3 * INTRODUCTION_SECONDS
+"""How long the first contact has to answer the first introduction; the time doubles after that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,13 +47,43 @@ class Contact:
         return cls(url.rstrip("/"), rid)
 
 
-async def introduce(contact: Contact, caller: Caller, runner: Runner) -> None:
-    """Introduce this node, with growing pauses between attempts, until it is accepted."""
+async def join(contact: Contact, caller: Caller, is_connected: Callable[[], bool]) -> None:
+    """Introduce this node until it has an edge with the contact.
+
+    That an introduction was accepted is not enough: the contact may lose its disk before it
+    answers, and nobody else knows this node yet.
+    """
+    pause = ANSWER_SECONDS
+    while True:
+        await introduce(contact, caller, caller.runner, is_connected)
+        await caller.runner.sleep(pause)
+        if is_connected():
+            return
+        if pause == ANSWER_SECONDS:
+            logger.warning(
+                "the first contact %s has not answered the introduction; is it a coordinator?",
+                contact.url,
+            )
+        pause *= 2
+
+
+async def introduce(
+    contact: Contact,
+    caller: Caller,
+    runner: Runner,
+    is_connected: Callable[[], bool] = lambda: False,
+) -> None:
+    """Introduce this node, with growing pauses between attempts, until it is accepted.
+
+    An introduction ends the subscriptions between two nodes. So none is sent if `is_connected`
+    returns True once it is known which node the contact is.
+    """
     pause = FIRST_PAUSE
     while True:
         try:
             peer = await caller.peer(contact.rid, contact.url)
-            await caller.introduce(peer)
+            if not is_connected():
+                await caller.introduce(peer)
         except Exception as error:  # any other error must not end the retries
             fault = None if isinstance(error, KoiError) else error
             is_signed = contact.rid is None and getattr(error, "status", 0) == 422

@@ -80,7 +80,7 @@ class Delivery:
 
     def wake(self, targets: Iterable[KoiNetNode]) -> None:
         """Start the lanes of those targets that have a webhook. May be called from any thread."""
-        webhooks = [target for target in targets if self.is_webhook(target)]
+        webhooks = [target for target in sorted(targets) if self.is_webhook(target)]
         if webhooks and not self._stopped:
             self._runner.soon(self._start, webhooks)
 

@@ -61,9 +61,9 @@ class NetworkGraph:
 
     def _introducer(self, rid: RID) -> RID | None:
         record = self.cache.record(rid) if isinstance(self.cache, Cache) else None
-        if record is None or record.source == "":
+        if record is None:
             return None
-        return self.identity.rid if record.source is None else RID.from_string(record.source)
+        return self.identity.rid if record.source is None else record.source_node
 
     def apply(
         self, rid: RID, contents: dict[str, Any] | None, *, told_by: RID | None = None

@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ..bundle import utc_now
-from ..cache import Cache, store_of
+from ..cache import Cache, Tombstones, records_of, store_of
 from ..errors import KoiError, UnreachablePeer
 from ..journal import Cursors, Journal
 from ..migration import claim, import_queues
@@ -27,11 +27,12 @@ from ..protocol.event import Event, EventType, ReceivedEvent
 from ..protocol.node import NodeType
 from ..protocol.wire import Envelopes
 from ..rid import RID, KoiNetNode, RIDType
+from ..successors import Successors
 from .address import AddressPolicy
 from .background import Background
 from .caller import RECEIVED_HEADER, SEQUENCE_HEADER, Caller, Endpoint
 from .catch_up import CatchUp
-from .contact import Contact, contact_successor, introduce
+from .contact import Contact, contact_successor, join
 from .delivery import Delivery
 from .graph import NetworkGraph
 from .request_handler import RequestHandler
@@ -91,6 +92,8 @@ class NetworkInterface:
         self.cache = cache
         self.event_queues_file_path = file_path
         self.store = store_of(cache, file_path, sync=sync)
+        self.records = records_of(cache, self.store)
+        self.successors = Successors()
         self.graph = NetworkGraph(cache, identity)
         self.envelopes = Envelopes(identity, self.graph, allow_unsigned=allow_unsigned)
         self.outbox = Outbox(self.store)
@@ -131,25 +134,38 @@ class NetworkInterface:
             self.transport.policy = self.transport.policy.naming(self.contact.url)
 
     def start(self) -> None:
-        """Deliver events of an earlier run; without peers, call the first contact."""
+        """Deliver events of an earlier run, and call the first contact unless it is a neighbour."""
         self.delivery.wake_all()
         if self.contact is not None or self.graph.get_neighbors():
             self.runner.spawn(self._prepare())
-        if self.contact is not None and not self.graph.get_neighbors():
-            self.runner.spawn(introduce(self.contact, self.caller, self.runner))
+        if self.contact is not None and not self._is_contact_connected():
+            self.runner.spawn(join(self.contact, self.caller, self._is_contact_connected))
+
+    def _is_contact_connected(self) -> bool:
+        """Return whether there is an edge between this node and its first contact."""
+        if self.contact is None:
+            return False
+        if self.contact.rid is not None:
+            return self.contact.rid in self.graph.get_neighbors()
+        found = self.peers.get(self.contact.url)  # the URL need not be the one in its profile
+        if found is not None and found.rid is not None:
+            return found.rid in self.graph.get_neighbors()
+        return self._has_neighbor_at(self.contact.url)
 
     def _rediscover(self, url: str) -> None:
         """Contact the node that replaced the first contact, if only a URL was configured."""
         contact = self.contact
         if contact is None or contact.rid is not None or contact.url != url or self._looking:
             return
-        if not self._successor(url):
+        if not self._has_neighbor_at(url):
             self._looking = True
             self.runner.spawn(self._contact_successor(url))
 
-    def _successor(self, url: str | None) -> bool:
-        """Return whether another node is known at the URL of an unreachable node."""
-        return bool(url) and self.caller.node_at(str(url)) is not None
+    def _has_neighbor_at(self, url: str | None) -> bool:
+        """Return whether a neighbour has this URL, and no other node has responded there since."""
+        neighbors = self.graph.get_neighbors()
+        nodes = self.graph.nodes_at(url) if url else []
+        return any(node in neighbors and not self.peers.is_replaced(node) for node in nodes)
 
     async def _contact_successor(self, url: str) -> None:
         try:
@@ -277,15 +293,23 @@ class NetworkInterface:
         """Synchronise some types with a node in the background, and queue the differences."""
         if self.on_found is not None:
             work = CatchUp(
-                self.cache,
+                self.records,
                 self.caller,
                 self.on_found,
                 cursors=self.cursors,
+                tombstones=Tombstones(self.store),
+                is_successor=self._may_be_successor,
                 undated=self.undated,
             )
             self.runner.spawn(self._catch_up(work, node, rid_types, after=after))
         if self.upkeep is not None:
             self.upkeep.start()
+
+    def _may_be_successor(self, node: KoiNetNode) -> bool:
+        """Return whether a node was named as a successor, or has the URL of another node."""
+        profile = self.graph.get_node_profile(node)
+        url = profile.base_url if profile else None
+        return node in self.successors or (url is not None and len(self.graph.nodes_at(url)) > 1)
 
     async def _catch_up(
         self, work: CatchUp, node: KoiNetNode, rid_types: Sequence[RIDType], *, after: float
@@ -303,7 +327,7 @@ class NetworkInterface:
             del self._wanted[node]
 
     def poll_neighbors(self) -> list[Event]:
-        """Poll the peers, or else the first contact, and return their events."""
+        """Poll the peers and the first contact, and return their events."""
         return [event for _, events in self.poll() for event in events]
 
     def poll(self) -> list[tuple[KoiNetNode | None, list[Event]]]:
@@ -324,9 +348,9 @@ class NetworkInterface:
             asks = partial or (edge is not None and edge.edge_type == EdgeType.POLL)
             if profile is None or profile.node_type != NodeType.FULL or not asks:
                 continue
-            if not self.peers.is_replaced(node) or not self._successor(profile.base_url):
+            if not self.peers.is_replaced(node) or not self._has_neighbor_at(profile.base_url):
                 found.append((node, None))
-        if not found and self.contact is not None and partial:
+        if partial and self.contact is not None and not (found and self._is_contact_connected()):
             found.append((self.contact.rid, self.contact.url))
         return found
 

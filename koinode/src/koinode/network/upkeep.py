@@ -8,6 +8,8 @@ request, and returns only the changes.
 
 A subscription can also be lost: when a node introduces itself again, its peers first forget it
 and its edges. So this node proposes its subscription again to providers that have none for it.
+The provider may lose it without this node hearing of it, so approved subscriptions are looked up
+there as well.
 
 Each provider is checked soon after it becomes known, then at intervals that double.
 """
@@ -16,12 +18,15 @@ from __future__ import annotations
 
 import logging
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Protocol
 
 from ..bundle import Bundle
+from ..errors import KoiError
 from ..journal import NO_CURSOR
+from ..protocol.api_models import FetchManifests, ManifestsPayload
+from ..protocol.consts import FETCH_MANIFESTS_PATH
 from ..protocol.edge import EdgeStatus
 from ..protocol.event import Event, EventType
 from ..protocol.node import NodeType
@@ -33,6 +38,7 @@ if TYPE_CHECKING:
     from ..protocol.node import NodeProfile
     from ..rid import KoiNetNode, RIDType
     from .background import Runner
+    from .caller import Caller
     from .graph import NetworkGraph
 
 logger = logging.getLogger(__name__)
@@ -55,6 +61,7 @@ class _Network(Protocol):
     graph: NetworkGraph
     cursors: Cursors
     runner: Runner
+    caller: Caller
 
     def push_event_to(self, event: Event, node: KoiNetNode) -> None: ...
 
@@ -83,7 +90,7 @@ class Upkeep:
     """Reads the journals of a node's providers, and renews subscriptions. One for each node.
 
     `wanted_types` returns the types of a provider that are of interest; `subscribe` proposes a
-    subscription to them.
+    subscription to them; `publish` processes a bundle of this node.
     """
 
     def __init__(
@@ -93,6 +100,7 @@ class Upkeep:
         clock: Callable[[], datetime],
         wanted_types: Callable[[NodeProfile], Sequence[RIDType]],
         subscribe: Callable[[KoiNetNode, NodeProfile], None],
+        publish: Callable[[Bundle], None],
     ) -> None:
         self._network = network
         self._graph = network.graph
@@ -100,6 +108,7 @@ class Upkeep:
         self._clock = clock
         self._wanted_types = wanted_types
         self._subscribe = subscribe
+        self._publish = publish
         self._schedules: dict[KoiNetNode, Schedule] = {}
         self._rechecking: set[KoiNetNode] = set()
         self._running = False
@@ -145,6 +154,7 @@ class Upkeep:
             schedules[provider].postpone(now)
             if schedules[provider].is_subscribed:
                 self._read_journal(provider)
+                self._network.runner.spawn(self._verify(provider))
             else:
                 self._resubscribe(provider)
 
@@ -186,11 +196,30 @@ class Upkeep:
         if edge is not None and self._network.cursors.get(provider, edge.rid_types) != NO_CURSOR:
             self._network.catch_up(provider, edge.rid_types)
 
+    async def _verify(self, provider: KoiNetNode) -> None:
+        """Propose an approved subscription again if the provider no longer has it."""
+        caller, rid = self._network.caller, self._graph.edge_between(provider, self._me)
+        if rid is None:
+            return
+        try:
+            peer, request = await caller.peer(provider, None), FetchManifests(rids=[rid])
+            answer = await caller.ask(peer, FETCH_MANIFESTS_PATH, request, ManifestsPayload)
+            edge = self._graph.get_edge_profile(rid)
+            if rid in answer.not_found and edge is not None and edge.status == EdgeStatus.APPROVED:
+                logger.info("%s has lost the subscription of this node, renewing it", provider)
+                proposal = replace(edge, status=EdgeStatus.PROPOSED)
+                self._publish(Bundle.generate(rid, proposal, now=self._clock()))
+        except KoiError as error:
+            logger.debug("cannot verify the subscription at %s: %s", provider, error)
+
     def _resubscribe(self, provider: KoiNetNode) -> None:
         """Propose this node's subscription to a provider again."""
         edge = self._graph.edge_between(provider, self._me)
         proposal = None if edge is None else self._graph.cache.read(edge)
         if proposal is not None:
+            # A provider ignores the proposals of nodes whose profile it does not have.
+            if (own := self._graph.cache.read(self._me)) is not None:
+                self._network.push_event_to(Event.from_bundle(EventType.NEW, own), provider)
             # With a new time, because the provider may have forgotten the old proposal.
             bundle = Bundle.generate(proposal.rid, proposal.contents, now=self._clock())
             self._network.push_event_to(Event.from_bundle(EventType.NEW, bundle), provider)

@@ -126,14 +126,15 @@ def _approved(processor: Processor, kobj: KnowledgeObject, edge: EdgeProfile) ->
     """Synchronise with a provider again after it has approved this node's subscription.
 
     The first synchronisation was at the time of the proposal. Events between that and the
-    approval were not sent to this node.
+    approval were not sent to this node. The proposal need not be in the cache any more: it is
+    deleted if the provider introduces itself again in the meantime.
     """
-    proposed = processor.network.graph.get_edge_profile(source=edge.source, target=edge.target)
+    known = processor.network.graph.get_edge_profile(source=edge.source, target=edge.target)
     provider = processor.network.graph.get_node_profile(edge.source)
-    if proposed is None or proposed.status == EdgeStatus.APPROVED:
-        return
     if kobj.sender in {None, edge.source} and provider and provider.node_type == NodeType.FULL:
-        processor.network.catch_up(edge.source, proposed.rid_types, after=SOON)
+        asked = {*types_of_interest(processor, provider), *(known.rid_types if known else ())}
+        rid_types = [kind for kind in edge.rid_types if kind in asked]
+        processor.network.catch_up(edge.source, rid_types, after=SOON)
 
 
 def _refuse(processor: Processor, kobj: KnowledgeObject, edge: EdgeProfile) -> StopChain:

@@ -15,8 +15,10 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from ..bundle import utc_now
-from ..cache import Cache, Record, Tombstones
+from ..cache import Record, Tombstones
 from ..errors import InvalidContents
 from ..knowledge import (
     HandlerType,
@@ -32,7 +34,8 @@ from .default_handlers import STANDARD_HANDLERS
 from .inbox import Inbox, Item, Numbered
 from .kobj_queue import KnowledgeQueue
 from .pipeline import Broadcast, Effect, Fetch, UpdateCache, run
-from .policy import ANONYMOUS, Facts, SourcePolicy
+from .policy import ANONYMOUS, Facts, Refusal, SourcePolicy
+from .refusals import RefusalLog, is_change
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -109,7 +112,9 @@ class _Effects:
         self.policy = policy
         self._store = network.store
         self._cache = network.cache
+        self._records = network.records
         self._network = network
+        self.refusals = RefusalLog(network)
         self._inbox = inbox
         self._outbox = network.outbox
         self._tombstones = Tombstones(network.store)
@@ -132,13 +137,13 @@ class _Effects:
         facts = Facts(
             now=self.clock(),
             me=self._network.identity.rid,
-            record=record,
+            record=self._handed_over(record, kobj.sender),
             forgotten=forgotten,
             edge=edge,
             keyed=self._keyed,
         )
         if not self.policy.admits(kobj, facts):
-            self._recheck_source(kobj, record)
+            self._on_refusal(kobj, facts)
             return False
         if record is None and kobj.event_type == EventType.FORGET:
             self._note_early_forget(kobj)
@@ -150,24 +155,47 @@ class _Effects:
         ):
             # Another node has forgotten this version; the sender may not have received the FORGET.
             self._ask_again(kobj.sender)
-        return record is not None or not self._is_full()
+        if record is None and kobj.event_type != EventType.FORGET and self._is_full():
+            self.refusals.refuse(kobj, "the database is full; raise max_bytes")
+            return False
+        return True
 
-    def _recheck_source(self, kobj: KnowledgeObject, record: Record | None) -> None:
+    def _handed_over(self, record: Record | None, sender: KoiNetNode | None) -> Record | None:
+        """Return the record with the sender as its source, if that is the source's successor."""
+        successors = self._network.successors
+        source = record.source_node if successors and record is not None else None
+        if record is not None and source is not None and sender in successors.of(source):
+            return replace(record, source=str(sender))
+        return record
+
+    def _on_refusal(self, kobj: KnowledgeObject, facts: Facts) -> None:
+        """Log why the policy refused an object, unless nothing is lost with it."""
+        record = facts.record
+        if record is not None:
+            if not is_change(kobj, record):
+                return
+            self._recheck_source(kobj, record)
+        if isinstance(kobj.rid, KoiNetNode | KoiNetEdge) and kobj.sender != kobj.rid:
+            return  # forwarded by a third node; the nodes concerned send these themselves
+        if not isinstance(self.policy, SourcePolicy):
+            self.refusals.refuse(kobj, "the policy does not admit it", logging.DEBUG)
+            return
+        refusal = self.policy.refusal(kobj, facts)
+        if refusal is Refusal.FUTURE:
+            self.refusals.refuse(kobj, "its time is in the future; check the clocks of both nodes")
+        elif refusal is Refusal.NOT_SOURCE and record is not None:
+            self.refusals.conflict(kobj, record)
+
+    def _recheck_source(self, kobj: KnowledgeObject, record: Record) -> None:
         """If another node reports a change of an object, query the node that introduced it.
 
         The introducer need not be the author. It may have forwarded the object, and does not
         forward changes that this node gets from the author.
         """
-        if record is None or not record.source:
-            return
-        held = record.manifest
-        newer = kobj.manifest is None or kobj.manifest.timestamp >= held.timestamp
-        changed = kobj.event_type == EventType.FORGET or (
-            kobj.manifest is not None and kobj.manifest.sha256_hash != held.sha256_hash
-        )
-        source = RID.from_string(record.source)
-        if newer and changed and source != kobj.sender and isinstance(source, KoiNetNode):
-            self._ask_again(source)
+        source = record.source_node
+        if source is not None and source != kobj.sender:
+            for node in (source, *self._network.successors.of(source)):
+                self._ask_again(node)
 
     def _ask_again(self, node: KoiNetNode | None) -> None:
         """Read a node's journal soon, and again later, when it may have received the change."""
@@ -191,10 +219,7 @@ class _Effects:
         """Return the cached metadata of an object, without its contents."""
         if rid is self.known[0]:
             return self.known[1]
-        if isinstance(self._cache, Cache):
-            return self._cache.record(rid)
-        bundle = self._cache.read(rid)
-        return None if bundle is None else Record(bundle.manifest, None, True)
+        return self._records.record(rid)
 
     def read(self, effect: Fetch) -> Any:
         """Return a manifest or bundle from the cache, or None."""
@@ -233,20 +258,14 @@ class _Effects:
             self._network.envelopes.forget(kobj.rid)
 
     def _change(self, kobj: KnowledgeObject, bundle: Bundle) -> None:
-        cache = self._cache
         if kobj.normalized_event_type == EventType.FORGET:
-            if isinstance(cache, Cache):
-                cache.delete(bundle.rid, later=True)
-            else:
-                cache.delete(bundle.rid)
+            self._records.delete(bundle.rid, later=True)
             self._tombstones.add(bundle.rid, bundle.manifest.timestamp, later=True)
-        elif isinstance(cache, Cache):
-            source = None
-            if kobj.source == KnowledgeSource.External:
-                source = ANONYMOUS if kobj.sender is None else str(kobj.sender)
-            cache.put(bundle, source=source, verified=kobj.verified, later=True)
-        else:
-            cache.write(bundle)
+            return
+        source = None
+        if kobj.source == KnowledgeSource.External:
+            source = ANONYMOUS if kobj.sender is None else str(kobj.sender)
+        self._records.put(bundle, source=source, verified=kobj.verified, later=True)
 
     def broadcast(self, effect: Broadcast, kobj: KnowledgeObject) -> None:
         """Queue the event for its targets, unless its contents do not match their hash."""
@@ -546,6 +565,7 @@ class ProcessorInterface:
     def _drive(self, job: _Job, value: Any) -> None:
         effect = self._advance(job, value)
         while isinstance(effect, Fetch) and len(self._aside) >= MAX_FETCHES:
+            self._effects.refusals.refuse(job.item.kobj, "too many objects are being fetched")
             effect = self._advance(job, None)  # as if the other node did not have the object
         if isinstance(effect, Fetch):
             self._aside.setdefault(job.item.kobj.rid, deque())
@@ -563,6 +583,9 @@ class ProcessorInterface:
         value = None
         try:
             value = await self._effects.fetch(effect)
+            if value is None:
+                reason = f"the event has no {effect.what}, and no node supplied it"
+                self._effects.refusals.refuse(job.item.kobj, reason)
         finally:
             self._returned.append((job, value))
             self.wake()

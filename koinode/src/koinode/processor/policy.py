@@ -7,7 +7,8 @@ edge the edge. Unsigned messages count as one anonymous sender, which cannot cha
 introduced by a node with a key.
 
 The introducer need not be the author, because nodes forward objects. So if another node reports a
-change, the introducer is asked for its version (`network/upkeep.py`).
+change, the introducer is asked for its version (`network/upkeep.py`). If the
+introducer no longer exists, the operator can name its successor (`successors.py`).
 
 Times are limited: a manifest from the far future would block all later updates of its RID. A
 forgotten object is only accepted again with a later time, except a subscription that its subscriber
@@ -19,6 +20,7 @@ from __future__ import annotations
 from collections.abc import Container
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
+from enum import Enum, auto
 from typing import Protocol
 
 import msgspec
@@ -28,6 +30,7 @@ from ..knowledge import KnowledgeObject, KnowledgeSource
 from ..protocol.edge import EdgeProfile
 from ..protocol.event import EventType
 from ..rid import RID, KoiNetEdge, KoiNetNode
+from ..schema import IMPORTED
 
 ANONYMOUS = ""
 """The recorded source of unsigned objects."""
@@ -48,6 +51,14 @@ class Facts(msgspec.Struct, frozen=True, gc=False):
     keyed: Container[KoiNetNode]
 
 
+class Refusal(Enum):
+    """Why `SourcePolicy` does not accept an object."""
+
+    FUTURE = auto()
+    OUTDATED = auto()
+    NOT_SOURCE = auto()
+
+
 class Policy(Protocol):
     """Decides whether to accept an external object; called once its manifest is known."""
 
@@ -65,18 +76,22 @@ class SourcePolicy:
 
     def admits(self, kobj: KnowledgeObject, facts: Facts) -> bool:
         """Return whether time, tombstone and sender permit it."""
-        if kobj.source == KnowledgeSource.Internal:
-            return True
-        if kobj.manifest is not None and not self._timely(kobj, facts):
-            return False
-        if facts.record is None:
-            return True
-        return self._authorised(kobj, facts, facts.record)
+        return self.refusal(kobj, facts) is None
 
-    def _timely(self, kobj: KnowledgeObject, facts: Facts) -> bool:
-        stamp = kobj.manifest.timestamp if kobj.manifest else facts.now
-        if stamp > facts.now + self.clock_skew:
-            return False
+    def refusal(self, kobj: KnowledgeObject, facts: Facts) -> Refusal | None:
+        """Return why an object is not accepted, or None if it is."""
+        if kobj.source == KnowledgeSource.Internal:
+            return None
+        if kobj.manifest is not None:
+            if kobj.manifest.timestamp > facts.now + self.clock_skew:
+                return Refusal.FUTURE
+            if not self._is_current(kobj, kobj.manifest.timestamp, facts):
+                return Refusal.OUTDATED
+        if facts.record is None or self._authorised(kobj, facts, facts.record):
+            return None
+        return Refusal.NOT_SOURCE
+
+    def _is_current(self, kobj: KnowledgeObject, stamp: datetime, facts: Facts) -> bool:
         if kobj.event_type == EventType.FORGET:
             # The cached version is newer than the one that this FORGET refers to.
             return facts.record is None or stamp >= facts.record.manifest.timestamp
@@ -90,7 +105,7 @@ class SourcePolicy:
         if facts.edge is not None and isinstance(kobj.rid, KoiNetEdge):
             ends = {facts.edge.source, facts.edge.target}
             return kobj.sender in ends or (kobj.sender is None and bool(_unkeyed(ends, facts)))
-        return record.source == (ANONYMOUS if kobj.sender is None else str(kobj.sender))
+        return record.source in {IMPORTED, ANONYMOUS if kobj.sender is None else str(kobj.sender)}
 
 
 def _is_about_sender(kobj: KnowledgeObject, facts: Facts) -> bool:

@@ -243,8 +243,13 @@ class Envelopes:
         """
         payload, envelope = read(body, kind)
         if envelope is None:
-            if not self.allow_unsigned or expected is not None:
-                raise MalformedMessage("a signed message is required here")
+            if expected is not None:
+                raise MalformedMessage("the response to a signed request is not signed")
+            if not self.allow_unsigned:
+                raise MalformedMessage(
+                    "this node only accepts signed messages; to accept nodes of protocol 1.0, its"
+                    " operator can set allow_unsigned to true"
+                )
             return Opened(payload)
         key, introduced = self._key_of(envelope.source, payload)
         if key_id(key) != envelope.source.id:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -45,10 +46,8 @@ class Ring:
         self.nodes: list[NodeInterface] = []
         self.down: set[int] = set()
         """The nodes that were killed and not restarted."""
-        for number in range(count):
-            self._schedulers.append(Scheduler())
-            self.nodes.append(self._make(number))
-            self._begin(number)
+        for _ in range(count):
+            self.add()
             self.settle()
 
     def __getitem__(self, number: int) -> NodeInterface:
@@ -92,6 +91,21 @@ class Ring:
     def _begin(self, number: int) -> None:
         self.network.join(f"node{number}", Responder(self.nodes[number]))
         self.nodes[number].start()
+
+    def add(self) -> NodeInterface:
+        """Start one more node, and return it; it joins when the network runs."""
+        number = len(self.nodes)
+        self._schedulers.append(Scheduler())
+        self.nodes.append(self._make(number))
+        self._begin(number)
+        return self.nodes[number]
+
+    def rebuild(self, number: int) -> None:
+        """Replace a node by one with the same URL and an empty directory, so with a new RID."""
+        if number not in self.down:
+            self.kill(number)
+        shutil.rmtree(self._directory / f"node{number}")
+        self.restart(number)
 
     def kill(self, number: int) -> None:
         """Stop a node as `kill -9` does, without writing pending changes."""

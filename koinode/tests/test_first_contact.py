@@ -1,0 +1,64 @@
+"""The first contact is called at every start, unless it is a neighbour already."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+from tests.schedules import Machine
+from tests.sensors import COORDINATOR, PROCESSOR, SENSOR, Sensors
+
+from koinode.network.contact import ANSWER_SECONDS
+from koinode.responder import Responder
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+def restart(network: Sensors, number: int, first_contact: str) -> None:
+    network.kill(number)
+    network.machines[number].first_contact = first_contact
+    network.restart(number)
+    network.run(5)
+
+
+@pytest.mark.parametrize("polls", [False, True], ids=["full", "partial"])
+@pytest.mark.parametrize("with_rid", [False, True], ids=["URL", "RID@URL"])
+def test_changed_first_contact_is_joined(tmp_path: Path, polls: bool, with_rid: bool) -> None:
+    with Sensors(tmp_path) as network:
+        network.machines += [
+            Machine(writes=False, subscribes=True, polls=polls),
+            Machine(writes=False, subscribes=False, coordinates=True, first_contact=None),
+        ]
+        me, new = network.add().identity.rid, network.add().identity.rid
+        network.run(10)
+        assert network[3].graph.get_neighbors()
+        network.kill(COORDINATOR)
+        restart(network, 3, f"{new}@" * with_rid + "http://node4/koi-net")
+        assert me in network[4].graph.get_neighbors()
+        assert network[3].graph.delivers(new, me, type(me))
+
+
+@pytest.mark.parametrize("host", ["node0", "alias"])
+def test_neighbour_gets_no_second_introduction(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, host: str
+) -> None:
+    """It would end the subscriptions."""
+    with Sensors(tmp_path) as network:
+        network.network.join("alias", Responder(network[COORDINATOR]))
+        caplog.set_level("INFO")
+        restart(network, PROCESSOR, f"http://{host}/koi-net")
+        network.run(int(2 * ANSWER_SECONDS))
+        assert "introduc" not in caplog.text
+
+
+def test_introduction_is_repeated_if_the_contact_loses_it(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    with Sensors(tmp_path, connect=False) as network:
+        network.work(SENSOR)
+        assert network[COORDINATOR].processor.queue_size
+        network.rebuild(COORDINATOR)
+        network.run(int(ANSWER_SECONDS) + 5)
+        assert network[SENSOR].identity.rid in network[COORDINATOR].graph.get_neighbors()
+        assert caplog.text.count("has not answered the introduction") == 1
