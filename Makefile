@@ -143,6 +143,13 @@ SIZES ?= 10000 100000 1000000
 simulate: $(STAMP)
 	$(BIN)/python -m benchmarks.simulate --sizes $(SIZES)
 
+# Random schedules of joins, restarts, rebuilds and partitions: see koinode/docs/convergence.md.
+.PHONY: simulate-koi
+FIRST ?= 0
+COUNT ?= 1000
+simulate-koi: $(STAMP)
+	cd koinode && ../$(BIN)/python -m tests.schedules --first $(FIRST) --count $(COUNT)
+
 bench-koi: $(STAMP)
 	cd koinode && ../$(BIN)/python -m benchmarks.koi
 

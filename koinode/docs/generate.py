@@ -36,7 +36,6 @@ MODULES = (
     "koinode.journal",
     "koinode.processor.interface",
     "koinode.knowledge",
-    "koinode.processor.knowledge_object",
     "koinode.processor.handler",
     "koinode.processor.kobj_queue",
     "koinode.processor.default_handlers",
@@ -136,8 +135,10 @@ def _of_value(value: Any) -> str:
         return ", ".join(f"`{name}`" for name in named)
     if isinstance(value, str | int | float):
         return f"`{value!r}`"
-    told = getattr(value, "func", value)
-    return _prose(told) if type(told).__doc__ != told.__doc__ else f"A `{type(value).__name__}`."
+    target = getattr(value, "func", value)
+    return (
+        _prose(target) if type(target).__doc__ != target.__doc__ else f"A `{type(value).__name__}`."
+    )
 
 
 def _shown(name: str, value: Any) -> str:

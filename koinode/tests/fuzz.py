@@ -143,10 +143,10 @@ class Fuzzer:
         self.peer.misbehave = self._answer
         subject = self.subject
         assert subject.wire in {"signed", "plain"}
-        subject.tell(self.peer, *self.peer.introduction())
+        subject.send_events(self.peer, *self.peer.introduction())
         self.watcher = raw.Peer(name="watcher")
-        subject.tell(self.watcher, *self.watcher.introduction())
-        subject.tell(self.watcher, raw.event("NEW", f"{NOTE}:kept", {"kept": True}))
+        subject.send_events(self.watcher, *self.watcher.introduction())
+        subject.send_events(self.watcher, raw.event("NEW", f"{NOTE}:kept", {"kept": True}))
         subject.settles(self.watcher, f"{NOTE}:kept", {"kept": True})
         self.self_before = self.watcher.held(subject.url, subject.rid, subject.rid)
         return self
@@ -210,7 +210,7 @@ class Fuzzer:
         if self.watcher.held(subject.url, subject.rid, f"{NOTE}:kept") != {"kept": True}:
             return "somebody else's note changed"
         rid = f"{NOTE}:alive-{self.sent}"
-        subject.tell(self.watcher, raw.event("NEW", rid, {"n": self.sent}))
+        subject.send_events(self.watcher, raw.event("NEW", rid, {"n": self.sent}))
         try:
             subject.settles(self.watcher, rid, {"n": self.sent})
         except AssertionError:

@@ -104,9 +104,9 @@ class FullPeer(raw.Peer):
         return None
 
     def _answer(self, path: str, body: bytes) -> Answer:
-        mood = self.misbehave(path)
-        if not isinstance(mood, str):
-            return mood
+        fault = self.misbehave(path)
+        if not isinstance(fault, str):
+            return fault
         envelope = json.loads(body)
         payload = self._payload(path, envelope["payload"])
         if payload is None:

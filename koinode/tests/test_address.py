@@ -71,7 +71,7 @@ def refused(policy: AddressPolicy, host: str) -> bool:
 
 
 @pytest.mark.parametrize("host", [*LOOPBACK, *PRIVATE, *NEVER])
-def test_a_node_that_can_be_reached_calls_nothing_of_its_own_network(host: str) -> None:
+def test_public_node_does_not_call_private_addresses(host: str) -> None:
     assert refused(OUTSIDE, host)
 
 
@@ -82,24 +82,24 @@ def test_a_node_on_loopback_may_call_its_own_network(host: str) -> None:
 
 
 @pytest.mark.parametrize("host", NEVER)
-def test_some_addresses_are_called_by_nobody(host: str) -> None:
+def test_special_addresses_are_always_forbidden(host: str) -> None:
     assert refused(INSIDE, host)
     assert refused(PARTIAL, host)
 
 
 @pytest.mark.parametrize("host", PUBLIC)
-def test_the_rest_may_be_called(host: str) -> None:
+def test_public_addresses_are_allowed(host: str) -> None:
     assert not refused(OUTSIDE, host)
     assert not refused(INSIDE, host)
 
 
 @pytest.mark.parametrize("host", NOT_NAMES)
-def test_what_could_be_read_as_an_address_later_is_no_name(host: str) -> None:
+def test_ambiguous_host_name_is_refused(host: str) -> None:
     assert refused(OUTSIDE, host)
     assert refused(INSIDE, host)
 
 
-def test_what_is_configured_may_be_called() -> None:
+def test_allowed_networks_may_be_called() -> None:
     allowing = AddressPolicy.for_node("https://node.example", allowed=("10.0.0.0/8", "fe80::/10"))
     assert not refused(allowing, "10.1.2.3")
     assert not refused(allowing, "[::ffff:10.1.2.3]")
@@ -108,7 +108,7 @@ def test_what_is_configured_may_be_called() -> None:
     assert refused(allowing, "127.0.0.1")
 
 
-def test_what_is_named_may_be_called_at_that_port_only() -> None:
+def test_named_endpoint_is_allowed_at_its_port_only() -> None:
     naming = OUTSIDE.naming("http://10.0.0.1:8000/koi-net")
     assert not refused(naming, "10.0.0.1")
     with pytest.raises(ForbiddenAddress):
@@ -117,8 +117,8 @@ def test_what_is_named_may_be_called_at_that_port_only() -> None:
 
 def test_names_are_judged_by_what_they_resolve_to() -> None:
     for text in ("127.0.0.1", "169.254.1.1", "::1", "10.0.0.1"):
-        with pytest.raises(ForbiddenAddress, match=r"lure\.example"):
-            OUTSIDE.check_address(ipaddress.ip_address(text), "lure.example", 80)
+        with pytest.raises(ForbiddenAddress, match=r"attacker\.example"):
+            OUTSIDE.check_address(ipaddress.ip_address(text), "attacker.example", 80)
     OUTSIDE.check_address(ipaddress.ip_address("8.8.8.8"), "peer.example", 80)
 
 

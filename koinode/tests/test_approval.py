@@ -39,7 +39,7 @@ def learn(processor: ProcessorInterface, kobj: KnowledgeObject) -> None:
 
 
 @pytest.mark.parametrize("journal", [True, False], ids=["with a journal", "without one"])
-def test_what_a_provider_learned_before_it_approved_is_learned_too(
+def test_objects_from_before_the_approval_are_fetched(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, journal: bool
 ) -> None:
     late = KnowledgeHandler(learn, HandlerType.Bundle, [KoiNetEdge], KnowledgeSource.External)
@@ -94,4 +94,28 @@ def test_subscription_that_only_the_provider_lost_is_renewed(tmp_path: Path) -> 
         sensor.graph.generate()
         network.publish(SENSOR, NOTE_1, {"version": 1})
         network.run(40)
+        assert network.received() == {"version": 1}
+
+
+@pytest.mark.parametrize("case", ["forwarded", "before the profile"])
+def test_approval_without_a_proposal_is_followed_by_a_catch_up(tmp_path: Path, case: str) -> None:
+    with Sensors(tmp_path, sensor_cache=MemoryCache()) as network:
+        sensor, processor = network[SENSOR], network[PROCESSOR]
+        provider = sensor.identity.rid
+        rid = sensor.graph.edge_between(provider, processor.identity.rid)
+        approval = rid and sensor.cache.read(rid)
+        assert approval
+        arrivals = [(approval, network[COORDINATOR].identity.rid)]
+        if case == "before the profile":
+            arrivals = [(approval, provider), (sensor.identity.bundle, provider)]
+        for bundle, _ in arrivals:
+            processor.cache.delete(bundle.rid)
+        processor.graph.generate()
+        sensor.cache.write(Bundle.generate(NOTE_1, {"version": 1}, now=network.clock()))
+        for bundle, sender in arrivals:
+            processor.processor.handle(
+                bundle=bundle, source=KnowledgeSource.External, sender=sender
+            )
+        network.work(PROCESSOR)
+        network.run(3)
         assert network.received() == {"version": 1}

@@ -34,7 +34,7 @@ def bundle(rid: str, **contents: Any) -> Bundle:
     return Bundle.generate(RID.from_string(rid), contents)
 
 
-def test_read_what_was_written(cache: BundleCache) -> None:
+def test_write_and_read(cache: BundleCache) -> None:
     one = bundle("orn:a.b:1", n=1, text="é", none=None)
     assert cache.read(one.rid) is None
     assert cache.write(one) == one
@@ -65,7 +65,7 @@ def test_rids_of_any_length_and_shape(cache: BundleCache) -> None:
         assert cache.read(one.rid) == one
 
 
-def test_it_is_there_after_a_restart(tmp_path: Path) -> None:
+def test_bundle_survives_a_restart(tmp_path: Path) -> None:
     cache = Cache(tmp_path)
     one = cache.write(bundle("orn:a.b:1", n=1))
     cache.store.abandon()
@@ -84,7 +84,7 @@ def test_listings_go_page_by_page(tmp_path: Path) -> None:
 
 @settings(suppress_health_check=list(HealthCheck), max_examples=30, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.booleans()), max_size=20), st.integers(0, 20))
-def test_a_crash_loses_only_what_was_left_for_later(
+def test_crash_loses_only_uncommitted_changes(
     tmp_path_factory: pytest.TempPathFactory, changes: list[tuple[str, bool]], durable: int
 ) -> None:
     path = tmp_path_factory.mktemp("store")
@@ -118,14 +118,14 @@ def test_nested_changes_commit_once_at_the_outermost(tmp_path: Path) -> None:
     again.close()
 
 
-def test_others_are_shown_what_a_crash_cannot_undo(tmp_path: Path) -> None:
+def test_peers_see_only_committed_changes(tmp_path: Path) -> None:
     cache = Cache(tmp_path)
     one = bundle("orn:test.a:1")
     cache.put(one, source=None, verified=True, later=True)
     assert cache.list_rids() == [one.rid]
     assert list(cache.scan("rid", durable=True)) == []
-    assert list(cache.pick("rid", [one.rid])) == [(one.rid, None)]
+    assert list(cache.rows_by_rid("rid", [one.rid])) == [(one.rid, None)]
     cache.store.commit()
     assert list(cache.scan("rid", durable=True)) == [(str(one.rid),)]
-    assert list(cache.pick("rid", [one.rid])) == [(one.rid, (str(one.rid),))]
+    assert list(cache.rows_by_rid("rid", [one.rid])) == [(one.rid, (str(one.rid),))]
     cache.store.close()

@@ -71,7 +71,7 @@ def test_numbers_as_ecmascript_writes_them(number: float, text: str) -> None:
 
 
 @pytest.mark.parametrize("contents", [{"a": float("nan")}, {"a": float("inf")}, {"a": object()}])
-def test_what_has_no_canonical_form(contents: Any) -> None:
+def test_values_without_a_canonical_form(contents: Any) -> None:
     with pytest.raises(InvalidContents):
         content_hash(contents)
 
@@ -94,7 +94,7 @@ def test_wire_form_writes_exponents_with_a_plus_but_leaves_text_alone() -> None:
     )
 
 
-def test_whatever_has_the_hash_of_its_plain_form_is_verified() -> None:
+def test_hash_of_the_sorted_form_is_verified() -> None:
     contents = {"b": [1, 2.5, None, "\u00e9"], "a": {"when": "2026-01-02", "zero": -0.0}}
     for digest in (content_hash(contents), sha256(msgspec.json.encode(contents, order="sorted"))):
         text = digest if isinstance(digest, str) else digest.hexdigest()

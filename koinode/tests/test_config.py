@@ -103,7 +103,7 @@ class OldConfig(NodeConfig):
     index_path: str
 
 
-def test_defaults_of_the_class_count_where_there_is_no_file(tmp_path: Path) -> None:
+def test_class_defaults_apply_without_a_file(tmp_path: Path) -> None:
     config = SensorConfig.load_from_yaml(tmp_path / "config.yaml")
     assert config.koi_net.node_profile.base_url == "http://127.0.0.1:8077/koi-net"
     assert config.koi_net.node_profile.node_type is NodeType.FULL
@@ -148,7 +148,7 @@ def test_a_file_of_koi_net_1_is_read_unchanged_and_its_node_keeps_its_rid(
         node.close()
 
 
-def test_what_is_wrong_in_a_file_is_named(tmp_path: Path) -> None:
+def test_error_names_file_and_key(tmp_path: Path) -> None:
     path = tmp_path / "config.yaml"
     path.write_text("server: {port: many}", "utf-8")
     with pytest.raises(InvalidConfig, match=r"config\.yaml: server\.port: "):

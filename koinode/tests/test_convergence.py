@@ -1,8 +1,8 @@
-"""Five nodes, bad weather: whatever happens, all end up with the same notes.
+"""Five nodes on a faulty network converge to the same notes.
 
-The machine writes, changes and forgets notes, each at the node that owns it, while requests
-are lost, repeated, delayed and reordered, and nodes are killed and started again. Then the
-weather clears, and every node must hold exactly what the owners hold.
+The state machine writes, changes and forgets notes, each at the node that owns it, while requests
+are lost, repeated, delayed and reordered, and nodes are killed and started again. Then the faults
+end, and every node must hold exactly what the owners hold.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ NODES = st.integers(0, COUNT - 1)
 NAMES = st.integers(0, 3)
 
 
-class Weather(RuleBasedStateMachine):
+class FaultyNetwork(RuleBasedStateMachine):
     @initialize(seed=st.integers(0, 1000))
     def begin(self, seed: int) -> None:
         self.directory = tempfile.mkdtemp()
@@ -59,11 +59,11 @@ class Weather(RuleBasedStateMachine):
         repeated=st.sampled_from([0.0, 0.5]),
         late=st.sampled_from([0.0, 0.3]),
     )
-    def weather(self, lost: float, unanswered: float, repeated: float, late: float) -> None:
+    def set_faults(self, lost: float, unanswered: float, repeated: float, late: float) -> None:
         self.ring.network.faults = Faults(lost, unanswered, repeated, late)
 
     @rule(seconds=st.sampled_from([0.0, 0.6, 5.0]))
-    def go_on(self, seconds: float) -> None:
+    def pass_time(self, seconds: float) -> None:
         self.ring.step()
         self.ring.advance(seconds)
 
@@ -99,27 +99,29 @@ SEEDS = [*range(10), *(pytest.param(seed, marks=pytest.mark.slow) for seed in ra
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_all_end_up_with_the_same_notes(seed: int) -> None:
+def test_nodes_converge_after_faults(seed: int) -> None:
     """The same with plain random numbers, which repeat a case more often than Hypothesis does."""
-    random, weather = Random(seed), Weather()
-    weather.begin(seed)
+    random, network = Random(seed), FaultyNetwork()
+    network.begin(seed)
     node, name = partial(random.randrange, COUNT), partial(random.randrange, 4)
-    turns: list[Callable[[], None]] = [
-        lambda: weather.write(node(), name()),
-        lambda: weather.forget(node(), name()),
-        lambda: weather.weather(*(random.choice([0.0, worst]) for worst in (0.3, 0.3, 0.5, 0.3))),
-        lambda: weather.go_on(random.choice([0.0, 0.6, 5.0])),
-        weather.late_requests_arrive,
-        lambda: weather.kill_and_restart(node()),
+    actions: list[Callable[[], None]] = [
+        lambda: network.write(node(), name()),
+        lambda: network.forget(node(), name()),
+        lambda: network.set_faults(
+            *(random.choice([0.0, worst]) for worst in (0.3, 0.3, 0.5, 0.3))
+        ),
+        lambda: network.pass_time(random.choice([0.0, 0.6, 5.0])),
+        network.late_requests_arrive,
+        lambda: network.kill_and_restart(node()),
     ]
     for _ in range(50):
-        random.choice(turns)()
-    weather.nothing_failed()
-    weather.teardown()
+        random.choice(actions)()
+    network.nothing_failed()
+    network.teardown()
 
 
-TestWeather = Weather.TestCase
-TestWeather.settings = settings(
+TestFaultyNetwork = FaultyNetwork.TestCase
+TestFaultyNetwork.settings = settings(
     max_examples=15,
     stateful_step_count=25,
     deadline=None,
@@ -127,9 +129,11 @@ TestWeather.settings = settings(
 )
 
 
-class LongWeather(Weather):
+class LongFaultyNetwork(FaultyNetwork):
     """The same for longer."""
 
 
-TestLongWeather = pytest.mark.slow(pytest.mark.timeout(1800)(LongWeather.TestCase))
-TestLongWeather.settings = settings(TestWeather.settings, max_examples=60, stateful_step_count=50)
+TestLongFaultyNetwork = pytest.mark.slow(pytest.mark.timeout(1800)(LongFaultyNetwork.TestCase))
+TestLongFaultyNetwork.settings = settings(
+    TestFaultyNetwork.settings, max_examples=60, stateful_step_count=50
+)

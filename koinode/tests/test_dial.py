@@ -64,7 +64,7 @@ def test_the_address_that_was_checked_is_the_one_that_is_called() -> None:
 
 
 @pytest.mark.parametrize("answer", [[METADATA], ["127.0.0.1", METADATA], ["::1"], ["nonsense"]])
-def test_one_address_that_is_not_allowed_is_enough(answer: list[str]) -> None:
+def test_one_forbidden_address_refuses_the_name(answer: list[str]) -> None:
     with listening() as server:
         with pytest.raises(PermissionError):
             greeted(dialer(HERE, Names(answer).look_up), server.getsockname()[1])

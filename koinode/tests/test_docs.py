@@ -115,6 +115,6 @@ def test_the_reference_holds_every_public_name() -> None:
     assert not [name for name in importlib.import_module("koinode").__all__ if name not in page]
 
 
-def test_the_reference_says_what_the_code_says() -> None:
+def test_reference_is_up_to_date() -> None:
     page = (PAGES / "reference.md").read_text("utf-8")
     assert page == generator().page(), "run `make docs`"

@@ -90,7 +90,7 @@ def test_without_a_thread_the_queue_waits_and_keeps_its_order(node: NodeInterfac
     assert seen == list(range(20))
 
 
-def test_with_a_thread_it_is_processed_as_it_comes(tmp_path: Path) -> None:
+def test_worker_thread_processes_the_queue(tmp_path: Path) -> None:
     node = make(tmp_path / "node", use_kobj_processor_thread=True)
     node.start()
     node.processor.handle(bundle=NOTE)
@@ -98,7 +98,7 @@ def test_with_a_thread_it_is_processed_as_it_comes(tmp_path: Path) -> None:
     node.close()
 
 
-def test_what_a_handler_queues_comes_last(node: NodeInterface) -> None:
+def test_object_queued_by_a_handler_comes_last(node: NodeInterface) -> None:
     seen: list[str] = []
 
     @node.processor.register_handler(HandlerType.RID)
@@ -141,13 +141,13 @@ def test_the_last_decision_counts(node: NodeInterface) -> None:
         return KnowledgeHandler(decide, HandlerType.Bundle, [type(NOTE.rid)])
 
     node.processor.handlers += [deciding(None), deciding(EventType.UPDATE)]
-    told: list[EventType | None] = []
+    announced: list[EventType | None] = []
     node.processor.register_handler(HandlerType.Final, rid_types=[type(NOTE.rid)])(
-        lambda _, kobj: told.append(kobj.normalized_event_type)
+        lambda _, kobj: announced.append(kobj.normalized_event_type)
     )
     node.processor.handle(bundle=NOTE)
     node.processor.flush_kobj_queue()
-    assert told == [EventType.UPDATE]
+    assert announced == [EventType.UPDATE]
     assert node.cache.exists(NOTE.rid)
 
 
@@ -165,7 +165,7 @@ def test_stop_chain_before_the_cache_action_leaves_the_cache_alone(
     assert not node.cache.exists(NOTE.rid)
 
 
-def test_network_handlers_choose_who_is_told(node: NodeInterface) -> None:
+def test_network_handlers_choose_the_recipients(node: NodeInterface) -> None:
     node.processor.handle(bundle=PEER_BUNDLE)
 
     @node.processor.register_handler(HandlerType.Network, rid_types=[type(NOTE.rid)])
@@ -176,12 +176,12 @@ def test_network_handlers_choose_who_is_told(node: NodeInterface) -> None:
     node.processor.handle(bundle=NOTE)
     node.processor.handle(rid=NOTE.rid, event_type=EventType.FORGET)
     node.processor.flush_kobj_queue()
-    told = [event for event in node.network.flush_poll_queue(PEER) if event.rid == NOTE.rid]
-    assert [event.event_type for event in told] == [EventType.NEW, EventType.FORGET]
-    assert told[0].bundle == NOTE
+    announced = [event for event in node.network.flush_poll_queue(PEER) if event.rid == NOTE.rid]
+    assert [event.event_type for event in announced] == [EventType.NEW, EventType.FORGET]
+    assert announced[0].bundle == NOTE
 
 
-def test_stop_chain_among_network_handlers_tells_nobody(node: NodeInterface) -> None:
+def test_stop_chain_in_the_network_phase_sends_nothing(node: NodeInterface) -> None:
     node.processor.handle(bundle=PEER_BUNDLE)
     node.processor.flush_kobj_queue()
     node.network.flush_poll_queue(PEER)
@@ -251,12 +251,12 @@ def test_the_functions_shown_for_events(node: NodeInterface) -> None:
     broadcast_events(EventsPayload(events=[Event.from_bundle(EventType.NEW, PEER_BUNDLE)]))
     assert node.cache.exists(PEER)
     node.network.push_event_to(Event.from_rid(EventType.FORGET, NOTE.rid), PEER, flush=True)
-    told = poll_events(PollEvents(rid=PEER)).events
-    assert [event.rid for event in told] == [NOTE.rid]
+    announced = poll_events(PollEvents(rid=PEER)).events
+    assert [event.rid for event in announced] == [NOTE.rid]
     assert poll_events(PollEvents(rid=PEER)).events == []
 
 
-def test_an_event_is_delivered_at_once_where_that_is_asked(tmp_path: Path) -> None:
+def test_flush_delivers_an_event_immediately(tmp_path: Path) -> None:
     with full_node(tmp_path / "hub") as hub, full_node(tmp_path / "node") as node:
         node.processor.handle(bundle=hub.identity.bundle)
         node.processor.flush_kobj_queue()

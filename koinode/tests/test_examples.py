@@ -75,7 +75,7 @@ def test_a_coordinator_and_a_partial_node(tmp_path: Path) -> None:
     ],
 )
 @pytest.mark.parametrize("module", ["basic_coordinator_node", "basic_partial_node"])
-def test_what_cannot_be_is_said_in_a_line(
+def test_invalid_argument_causes_no_traceback(
     tmp_path: Path, module: str, arguments: list[str], says: str
 ) -> None:
     command = [sys.executable, "-m", f"examples.{module}", "--home", str(tmp_path), *arguments]

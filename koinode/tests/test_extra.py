@@ -9,7 +9,7 @@ CORE = "koinode, koinode.core, koinode.ext, koinode.protocol, koinode.server, ko
 HEAVY = "{'aiohttp', 'fastapi', 'pydantic', 'pydantic_settings', 'ruamel', 'structlog', 'uvicorn'}"
 
 
-def test_the_core_loads_nothing_of_it() -> None:
+def test_core_does_not_import_the_extra() -> None:
     program = f"import sys, {CORE}; print(sorted({HEAVY} & sys.modules.keys()))"
     found = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=False
@@ -17,7 +17,7 @@ def test_the_core_loads_nothing_of_it() -> None:
     assert found.stdout == "[]\n", found.stderr
 
 
-def test_who_needs_it_is_told_how_to_get_it() -> None:
+def test_missing_extra_shows_install_hint() -> None:
     program = "import sys; sys.modules['pydantic'] = None; from koinode.core import FullNode"
     found = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=False

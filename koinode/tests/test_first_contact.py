@@ -40,7 +40,7 @@ def test_changed_first_contact_is_joined(tmp_path: Path, polls: bool, with_rid: 
 
 
 @pytest.mark.parametrize("host", ["node0", "alias"])
-def test_neighbour_gets_no_second_introduction(
+def test_neighbor_gets_no_second_introduction(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, host: str
 ) -> None:
     """It would end the subscriptions."""

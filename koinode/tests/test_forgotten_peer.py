@@ -39,7 +39,7 @@ def introduced(node: NodeInterface, peer: raw.Peer) -> None:
     assert answer.status == 200
 
 
-def test_a_forgotten_peer_is_unknown_until_it_says_who_it_is(node: NodeInterface) -> None:
+def test_forgotten_peer_is_unknown_until_its_introduction(node: NodeInterface) -> None:
     peer = raw.Peer()
     rid = RID.from_string(peer.rid)
     introduced(node, peer)
@@ -53,14 +53,14 @@ def test_a_forgotten_peer_is_unknown_until_it_says_who_it_is(node: NodeInterface
     until(lambda: node.cache.exists(rid))
 
 
-def test_who_introduces_itself_again_is_never_unknown_in_between(node: NodeInterface) -> None:
+def test_peer_stays_known_during_a_new_introduction(node: NodeInterface) -> None:
     peer = raw.Peer()
     for _ in range(30):
         introduced(node, peer)
         assert [asked(node, peer).status for _ in range(3)] == [200] * 3
 
 
-def test_a_peer_that_does_not_know_this_node_is_told_of_it_and_forgets_nothing(
+def test_unknown_node_is_answered_with_new_and_no_forget(
     node: NodeInterface,
 ) -> None:
     """Nodes of koi-net 2 accept an introduction, and know its sender a moment later."""
@@ -73,11 +73,11 @@ def test_a_peer_that_does_not_know_this_node_is_told_of_it_and_forgets_nothing(
         news = Event.from_rid(EventType.FORGET, RID.from_string("orn:test.note:1"))
         node.network.push_event_to(news, RID.from_string(peer.rid))  # type: ignore[arg-type]
         until(lambda: "orn:test.note:1" in {event["rid"] for event in peer.heard})
-        told = [event for event in peer.heard if event["rid"] == str(node.identity.rid)]
-        assert [event["event_type"] for event in told] == ["NEW"]
+        announced = [event for event in peer.heard if event["rid"] == str(node.identity.rid)]
+        assert [event["event_type"] for event in announced] == ["NEW"]
 
 
-def test_a_peer_that_needs_a_moment_is_introduced_to_once(node: NodeInterface) -> None:
+def test_slow_peer_gets_one_introduction(node: NodeInterface) -> None:
     """However many requests it answers with `unknown_node` until it has learned of this node."""
     unknown = (400, raw.compact({"type": "error_response", "error": "unknown_node"}))
     with FullPeer() as peer:
@@ -88,8 +88,8 @@ def test_a_peer_that_needs_a_moment_is_introduced_to_once(node: NodeInterface) -
         peer.misbehave = lambda _: next(answers, "behave")
         for _ in range(3):
             node.network.request_handler.fetch_rids(target)
-        told = [event for event in peer.heard if event["rid"] == str(node.identity.rid)]
-        assert [event["event_type"] for event in told] == ["NEW"]
+        announced = [event for event in peer.heard if event["rid"] == str(node.identity.rid)]
+        assert [event["event_type"] for event in announced] == ["NEW"]
         assert next(answers, None) is None
 
 
@@ -129,7 +129,7 @@ def test_a_proposal_of_a_node_whose_clock_is_ahead_is_approved(node: NodeInterfa
 
 
 @pytest.mark.parametrize("by", ["URL", "RID@URL"])
-def test_a_coordinator_that_took_its_leave_is_met_again(tmp_path: Path, by: str) -> None:
+def test_node_rejoins_a_coordinator_that_sent_forget(tmp_path: Path, by: str) -> None:
     options = {"allow_unsigned": False, "event": [KoiNetNode], "handlers": coordinator_handlers}
     with full_node(tmp_path / "hub", **options) as hub:
         url = hub.identity.profile.base_url

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.parametrize("allow_unsigned", [False, True], ids=["signed", "both"])
-def test_nothing_that_is_sent_breaks_a_node(tmp_path: Path, allow_unsigned: bool) -> None:
+def test_fuzzed_input_does_not_break_a_node(tmp_path: Path, allow_unsigned: bool) -> None:
     with Child(OURS, "coordinator", tmp_path, allow_unsigned=allow_unsigned) as child:
         with Fuzzer(Subject(child, "signed"), seed=20261121) as fuzzer:
             found = list(finds(fuzzer, time.monotonic() + 20, most=600))
@@ -39,7 +39,7 @@ ODD_TYPES = ["a\0b", "\ud800", "\u202e", " ", "a" * 5000]
 
 
 @pytest.mark.parametrize("text", ODD_TYPES)
-def test_a_type_of_strange_characters_is_a_type(text: str) -> None:
+def test_type_with_unusual_characters_is_accepted(text: str) -> None:
     assert str(RIDType.from_string(text)) == text
     assert RID.from_string(f"orn:{text}:x").reference == "x"
 

@@ -66,7 +66,7 @@ def test_the_view_reads_like_networkx() -> None:
     assert set(found.dg.edges[ME, ONE]) == {"rid"}
 
 
-def test_contents_that_are_no_profile_are_no_part_of_it() -> None:
+def test_invalid_profiles_are_left_out() -> None:
     found = graph(Bundle.generate(ONE, {"node_type": 5}), Bundle.generate(KoiNetEdge("x"), {}))
     assert len(found.dg) == 0
     assert found.get_node_profile(ONE) is None
@@ -77,7 +77,7 @@ CHANGES = st.lists(st.tuples(st.sampled_from("xyz"), ENDS, ENDS, st.booleans()),
 
 
 @given(CHANGES)
-def test_updates_in_place_give_what_a_rebuild_gives(changes: list[Any]) -> None:
+def test_incremental_updates_equal_a_rebuild(changes: list[Any]) -> None:
     cache = MemoryCache()
     live = NetworkGraph(cache, Identity())
     for name, source, target, present in changes:

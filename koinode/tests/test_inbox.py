@@ -14,7 +14,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from koinode import RID, EventType, KnowledgeObject, KoiNetNode
 from koinode.errors import QueueFull, UnreadableState
 from koinode.processor import inbox as module
-from koinode.processor.inbox import Inbox, Numbered
+from koinode.processor.inbox import Inbox, SequenceRange
 from koinode.store import Store
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ def queue(tmp_path: Path) -> Any:
     queue.store.close()
 
 
-def test_what_is_committed_does_not_come_again(queue: Queue) -> None:
+def test_committed_object_is_not_processed_again(queue: Queue) -> None:
     queue.add("a", "b", "c")
     queue.inbox.finish(queue.take())
     queue.store.commit()
@@ -81,7 +81,7 @@ def test_an_object_that_others_overtake_is_not_lost(queue: Queue) -> None:
     assert queue.rest() == ["slow", "c"]
 
 
-def test_an_object_whose_cache_action_is_done_comes_back_as_that(queue: Queue) -> None:
+def test_stored_flag_survives_a_restart(queue: Queue) -> None:
     queue.add("a", "b")
     item = queue.take()
     item.kobj.normalized_event_type = EventType.NEW
@@ -93,7 +93,7 @@ def test_an_object_whose_cache_action_is_done_comes_back_as_that(queue: Queue) -
 
 
 def test_a_long_queue_is_left_on_the_disk(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "LOADED_AT_ONCE", 8)
+    monkeypatch.setattr(module, "LOAD_BATCH_SIZE", 8)
     names = [str(n) for n in range(60)]
     queue.add(*names)
     assert queue.take().kobj.rid.reference == "0"
@@ -106,18 +106,18 @@ def test_copies_are_recognised_by_signature_and_by_number(queue: Queue) -> None:
     for is_new in (True, False):
         assert queue.inbox.has_seen(TOKEN) != is_new
         assert queue.add("a", token=TOKEN) == is_new
-        assert queue.add("b", "c", batch=Numbered("peer", 4, 5)) == is_new
+        assert queue.add("b", "c", batch=SequenceRange("peer", 4, 5)) == is_new
         queue.crash()
-    assert queue.add("c", "d", batch=Numbered("peer", 5, 6)), "a part of it is new"
+    assert queue.add("c", "d", batch=SequenceRange("peer", 5, 6)), "a part of it is new"
     assert queue.rest() == ["a", "b", "c", "d"]
 
 
 @pytest.mark.parametrize(
     "text", ["", "x", ":1-2", "x:1", "x:1-", "x:-2", "x:a-b", "x" * 200 + ":1-2"]
 )
-def test_a_header_that_is_no_number_counts_for_nothing(text: str) -> None:
-    assert Numbered.parse(text) is None
-    assert Numbered.parse("a:b:1-20") == ("a:b", 1, 20)
+def test_invalid_sequence_header_is_ignored(text: str) -> None:
+    assert SequenceRange.parse(text) is None
+    assert SequenceRange.parse("a:b:1-20") == ("a:b", 1, 20)
 
 
 def test_the_oldest_signatures_are_dropped(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,7 +151,7 @@ def test_strangers_share_one_quota(queue: Queue, monkeypatch: pytest.MonkeyPatch
     queue.add("d")
 
 
-def test_what_a_failed_transaction_undid_is_processed_again(queue: Queue) -> None:
+def test_rolled_back_objects_are_processed_again(queue: Queue) -> None:
     queue.add("a", "b", "c")
     queue.inbox.finish(queue.take())
     with pytest.raises(UnreadableState), queue.store.change() as connection:
@@ -166,8 +166,8 @@ class Crashes(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self._directory = tempfile.TemporaryDirectory()
-        self._saved = module.LOADED_AT_ONCE
-        module.LOADED_AT_ONCE = 6
+        self._saved = module.LOAD_BATCH_SIZE
+        module.LOAD_BATCH_SIZE = 6
         self.queue = Queue(Path(self._directory.name))
         self.names = 0
         self.waiting: list[str] = []  # nobody took them
@@ -218,7 +218,7 @@ class Crashes(RuleBasedStateMachine):
     def teardown(self) -> None:
         self.crash()
         assert self.queue.rest() == self.waiting
-        module.LOADED_AT_ONCE = self._saved
+        module.LOAD_BATCH_SIZE = self._saved
         self.queue.store.close()
         self._directory.cleanup()
 

@@ -43,7 +43,7 @@ def start(journal: Journal) -> str:
     return page.cursor
 
 
-def test_each_rid_is_told_once_as_it_is_now() -> None:
+def test_page_lists_each_rid_once_in_its_current_state() -> None:
     cache = Cache(store=Store(":memory:"))
     journal = Journal(cache.store)
     cursor = start(journal)
@@ -70,7 +70,7 @@ def test_many_changes_come_in_pages() -> None:
     assert read_all(journal, cursor)[0] == names
 
 
-def test_what_is_hidden_is_left_out_and_passed_over() -> None:
+def test_hidden_rids_are_skipped() -> None:
     cache = Cache(store=Store(":memory:"))
     journal = Journal(cache.store)
     cursor = start(journal)
@@ -83,7 +83,7 @@ def test_what_is_hidden_is_left_out_and_passed_over() -> None:
     assert journal.page(page.cursor).changed == []
 
 
-def test_a_restored_or_cut_off_past_is_not_gone_on_with(tmp_path: Path) -> None:
+def test_cursor_is_invalid_after_a_restore_or_rollback(tmp_path: Path) -> None:
     cache = Cache(tmp_path)
     journal = Journal(cache.store)
     cursor = start(journal)
@@ -107,7 +107,7 @@ def test_a_restored_or_cut_off_past_is_not_gone_on_with(tmp_path: Path) -> None:
     }
 
 
-def test_a_disowned_cursor_means_nothing() -> None:
+def test_invalidated_cursor_is_unknown() -> None:
     journal = Journal(Store(":memory:"))
     cursor = start(journal)
     assert journal.page(cursor).known
@@ -115,7 +115,7 @@ def test_a_disowned_cursor_means_nothing() -> None:
     assert not journal.page(cursor).known
 
 
-def test_garbage_for_a_cursor_means_nothing() -> None:
+def test_malformed_cursor_is_unknown() -> None:
     journal = Journal(Store(":memory:"))
     for text in ("", "-", "x", ":", f"{journal.era}:", f"{journal.era}:-1", f"{journal.era}:99",
                  f"{journal.era}:{'9' * 40}"):  # fmt: skip
@@ -141,7 +141,7 @@ steps = st.lists(
 
 @settings(max_examples=60, deadline=None)
 @given(steps=steps)
-def test_whoever_reads_the_journal_has_what_the_cache_has(steps: list[tuple[int, str]]) -> None:
+def test_journal_reader_matches_the_cache(steps: list[tuple[int, str]]) -> None:
     cache = Cache(store=Store(":memory:"))
     journal = Journal(cache.store)
     cursor, copy = start(journal), set[str]()
@@ -171,7 +171,7 @@ def missed(ring: Ring, *, known: int, changed: int, forgotten: int) -> None:
     ring[0].network.outbox.drop(ring[1].identity.rid)
 
 
-def test_catching_up_costs_what_has_changed(tmp_path: Path) -> None:
+def test_catch_up_transfers_only_changes(tmp_path: Path) -> None:
     known = 10_000
     with Ring(2, tmp_path, rid_types=[NOTE]) as ring:
         for number in range(known):
@@ -215,7 +215,7 @@ def test_a_provider_without_a_journal_is_listed(tmp_path: Path) -> None:
         assert "/manifests/fetch" in ring.network.paths
 
 
-def test_a_crash_between_reading_and_noting_loses_nothing(tmp_path: Path) -> None:
+def test_crash_before_the_cursor_is_saved_loses_nothing(tmp_path: Path) -> None:
     with Ring(2, tmp_path, rid_types=[NOTE]) as ring:
         ring[0].processor.handle(bundle=note(0))
         ring.settle()
@@ -244,7 +244,7 @@ def test_the_answer_is_an_ordinary_bundle(tmp_path: Path) -> None:
         assert bundle.contents["known"] is False
 
 
-def test_what_is_forgotten_while_its_news_waits_in_the_queue_is_forgotten(tmp_path: Path) -> None:
+def test_forget_applies_to_an_object_that_is_still_queued(tmp_path: Path) -> None:
     with Ring(2, tmp_path, rid_types=[NOTE]) as ring:
         provider, reader = ring.nodes
         rid = note(1).rid
@@ -256,7 +256,7 @@ def test_what_is_forgotten_while_its_news_waits_in_the_queue_is_forgotten(tmp_pa
             provider.processor.flush_kobj_queue()
             provider.network.outbox.drop(reader.identity.rid)
             reader.network.catch_up(provider.identity.rid, [NOTE])
-            ring._schedulers[1].turn()
+            ring._schedulers[1].run_pending()
         assert reader.processor.queue_size == 2
         ring.settle()
         assert not reader.cache.exists(rid)

@@ -23,7 +23,7 @@ def note(number: int) -> Bundle:
     return Bundle.generate(RID.from_string(f"orn:test.note:{number}"), {"text": "x" * 1000})
 
 
-def test_a_full_queue_sends_senders_away(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_queue_returns_503(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """503 and when to come back; what is processed makes room again."""
     with full_node(tmp_path / "node", allow_unsigned=True) as node:
         peer = raw.PlainPeer()
@@ -39,12 +39,12 @@ def test_a_full_queue_sends_senders_away(tmp_path: Path, monkeypatch: pytest.Mon
         until(lambda: node.cache.exists(RID.from_string("orn:test.note:1")))
 
 
-def test_a_full_database_takes_nothing_new(
+def test_full_database_refuses_new_objects(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """What is known may still change, and what this node says itself is always kept."""
     monkeypatch.setattr(interface, "CHECK_EVERY", 1)
-    node = make(tmp_path / "node", most_bytes=1)
+    node = make(tmp_path / "node", max_bytes=1)
     node.start()
     known, own, new = note(1), note(2), note(3)
     assert node.cache.write(known)
@@ -59,7 +59,7 @@ def test_a_full_database_takes_nothing_new(
     node.close()
 
 
-def test_a_lane_keeps_the_newest(
+def test_full_lane_drops_the_oldest_events(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A node that never polls again costs a bounded amount, and loses what is oldest."""
@@ -72,7 +72,7 @@ def test_a_lane_keeps_the_newest(
             outbox.push(event, [PEER], later=True)
     assert outbox.size(PEER) == 500
     assert caplog.messages == [f"the queue for {PEER} is full, dropping its oldest events"]
-    batch = outbox.hand_out(PEER)
+    batch = outbox.poll(PEER)
     assert batch is not None
     assert batch.last == 3000
     store.close()

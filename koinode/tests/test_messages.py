@@ -51,7 +51,7 @@ def example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]
 
 
 @pytest.mark.parametrize("kind", [raw.Peer, raw.PlainPeer])
-def test_both_wires_are_answered_in_kind(example: Served, kind: type[raw.Peer]) -> None:
+def test_response_uses_the_protocol_of_the_request(example: Served, kind: type[raw.Peer]) -> None:
     peer = kind()
     said = peer.broadcast(example.url, example.rid, peer.introduction())
     assert (said.status, said.body) == (200, b"null")
@@ -67,7 +67,7 @@ def test_both_wires_are_answered_in_kind(example: Served, kind: type[raw.Peer]) 
     assert "payload" in answer.json if kind is raw.Peer else "payload" not in answer.json
 
 
-def test_what_is_wrong_is_refused_as_the_server_refuses_it(example: Served) -> None:
+def test_errors_match_those_of_the_server(example: Served) -> None:
     stranger = raw.Peer()
     answer = stranger.send(example.url, example.rid, raw.RIDS, {"type": "fetch_rids"})
     assert (answer.status, answer.json["error"]) == (400, "unknown_node")
@@ -82,7 +82,7 @@ def test_what_is_wrong_is_refused_as_the_server_refuses_it(example: Served) -> N
     assert (poll.status, poll.json["error"]) == (400, "invalid_signature")
 
 
-def test_a_copy_of_a_message_brings_nothing(example: Served) -> None:
+def test_duplicate_message_has_no_events(example: Served) -> None:
     peer = raw.Peer()
     peer.broadcast(example.url, example.rid, peer.introduction())
     until(lambda: example.holds(peer.rid))
@@ -98,14 +98,16 @@ def test_a_copy_of_a_message_brings_nothing(example: Served) -> None:
     assert not example.holds(NOTE)
 
 
-def test_it_says_who_it_is(example: Served) -> None:
+def test_node_endpoint_returns_the_profile(example: Served) -> None:
     with urllib.request.urlopen(f"{example.url}/node", timeout=10) as answer:
         assert json.loads(answer.read())["manifest"]["rid"] == example.rid
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", SIGNED)
-def test_a_real_signed_node_joins_it(example: Served, tmp_path: Path, release: str) -> None:
+def test_koi_net_2_joins_a_node_with_custom_routes(
+    example: Served, tmp_path: Path, release: str
+) -> None:
     contact = f"{example.rid}@{example.url}"
     with Child(release, "full", tmp_path / "peer", first_contact=contact) as child:
         eventually(lambda: example.holds(child.rid), "we know it")

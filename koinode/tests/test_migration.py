@@ -70,7 +70,7 @@ def started(home: Path) -> NodeInterface:
     )
 
 
-def test_identity_cache_and_queues_are_taken_over(home: Path) -> None:
+def test_identity_cache_and_queues_are_imported(home: Path) -> None:
     before = {path: path.read_bytes() for path in home.rglob("*") if path.is_file()}
     node = started(home)
     node.start()
@@ -90,7 +90,7 @@ def test_identity_cache_and_queues_are_taken_over(home: Path) -> None:
     assert {path.name for path in kept} == {path.name for path in before}
 
 
-def test_it_is_taken_once(home: Path) -> None:
+def test_state_is_imported_once(home: Path) -> None:
     first = started(home)
     first.cache.delete(OWN.rid)
     first.close()
@@ -106,7 +106,7 @@ def test_it_is_taken_once(home: Path) -> None:
     later.close()
 
 
-def test_who_may_change_what_was_taken_over(home: Path) -> None:
+def test_sources_of_imported_objects(home: Path) -> None:
     """What the node provides is its own; the rest is anybody's, as it was there."""
     node = started(home)
     assert isinstance(node.cache, Cache)
@@ -129,13 +129,13 @@ def test_first_node_that_changes_an_imported_object_becomes_its_source(home: Pat
     node.close()
 
 
-def test_a_cache_alone_shows_what_is_there(home: Path) -> None:
+def test_cache_imports_without_a_node(home: Path) -> None:
     cache = Cache(home / "rid_cache")
     assert set(cache.list_rids()) == {OWN.rid, OTHERS.rid}
     cache.store.close()
 
 
-def test_queues_that_nobody_can_read_stop_nothing(home: Path) -> None:
+def test_unreadable_queue_file_is_ignored(home: Path) -> None:
     (home / "event_queues.json").write_text('{"poll": 1}')
     node = started(home)
     node.start()
@@ -164,7 +164,7 @@ def test_a_keyless_node_is_made_as_the_original_makes_it(tmp_path: Path) -> None
     assert not (tmp_path / "identity.pem").exists()
 
 
-def test_a_node_that_lost_its_key_says_so(tmp_path: Path) -> None:
+def test_missing_key_is_an_error(tmp_path: Path) -> None:
     place = tmp_path / "identity.json"
     cache = tmp_path / "rid_cache"
     profile = NodeProfile(node_type=NodeType.PARTIAL)

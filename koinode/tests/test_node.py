@@ -34,7 +34,7 @@ def poll(node: NodeInterface) -> None:
 
 
 @pytest.mark.parametrize("allow_unsigned", [False, True])
-def test_a_partial_node_joins_and_hears(tmp_path: Path, allow_unsigned: bool) -> None:
+def test_partial_node_joins_and_receives_events(tmp_path: Path, allow_unsigned: bool) -> None:
     kinds = [KoiNetNode, KoiNetEdge, NOTE]
     with (
         full_node(

@@ -197,7 +197,7 @@ def test_an_attribute_replaces_or_removes_a_default_handler(
     assert node.cache.read(NOTE) == bundle
 
 
-def test_components_get_what_their_parameters_name_and_start_in_order(
+def test_components_are_injected_by_name_and_start_in_order(
     nodes: ExitStack, tmp_path: Path
 ) -> None:
     order: list[str] = []
@@ -315,7 +315,7 @@ def test_dereferencing_asks_cache_handler_and_network(nodes: ExitStack, tmp_path
     assert effector.deref(RID.from_string(f"{node.config.server.url}/none")) is None
 
 
-def test_own_routes_stand_beside_the_protocol(nodes: ExitStack, tmp_path: Path) -> None:
+def test_custom_routes_are_served_with_the_protocol(nodes: ExitStack, tmp_path: Path) -> None:
     class Server(NodeServer):
         def __post_init__(self) -> None:
             super().__post_init__()
@@ -360,9 +360,7 @@ def test_the_server_may_be_an_entrypoint_as_in_koi_net_1_2(
         assert json.load(answer) == "good morning"
 
 
-def test_a_taken_port_is_passed_over_and_the_profile_corrected(
-    nodes: ExitStack, tmp_path: Path
-) -> None:
+def test_taken_port_is_skipped_and_the_profile_updated(nodes: ExitStack, tmp_path: Path) -> None:
     class Node(FullNode):
         config_schema = Config
 
@@ -394,7 +392,7 @@ def test_a_node_keeps_its_name_and_may_have_a_store_of_its_own(
     assert isinstance(second.cache, MemoryCache)
 
 
-def test_a_partial_node_hears_what_a_full_node_tells(nodes: ExitStack, tmp_path: Path) -> None:
+def test_partial_and_full_node_exchange_events(nodes: ExitStack, tmp_path: Path) -> None:
     """In both directions, through the coordinator of three lines."""
     heard = threading.Event()
     answered = threading.Event()

@@ -99,7 +99,7 @@ def eventually(condition: Any) -> bool:
     return bool(condition())
 
 
-def test_routes_with_models_speak_to_nodes_that_only_accept_signatures(
+def test_routes_with_models_sign_their_responses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

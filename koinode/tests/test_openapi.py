@@ -52,13 +52,13 @@ def test_every_endpoint_is_described() -> None:
         assert {"200", "400", "413", "422", "503"} <= set(responses)
 
 
-def test_references_lead_somewhere() -> None:
+def test_schema_references_resolve() -> None:
     text = json.dumps(DOCUMENT)
     names = {part.split('"')[0] for part in text.split("#/components/schemas/")[1:]}
     assert names <= set(DOCUMENT["components"]["schemas"])
 
 
-def test_it_is_served_with_a_page_that_needs_nothing_else(tmp_path: Path) -> None:
+def test_docs_page_is_self_contained(tmp_path: Path) -> None:
     with full_node(tmp_path / "node") as node:
         port = int((node.identity.profile.base_url or "").split(":")[2].split("/")[0])
         connection = http.client.HTTPConnection("127.0.0.1", port)

@@ -174,7 +174,7 @@ def test_the_full_node_with_fastapi(home: Path) -> None:
 
 
 @DEPRECATED
-def test_a_partial_node_goes_on_polling_the_full_one_once_it_knows_its_key(home: Path) -> None:
+def test_partial_node_keeps_polling_after_it_learns_the_key(home: Path) -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         port = listener.getsockname()[1]
@@ -185,16 +185,18 @@ def test_a_partial_node_goes_on_polling_the_full_one_once_it_knows_its_key(home:
             with partial_node(home / "partial", first_contact=contact) as partial:
                 until(lambda: full.cache.exists(partial.identity.rid))
 
-                def hears(told: Bundle) -> bool:
+                def hears(announced: Bundle) -> bool:
                     for heard in partial.network.poll_neighbors():
                         partial.processor.handle(event=heard, source=KnowledgeSource.External)
                     partial.processor.flush_kobj_queue()
-                    return partial.cache.exists(told.rid)
+                    return partial.cache.exists(announced.rid)
 
                 notes = [Bundle.generate(RID.from_string(f"orn:test.note:{n}"), {}) for n in "123"]
-                for told in (full.identity.bundle, *notes):
-                    full.network.push_event_to(event.from_bundle("NEW", told), partial.identity.rid)
-                    until(functools.partial(hears, told))
+                for announced in (full.identity.bundle, *notes):
+                    full.network.push_event_to(
+                        event.from_bundle("NEW", announced), partial.identity.rid
+                    )
+                    until(functools.partial(hears, announced))
     names["node"].store.close()
 
 
@@ -331,7 +333,7 @@ def test_the_calls_of_the_reference_sections(home: Path) -> None:
     node.close()
 
 
-def test_importing_brings_in_neither_fastapi_nor_pydantic() -> None:
+def test_import_loads_neither_fastapi_nor_pydantic() -> None:
     program = textwrap.dedent("""
         import sys
         import koinode, koinode.server, koinode.testing, koinode.protocol.api_models

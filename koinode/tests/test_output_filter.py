@@ -44,7 +44,7 @@ def link(
     """Let the node know an edge, and return it as what a peer would say of it."""
     profile = EdgeProfile(source, target, EdgeType.WEBHOOK, status, list(kinds))
     rid = KoiNetEdge.generate(source, target)
-    node.graph.apply(rid, to_plain(profile), told_by=source)
+    node.graph.apply(rid, to_plain(profile), sender=source)
     return KnowledgeObject.from_bundle(
         Bundle.generate(rid, profile), source=KnowledgeSource.External
     )
@@ -61,31 +61,31 @@ def note(sender: KoiNetNode | None) -> KnowledgeObject:
     return KnowledgeObject(NOTE("1"), source=source, sender=sender)
 
 
-def test_all_subscribers_are_told_but_the_sender(node: NodeInterface) -> None:
+def test_event_goes_to_all_subscribers_but_the_sender(node: NodeInterface) -> None:
     assert targets(node, note(None)) == {A, B, C}
     assert targets(node, note(A)) == {B, C}
 
 
-def test_whom_the_sender_tells_is_not_told_again(node: NodeInterface) -> None:
+def test_subscribers_of_the_sender_are_skipped(node: NodeInterface) -> None:
     link(node, A, B)
     assert targets(node, note(A)) == {C}
     assert targets(node, note(C)) == {A, B}
     assert targets(node, note(None)) == {A, B, C}
 
 
-def test_a_promise_that_a_stranger_claims_counts_for_nothing(node: NodeInterface) -> None:
+def test_edge_from_a_third_node_skips_no_subscriber(node: NodeInterface) -> None:
     profile = EdgeProfile(A, B, EdgeType.WEBHOOK, EdgeStatus.APPROVED, [NOTE])
-    node.graph.apply(KoiNetEdge("forged"), to_plain(profile), told_by=C)
+    node.graph.apply(KoiNetEdge("forged"), to_plain(profile), sender=C)
     node.graph.apply(KoiNetEdge("unsigned"), to_plain(profile))
     assert targets(node, note(A)) == {B, C}
 
 
-def test_nobody_cuts_off_a_subscriber_with_an_edge_of_ones_own_making(node: NodeInterface) -> None:
+def test_forged_edge_does_not_cut_off_a_subscriber(node: NodeInterface) -> None:
     me = node.identity.rid
     real = node.graph.get_edge_profile(source=me, target=A)
     for status in EdgeStatus:
         profile = EdgeProfile(me, A, EdgeType.POLL, status, [])
-        node.graph.apply(KoiNetEdge(f"forged-{status}"), to_plain(profile), told_by=C)
+        node.graph.apply(KoiNetEdge(f"forged-{status}"), to_plain(profile), sender=C)
     assert node.graph.get_edge_profile(source=me, target=A) == real
     assert targets(node, note(None)) == {A, B, C}
     node.graph.generate()
@@ -96,24 +96,24 @@ def test_an_edge_does_not_become_one_between_others(node: NodeInterface) -> None
     rid = KoiNetEdge("moving")
     for ends in ((A, C), (A, B)):
         profile = EdgeProfile(*ends, EdgeType.WEBHOOK, EdgeStatus.APPROVED, [NOTE])
-        node.graph.apply(rid, to_plain(profile), told_by=C)
+        node.graph.apply(rid, to_plain(profile), sender=C)
     assert not node.graph.delivers(A, B, NOTE)
 
 
-def test_a_promise_counts_and_a_wish_does_not(node: NodeInterface) -> None:
+def test_only_approved_edges_skip_a_subscriber(node: NodeInterface) -> None:
     link(node, A, B, EdgeStatus.PROPOSED)
     link(node, A, C, kinds=(KoiNetEdge,))
     assert targets(node, note(A)) == {B, C}
 
 
-def test_what_a_handler_before_asked_for_is_done(node: NodeInterface) -> None:
+def test_targets_of_earlier_handlers_are_kept(node: NodeInterface) -> None:
     link(node, A, B)
     kobj = note(A)
     kobj.network_targets.add(B)
     assert targets(node, kobj) == {B, C}
 
 
-def test_an_edge_of_others_is_told_by_its_ends(node: NodeInterface) -> None:
+def test_edge_between_other_nodes_is_sent_by_its_ends(node: NodeInterface) -> None:
     link(node, A, B)
     kobj = link(node, B, C)
     kobj.sender = A
@@ -123,7 +123,7 @@ def test_an_edge_of_others_is_told_by_its_ends(node: NodeInterface) -> None:
     assert targets(node, kobj) == {C}, "B has not agreed to tell C"
 
 
-def test_an_edge_of_ones_own_is_told_by_the_node_itself(node: NodeInterface) -> None:
+def test_own_edge_is_sent_by_this_node(node: NodeInterface) -> None:
     link(node, B, C)
     kobj = link(node, B, node.identity.rid)
     kobj.sender = B

@@ -86,7 +86,7 @@ def hub(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeInterface]:
 
 
 @pytest.mark.parametrize("thread", [False, True])
-def test_a_node_of_own_parts_is_those_parts(home: Path, thread: bool) -> None:
+def test_node_uses_the_given_parts(home: Path, thread: bool) -> None:
     parts = Parts(home, list(default_handlers), thread=thread)
     node = parts.node()
     assert node.cache is parts.cache
@@ -117,7 +117,7 @@ def test_positions_are_those_of_the_document(home: Path) -> None:
     cache.store.close()
 
 
-def test_a_network_of_ones_own_makes_first_contact(home: Path, hub: NodeInterface) -> None:
+def test_given_network_calls_the_first_contact(home: Path, hub: NodeInterface) -> None:
     parts = Parts(home, list(default_handlers), thread=False)
     node = NodeInterface(
         "own",
@@ -131,7 +131,7 @@ def test_a_network_of_ones_own_makes_first_contact(home: Path, hub: NodeInterfac
     node.close()
 
 
-def test_a_request_handler_of_its_own_asks_other_nodes(home: Path, hub: NodeInterface) -> None:
+def test_standalone_request_handler_calls_other_nodes(home: Path, hub: NodeInterface) -> None:
     cache = Cache(home / "rid_cache")
     identity = NodeIdentity("asking", PROFILE, cache, home / "identity.json")
     asking = RequestHandler(cache, NetworkGraph(cache, identity))
@@ -190,7 +190,7 @@ def test_a_change_that_is_not_returned_is_not_passed_on(home: Path) -> None:
     parts.cache.store.close()
 
 
-def test_one_chain_alone(home: Path) -> None:
+def test_call_handler_chain_runs_one_phase(home: Path) -> None:
     parts = Parts(home, list(default_handlers), thread=False)
     new = parts.processor.call_handler_chain(
         HandlerType.Manifest, KnowledgeObject.from_bundle(NOTE)

@@ -65,7 +65,7 @@ def target(kobj: KnowledgeObject) -> None:
 EVERYTHING = {"manifest": BUNDLE.manifest, "bundle": BUNDLE}
 
 
-def test_a_whole_bundle_asks_for_nothing() -> None:
+def test_complete_bundle_needs_no_fetch() -> None:
     trace = Trace(manifest=normalise(EventType.NEW), network=target)
     assert trace.play(KnowledgeObject.from_bundle(BUNDLE)) == [
         "rid", "manifest", "bundle", "store NEW", "network", "send NEW to 1", "final",
@@ -86,7 +86,7 @@ def test_external_knowledge_is_completed_from_the_network() -> None:
     assert trace.play(kobj)[1:4] == ["manifest from network", "manifest", "bundle from network"]
 
 
-def test_what_cannot_be_obtained_ends_it() -> None:
+def test_failed_fetch_ends_processing() -> None:
     kobj = KnowledgeObject.from_rid(THING)
     assert Trace().play(kobj) == ["rid", "manifest from cache"]
     kobj = KnowledgeObject.from_manifest(BUNDLE.manifest)
@@ -103,7 +103,7 @@ def test_forget_takes_the_cached_bundle_and_skips_the_manifest_phase() -> None:
     assert forget.contents == BUNDLE.contents
 
 
-def test_forget_of_what_is_not_there_ends() -> None:
+def test_forget_of_an_unknown_object_ends_processing() -> None:
     forget = KnowledgeObject.from_rid(THING, EventType.FORGET)
     assert Trace().play(forget) == ["rid", "bundle from cache"]
 
@@ -121,13 +121,13 @@ def test_stop_chain_ends_in_every_phase() -> None:
         assert steps[-1] == phase.value
 
 
-def test_what_the_policy_refuses_reaches_no_manifest_handler() -> None:
+def test_refused_object_reaches_no_manifest_handler() -> None:
     trace = Trace()
     trace.admitted = False
     assert trace.play(KnowledgeObject.from_bundle(BUNDLE)) == ["rid"]
 
 
-def test_a_stored_object_goes_on_at_the_network_phase() -> None:
+def test_stored_object_resumes_at_the_network_phase() -> None:
     kobj = KnowledgeObject.from_bundle(BUNDLE)
     kobj.normalized_event_type = EventType.NEW
     assert Trace(network=target).play(kobj, stored=True) == ["network", "send NEW to 1", "final"]

@@ -69,13 +69,13 @@ def test_a_trusted_key_may_change_everything() -> None:
     assert policy.admits(external(THING, OTHER, EventType.FORGET), facts(source=str(OWNER)))
 
 
-def test_anybody_may_introduce_and_this_node_may_do_anything() -> None:
+def test_new_and_internal_objects_are_admitted() -> None:
     assert SourcePolicy().admits(external(THING, OTHER, EventType.NEW), facts(held=False))
     mine = KnowledgeObject(THING, manifest(age=-1e6), event_type=EventType.FORGET)
     assert SourcePolicy().admits(mine, facts(source=str(OWNER)))
 
 
-def test_a_node_speaks_for_itself_and_needs_its_key_if_it_has_one() -> None:
+def test_node_may_change_its_profile_with_its_key() -> None:
     policy, update = SourcePolicy(), EventType.UPDATE
     assert policy.admits(external(OTHER, OTHER, update), facts(rid=OTHER, source=str(OWNER)))
     assert not policy.admits(external(OTHER, None, update), facts(rid=OTHER, source=str(OWNER)))
@@ -83,7 +83,7 @@ def test_a_node_speaks_for_itself_and_needs_its_key_if_it_has_one() -> None:
 
 
 @pytest.mark.parametrize(("sender", "admitted"), [(OWNER, True), (OTHER, False), (None, False)])
-def test_either_end_speaks_for_an_edge(sender: KoiNetNode | None, admitted: bool) -> None:
+def test_either_end_may_change_an_edge(sender: KoiNetNode | None, admitted: bool) -> None:
     edge = EdgeProfile(ME, OWNER, EdgeType.WEBHOOK, EdgeStatus.PROPOSED, [])
     rid = KoiNetEdge("x")
     known = replace(facts(rid=rid, source=None), edge=edge)
@@ -96,11 +96,11 @@ def test_the_far_future_is_refused() -> None:
     assert not policy.admits(external(THING, OWNER, EventType.NEW, age=-61), facts(held=False))
 
 
-def test_what_was_forgotten_stays_so_until_it_is_made_anew() -> None:
-    grave = replace(facts(held=False), forgotten=NOW - timedelta(seconds=10))
-    assert not SourcePolicy().admits(external(THING, OWNER, EventType.NEW, age=10), grave)
-    assert SourcePolicy().admits(external(THING, OWNER, EventType.NEW, age=9), grave)
-    assert SourcePolicy().admits(external(OTHER, OTHER, EventType.NEW, age=10), grave)
+def test_forgotten_object_needs_a_newer_time() -> None:
+    forgotten = replace(facts(held=False), forgotten=NOW - timedelta(seconds=10))
+    assert not SourcePolicy().admits(external(THING, OWNER, EventType.NEW, age=10), forgotten)
+    assert SourcePolicy().admits(external(THING, OWNER, EventType.NEW, age=9), forgotten)
+    assert SourcePolicy().admits(external(OTHER, OTHER, EventType.NEW, age=10), forgotten)
 
 
 def test_a_forget_that_was_overtaken_is_ignored() -> None:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def test_the_coordinator_of_the_readme_runs_and_says_where(tmp_path: Path) -> None:
+def test_readme_coordinator_runs_and_logs_its_url(tmp_path: Path) -> None:
     (program,) = re.findall(
         r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL
     )

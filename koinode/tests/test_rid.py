@@ -41,13 +41,13 @@ def test_parse(text: str, kind: str, reference: str) -> None:
         "orn:koi-net.node:a+b+c",
     ],
 )
-def test_what_is_no_rid(text: str) -> None:
+def test_invalid_rids(text: str) -> None:
     with pytest.raises(InvalidRid):
         RID.from_string(text)
 
 
 @pytest.mark.parametrize("text", ["orn", "orn:a:b", "http:x", "", ":a", "orn:"])
-def test_what_is_no_type(text: str) -> None:
+def test_invalid_types(text: str) -> None:
     with pytest.raises(InvalidRid):
         RIDType.from_string(text)
 
@@ -60,7 +60,7 @@ def test_types_are_equal_by_their_text() -> None:
     assert hash(unknown) == hash(RIDType.from_string("orn:nobody.declared"))
 
 
-def test_a_declared_type_takes_its_reference_apart() -> None:
+def test_declared_type_parses_its_reference() -> None:
     class Message(ORN):
         namespace = "test.message"
 
@@ -77,7 +77,7 @@ def test_a_declared_type_takes_its_reference_apart() -> None:
     assert (rid.channel, rid.number) == ("a", "1")
 
 
-def test_a_type_that_rejects_its_reference_gives_our_error() -> None:
+def test_rejected_reference_raises_invalid_rid() -> None:
     class Strict(ORN):
         namespace = "test.strict"
 

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 NOTE = RIDType.from_string("orn:test.note")
 
 
-def test_everybody_subscribes_to_everybody(tmp_path: Path) -> None:
+def test_ring_is_fully_connected(tmp_path: Path) -> None:
     with Ring(3, tmp_path, rid_types=[NOTE]) as ring:
         for node in ring.nodes:
             others = {other.identity.rid for other in ring.nodes} - {node.identity.rid}
@@ -19,7 +19,7 @@ def test_everybody_subscribes_to_everybody(tmp_path: Path) -> None:
             assert set(node.graph.get_neighbors("in", allowed_type=NOTE)) == others
 
 
-def test_news_spreads_and_is_forgotten(tmp_path: Path) -> None:
+def test_new_and_forget_reach_all_nodes(tmp_path: Path) -> None:
     with Ring(4, tmp_path, rid_types=[NOTE]) as ring:
         note = Bundle.generate(RID.from_string("orn:test.note:1"), {"n": 1}, now=ring.clock())
         ring[3].processor.handle(bundle=note)
@@ -30,7 +30,7 @@ def test_news_spreads_and_is_forgotten(tmp_path: Path) -> None:
         assert [node.cache.exists(note.rid) for node in ring.nodes] == [False] * 4
 
 
-def test_a_node_catches_up_on_what_it_missed(tmp_path: Path) -> None:
+def test_node_catches_up_after_a_restart(tmp_path: Path) -> None:
     with Ring(3, tmp_path, rid_types=[NOTE]) as ring:
         old = Bundle.generate(RID.from_string("orn:test.note:old"), {"n": 1}, now=ring.clock())
         ring[0].processor.handle(bundle=old)

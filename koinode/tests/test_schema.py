@@ -32,7 +32,7 @@ def test_database_of_another_version_is_refused(tmp_path: Path, version: int, wo
         assert database.execute("SELECT name FROM sqlite_schema").fetchall() == []
 
 
-def test_numbers_are_never_given_twice_in_one_life() -> None:
+def test_change_numbers_are_not_reused() -> None:
     cache = Cache(store=Store(":memory:"))
     seen = []
     for turn in range(6):

@@ -81,7 +81,7 @@ def test_paths_work_with_and_without_the_prefix(node: NodeInterface) -> None:
     )
 
 
-def test_what_is_not_served(node: NodeInterface) -> None:
+def test_unknown_paths_and_methods(node: NodeInterface) -> None:
     answers = with_app(
         node,
         request("/koi-net/other", [b""], method="GET"),
@@ -93,7 +93,7 @@ def test_what_is_not_served(node: NodeInterface) -> None:
 
 
 def test_limits_on_size_and_time(node: NodeInterface, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "LARGEST_BODY", 1000)
+    monkeypatch.setattr(server, "MAX_BODY_BYTES", 1000)
     monkeypatch.setattr(server, "BODY_SECONDS", 0.05)
     answers = with_app(
         node,

@@ -6,7 +6,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from koinode import RID, Bundle, RIDType
-from koinode.network.delivery import LONGEST_ABSENCE
+from koinode.network.delivery import MAX_ABSENCE
 from koinode.testing import Ring
 
 if TYPE_CHECKING:
@@ -24,9 +24,7 @@ def write(ring: Ring, number: int) -> None:
     ring.advance(0)
 
 
-def test_a_node_that_is_away_is_named_once(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_unreachable_node_is_logged_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     with Ring(2, tmp_path, rid_types=[NOTE]) as ring:
         away = str(ring[1].identity.rid)
@@ -46,18 +44,18 @@ def test_a_node_that_is_away_is_named_once(
         assert ring[1].cache.exists(RID.from_string("orn:test.note:2"))
 
 
-def test_a_node_that_stays_away_is_forgotten(tmp_path: Path) -> None:
+def test_node_is_forgotten_after_a_long_absence(tmp_path: Path) -> None:
     with Ring(2, tmp_path, rid_types=[NOTE]) as ring:
         away = ring[1].identity.rid
         ring.kill(1)
         write(ring, 1)
         ring.advance(1.0)
-        ring.advance(LONGEST_ABSENCE.total_seconds() / 2)
+        ring.advance(MAX_ABSENCE.total_seconds() / 2)
         ring.kill(0)
         ring.restart(0)  # the time before a restart counts
         ring.step()
         assert ring[0].network.unreachable
-        ring.advance(LONGEST_ABSENCE.total_seconds())
+        ring.advance(MAX_ABSENCE.total_seconds())
         ring.step()
         assert ring[0].network.unreachable == {}
         left = ring[0].network.outbox.batch(away)

@@ -51,9 +51,7 @@ def learn_by_way_of(ring: Ring, relay: int, late: int) -> None:
 
 
 @pytest.mark.parametrize("forgets", [True, False], ids=["FORGET", "UPDATE"])
-def test_the_author_is_heard_by_who_has_a_note_from_somebody_else(
-    tmp_path: Path, *, forgets: bool
-) -> None:
+def test_change_of_a_forwarded_object_arrives(tmp_path: Path, *, forgets: bool) -> None:
     with Ring(4, tmp_path, rid_types=[NOTE]) as ring:
         learn_by_way_of(ring, relay=1, late=2)
         if forgets:
@@ -67,7 +65,7 @@ def test_the_author_is_heard_by_who_has_a_note_from_somebody_else(
         assert held(ring) == [None if forgets else {"version": 2}] * 4
 
 
-def test_a_note_is_not_changed_by_who_neither_wrote_nor_told_it(tmp_path: Path) -> None:
+def test_third_node_cannot_change_a_forwarded_object(tmp_path: Path) -> None:
     with Ring(4, tmp_path, rid_types=[NOTE]) as ring:
         learn_by_way_of(ring, relay=1, late=2)
         write(ring, ring[0], 9)
@@ -78,7 +76,7 @@ def test_a_note_is_not_changed_by_who_neither_wrote_nor_told_it(tmp_path: Path) 
         assert held(ring)[1:] == [{"version": 1}] * 3
 
 
-def test_what_was_lost_on_the_way_is_learned_from_the_journal(tmp_path: Path) -> None:
+def test_lost_event_is_read_from_the_journal(tmp_path: Path) -> None:
     with Ring(3, tmp_path, rid_types=[NOTE]) as ring:
         write(ring, ring[0], 1)
         ring[0].processor.flush_kobj_queue()
@@ -107,7 +105,7 @@ def test_a_provider_that_could_not_be_read_is_read_later(tmp_path: Path) -> None
         assert held(ring)[1] == {"version": 1}
 
 
-def test_a_provider_that_was_cut_off_for_a_minute_is_read_as_soon_as_it_is_heard(
+def test_message_from_a_provider_ends_the_retry_pause(
     tmp_path: Path,
 ) -> None:
     with Ring(2, tmp_path, rid_types=[NOTE]) as ring:
@@ -129,7 +127,7 @@ def test_a_provider_that_was_cut_off_for_a_minute_is_read_as_soon_as_it_is_heard
         assert held(ring)[1] == {"version": 1}
 
 
-def test_journals_are_read_ever_more_seldom(tmp_path: Path) -> None:
+def test_journal_interval_grows(tmp_path: Path) -> None:
     with Ring(2, tmp_path) as ring:
         counts = []
         for _ in range(20):
@@ -143,8 +141,8 @@ def test_journals_are_read_ever_more_seldom(tmp_path: Path) -> None:
 
 
 def silent(node: NodeInterface) -> list[KoiNetNode]:
-    telling = node.graph.get_neighbors("in", EdgeStatus.APPROVED)
-    return [rid for rid, _ in node.graph.profiles() if rid not in {*telling, node.identity.rid}]
+    providers = node.graph.get_neighbors("in", EdgeStatus.APPROVED)
+    return [rid for rid, _ in node.graph.profiles() if rid not in {*providers, node.identity.rid}]
 
 
 @pytest.mark.parametrize("loser", [1, 2])
@@ -186,7 +184,7 @@ def _wait(ring: Ring) -> None:
         ring.settle()
 
 
-def test_a_note_whose_end_was_heard_first_is_forgotten(tmp_path: Path) -> None:
+def test_forget_that_overtakes_its_object_is_applied(tmp_path: Path) -> None:
     """The author's FORGET overtakes the note, which another node passes on."""
     with Ring(3, tmp_path, rid_types=[NOTE]) as ring:
         author, relay, late = ring.nodes
@@ -215,7 +213,7 @@ def test_a_note_whose_end_was_heard_first_is_forgotten(tmp_path: Path) -> None:
         late.processor.flush_kobj_queue()
         assert late.cache.read(RID_1) is not None
         ring.advance(RECHECK_PAUSE)
-        late.network.runner.turn()  # it asks, and the relay has not heard of the end yet
+        late.network.runner.run_pending()  # it asks, and the relay has not heard of the end yet
         gone = Event.from_manifest(EventType.FORGET, note.manifest)
         relay.processor.handle(
             event=gone, source=KnowledgeSource.External, sender=author.identity.rid

@@ -48,7 +48,7 @@ def accepted(message: dict[str, Any], kind: type[Any], **how: Any) -> bool:
 EVENTS = wire.signed_payload(EventsPayload([Event.from_bundle(EventType.NEW, BUNDLE)]))
 
 
-def test_the_two_wires_are_told_apart_by_the_body() -> None:
+def test_protocol_is_detected_from_the_body() -> None:
     assert wire.read(b'{"rids":[]}', FetchBundles)[1] is None
     assert envelope(json.dumps(sealed(b'{"rids":[]}')).encode(), FetchBundles).source == ME
 
@@ -97,7 +97,7 @@ def test_both_dialects_of_manifests_verify(context_is_signed: bool) -> None:
     assert accepted(message, ManifestsPayload, indent=1)
 
 
-def test_a_change_is_noticed() -> None:
+def test_modified_payload_fails_verification() -> None:
     message = sealed(EVENTS)
     message["payload"]["events"][0]["contents"]["b"] = 0
     assert not accepted(message, EventsPayload)
@@ -145,6 +145,6 @@ def test_a_mirrored_signature_is_the_same_message_again() -> None:
 
 
 @pytest.mark.parametrize("signature", ["", "x", "AAAA", "é", "A" * 88])
-def test_what_is_no_signature(signature: str) -> None:
+def test_malformed_signatures(signature: str) -> None:
     assert not verifies(KEY.public_text, b"x", signature)
     assert not verifies("no key", b"x", KEY.sign(b"x"))

@@ -110,8 +110,8 @@ class Cache:
         count = 0
         with self.store.change():
             for bundle in bundle_files(self.directory_path):
-                held = self.record(bundle.rid)
-                if held is None or held.manifest.timestamp < bundle.manifest.timestamp:
+                cached = self.record(bundle.rid)
+                if cached is None or cached.manifest.timestamp < bundle.manifest.timestamp:
                     self.put(bundle, source=IMPORTED, verified=bundle.verified)
                     count += 1
             if count:
@@ -178,7 +178,7 @@ class Cache:
 
         `durable`: only committed rows, for answers to other nodes.
         """
-        read = self.store.look if durable else self.store.rows
+        read = self.store.committed_rows if durable else self.store.rows
         for kind in [None] if rid_types is None else sorted({str(kind) for kind in rid_types}):
             clause, first = ("rid>?", ("",)) if kind is None else ("type=? AND rid>?", (kind, ""))
             query = f"SELECT {columns}, rid FROM bundle WHERE {clause} ORDER BY rid LIMIT {page}"
@@ -188,11 +188,11 @@ class Cache:
                     yield row[:-1]
                 rows = read(query, (*first[:-1], rows[-1][-1]))
 
-    def pick(self, columns: str, rids: Iterable[RID]) -> Iterator[tuple[RID, Any]]:
+    def rows_by_rid(self, columns: str, rids: Iterable[RID]) -> Iterator[tuple[RID, Any]]:
         """Yield each RID with its committed row, or with None."""
         query = f"SELECT {columns} FROM bundle WHERE rid=?"
         for rid in rids:
-            rows = self.store.look(query, (str(rid),))
+            rows = self.store.committed_rows(query, (str(rid),))
             yield rid, rows[0] if rows else None
 
 

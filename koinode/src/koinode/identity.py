@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 PASSWORD_VARIABLE = "PRIV_KEY_PASSWORD"
 
 
-class _Kept(msgspec.Struct):
+class _IdentityFile(msgspec.Struct):
     rid: KoiNetNode
     profile: NodeProfile
 
@@ -63,19 +63,19 @@ class NodeIdentity:
         self.file_path = Path(file_path)
         self.cache = cache
         self._clock = clock
-        kept = self._kept_rid()
-        self.signs = not keyless if kept is None else kept.names_key
+        stored = self._stored_rid()
+        self.signs = not keyless if stored is None else stored.names_key
         if self.signs:
             place = Path(key_path or self.file_path.with_suffix(".pem"))
             self.key = self._open_key(place, key_password)
-            self.rid = kept or self._known_rid() or self.key.node_rid(name)
+            self.rid = stored or self._known_rid() or self.key.node_rid(name)
             self._check_key(place)
         else:
             self.key = PrivateKey.generate()  # in memory only; its signatures are never sent
-            self.rid = kept or KoiNetNode.generate(name)
+            self.rid = stored or KoiNetNode.generate(name)
         public = self.key.public_text if self.signs else None
         self.profile = dataclasses.replace(profile, public_key=public)
-        self._keep()
+        self._save()
 
     @property
     def bundle(self) -> Bundle:
@@ -105,9 +105,9 @@ class NodeIdentity:
                 f" {self.file_path} to create a new identity"
             )
 
-    def _kept_rid(self) -> KoiNetNode | None:
+    def _stored_rid(self) -> KoiNetNode | None:
         try:
-            return decode(self.file_path.read_bytes(), _Kept).rid
+            return decode(self.file_path.read_bytes(), _IdentityFile).rid
         except FileNotFoundError:
             return None
         except (OSError, KoiError) as error:
@@ -118,7 +118,7 @@ class NodeIdentity:
         known = (rid for rid in self.cache.list_rids([KoiNetNode]) if isinstance(rid, KoiNetNode))
         return next((rid for rid in known if rid.id == key_id(self.key.public_text)), None)
 
-    def _keep(self) -> None:
+    def _save(self) -> None:
         text = msgspec.json.format(
             msgspec.json.encode({"rid": str(self.rid), "profile": to_plain(self.profile)})
         )

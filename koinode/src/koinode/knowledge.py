@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final
 
 from .bundle import Bundle, Manifest
-from .model import WireModel, quick
+from .model import WireModel, fast_members
 from .protocol.event import Event, EventType
 from .rid import RID, KoiNetNode, RIDType
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 KnowledgeEventType = EventType | None
 
 
-@quick
+@fast_members
 class KnowledgeSource(StrEnum):
     """The origin of an object: this node, or another one."""
 
@@ -128,7 +128,7 @@ STOP_CHAIN: Final = StopChain()
 HandlerFunction = Callable[[Any, KnowledgeObject], "KnowledgeObject | StopChain | None"]
 
 
-@quick
+@fast_members
 class HandlerType(StrEnum):
     """The five phases, in their order.
 

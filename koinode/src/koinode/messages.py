@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from .protocol import wire
 from .protocol.api_models import EventsPayload, PollEvents, ResponseModels
 from .protocol.event import ReceivedEvent
-from .responder import asking, refusal
+from .responder import polling_node, refusal
 
 if TYPE_CHECKING:
     from .node import NodeInterface
@@ -67,7 +67,7 @@ def receive(node: NodeInterface, body: bytes, kind: type[T]) -> Message[T]:
     if isinstance(request, EventsPayload):
         request = _events(node, opened)
     elif isinstance(request, PollEvents):
-        request = PollEvents(asking(node, opened), request.limit)
+        request = PollEvents(polling_node(node, opened), request.limit)
     return Message(request, opened.sender, node, opened.token)
 
 

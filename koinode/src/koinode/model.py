@@ -101,7 +101,7 @@ class WireModel:
         return json_schema(cls)
 
 
-def quick(kind: type[E]) -> type[E]:
+def fast_members(kind: type[E]) -> type[E]:
     """Make `Kind.MEMBER` a plain attribute; before Python 3.12, each access is a function call."""
     for name, member in kind.__members__.items():
         type.__setattr__(kind, name, member)

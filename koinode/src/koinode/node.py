@@ -44,7 +44,7 @@ class NodeInterface:
 
     State is stored in the identity file (with the key beside it) and the cache directory; for a
     cache that is not a `Cache`, also in a database beside `event_queues_file_path`. State of the
-    original package in these places is imported. When the database reaches `most_bytes`, the node
+    original package in these places is imported. When the database reaches `max_bytes`, the node
     accepts no new objects from other nodes. Accepted events survive a crash of the process at any
     time; with `sync`, they also survive a power cut, at the cost of one disk flush per commit.
 
@@ -88,7 +88,7 @@ class NodeInterface:
         key_path: str | Path | None = None,
         key_password: str | None = None,
         keyless: bool = False,
-        most_bytes: int = MAX_BYTES,
+        max_bytes: int = MAX_BYTES,
         sync: bool = False,
         clock: Callable[[], datetime] = utc_now,
         transport: Transport | None = None,
@@ -137,7 +137,7 @@ class NodeInterface:
             default_handlers if handlers is None else handlers,
             policy=policy,
             clock=clock,
-            most_bytes=most_bytes,
+            max_bytes=max_bytes,
         )
         self.inbox = self.processor.inbox
         interest = rid_types_of_interest

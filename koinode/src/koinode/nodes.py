@@ -141,7 +141,7 @@ class BaseNode:
         vars(self).update(self._parts)
         vars(pipeline.context).update(self._parts)
         # An object made by a function, such as a Slack client, may have an unrelated `start`.
-        self._living = {name for name, factory in factories.items() if hasattr(factory, "start")}
+        self._startable = {name for name, factory in factories.items() if hasattr(factory, "start")}
         self._custom = [name for name in factories if name not in {"cache", *INBOUND}]
         self._started: list[Any] = []
 
@@ -286,8 +286,12 @@ class BaseNode:
 
         for name in self._custom:
             visit(name, ())
-        living = [(self._parts[name], late) for name, late in after.items() if name in self._living]
-        return [part for part, late in living if not late], [part for part, late in living if late]
+        startable = [
+            (self._parts[name], late) for name, late in after.items() if name in self._startable
+        ]
+        return [part for part, late in startable if not late], [
+            part for part, late in startable if late
+        ]
 
 
 class FullNode(BaseNode):

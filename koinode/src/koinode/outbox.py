@@ -71,16 +71,16 @@ class Outbox:
 
     def batch(self, target: RID, *, limit: int = BATCH_EVENTS) -> Batch | None:
         """Return the next batch: the one already being sent, or else the oldest events."""
-        handed, token = self._lane(target)
-        last = handed or 1 << 62
+        sent_up_to, token = self._lane(target)
+        last = sent_up_to or 1 << 62
         rows = self._store.rows(
             "SELECT seq, event FROM outbox WHERE target=? AND seq<=? ORDER BY seq LIMIT ?",
-            (str(target), last, 1 << 30 if handed else limit),
+            (str(target), last, 1 << 30 if sent_up_to else limit),
         )
         if not rows:
             return None
-        if not handed:
-            rows = rows[: _fitting(rows)]
+        if not sent_up_to:
+            rows = rows[: _count_that_fit(rows)]
         return Batch(rows[0][0], rows[-1][0], [event for _, event in rows], token)
 
     def _lane(self, target: RID) -> tuple[int, str]:
@@ -100,23 +100,23 @@ class Outbox:
             self._confirm(connection, str(target), last)
 
     def _confirm(
-        self, connection: sqlite3.Connection, target: str, last: int, handed: int = 0
+        self, connection: sqlite3.Connection, target: str, last: int, sent_up_to: int = 0
     ) -> None:
         connection.execute("DELETE FROM outbox WHERE target=? AND seq<=?", (target, last))
-        values = (handed, target)
+        values = (sent_up_to, target)
         connection.execute("UPDATE lane SET handed=?, token='', failing=0 WHERE target=?", values)
 
-    def hand_out(self, target: RID, limit: int = 0, *, received: int | None = None) -> Batch | None:
+    def poll(self, target: RID, limit: int = 0, *, received: int | None = None) -> Batch | None:
         """Return the events for a poll, at most `limit` (0: as many as fit into one response).
 
         A poll confirms the events returned before; if the client reports the last event that it
         `received`, the poll confirms only the events up to that one.
         """
-        most = min(limit, MAX_PER_LANE) if limit > 0 else MAX_PER_LANE
+        max_events = min(limit, MAX_PER_LANE) if limit > 0 else MAX_PER_LANE
         with self._store.lock:
-            handed, _ = self._lane(target)
-            confirmed = handed if received is None else received
-            rows = self._waiting(target, confirmed, most)
+            sent_up_to, _ = self._lane(target)
+            confirmed = sent_up_to if received is None else received
+            rows = self._waiting(target, confirmed, max_events)
             if confirmed or rows:  # most polls find no events, and should not write
                 with self._store.change() as connection:
                     self._confirm(connection, str(target), confirmed, rows[-1][0] if rows else 0)
@@ -161,7 +161,7 @@ class Outbox:
         return count
 
 
-def _fitting(rows: list[tuple[int, bytes]]) -> int:
+def _count_that_fit(rows: list[tuple[int, bytes]]) -> int:
     room = BATCH_BYTES
     for count, (_, event) in enumerate(rows):
         room -= len(event)

@@ -56,7 +56,7 @@ class Peer:
     """The time of the last introduction to the peer, by the runner's clock."""
     problem: str = ""
     """The error of the last delivery to the peer; empty if there was none."""
-    heard: int = 0
+    message_count: int = 0
     """The number of signed messages from the peer. If it increases, the peer can be reached."""
 
     def awaits_introduction(self, now: float) -> bool:

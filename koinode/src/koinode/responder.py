@@ -14,7 +14,7 @@ from .errors import KoiError, MalformedMessage, QueueFull, Refused
 from .knowledge import received
 from .model import decode
 from .network.caller import RECEIVED_HEADER, SEQUENCE_HEADER
-from .processor.inbox import Numbered
+from .processor.inbox import SequenceRange
 from .protocol import wire
 from .protocol.api_models import EventsPayload, FetchBundles, FetchManifests, FetchRids, PollEvents
 from .protocol.consts import (
@@ -67,12 +67,12 @@ class Responder:
 
         `numbers` is the SEQUENCE_HEADER, which identifies copies of unsigned messages.
         """
-        return self._guarded(self._accept, (body, numbers))
+        return self._catching_errors(self._accept, (body, numbers))
 
     def _accept(self, request: tuple[bytes, str]) -> Reply:
         body, numbers = request
         opened = self._node.envelopes.open(body, EventsPayload)
-        batch = None if opened.token else Numbered.parse(numbers)
+        batch = None if opened.token else SequenceRange.parse(numbers)
         kobjs = received(opened.payload.events, opened.sender)
         if self._node.inbox.add(kobjs, token=opened.token, batch=batch):
             self._node.processor.wake()
@@ -82,7 +82,7 @@ class Responder:
 
     def answer(self, path: str, body: bytes, headers: Mapping[str, str]) -> Reply:
         """Handle a request to one of the four other endpoints."""
-        return self._guarded(self._answer, (path, body, headers))
+        return self._catching_errors(self._answer, (path, body, headers))
 
     def _answer(self, request: tuple[str, bytes, Mapping[str, str]]) -> Reply:
         path, body, headers = request
@@ -91,13 +91,13 @@ class Responder:
             return self._poll(opened, headers)
         pieces = self._node.network.response_handler.stream(opened.payload, opened.sender)
         if opened.sender is None:
-            return Reply(200, _gathered(_plain(pieces)))
+            return Reply(200, _buffered(_plain(pieces)))
         kind = path.split("/")[1] + "_payload"
-        return Reply(200, _gathered(self._signed(kind, pieces, opened.sender)))
+        return Reply(200, _buffered(self._signed(kind, pieces, opened.sender)))
 
     def _poll(self, opened: Opened[PollEvents], headers: Mapping[str, str]) -> Reply:
-        who = asking(self._node, opened)
-        batch = self._hand_out(who, opened.payload.limit, headers)
+        who = polling_node(self._node, opened)
+        batch = self._next_batch(who, opened.payload.limit, headers)
         events = [] if batch is None else batch.events
         extra = {} if batch is None else {SEQUENCE_HEADER: self._span(batch)}
         if opened.sender is None:
@@ -106,16 +106,16 @@ class Responder:
         body, _ = self._node.envelopes.seal(wire.events_payload(events), opened.sender)
         return Reply(200, body, extra)
 
-    def _hand_out(self, who: KoiNetNode, limit: int, headers: Mapping[str, str]) -> Batch | None:
+    def _next_batch(self, who: KoiNetNode, limit: int, headers: Mapping[str, str]) -> Batch | None:
         if self._node.network.delivery.is_webhook(who):
             return None
         outbox = self._node.network.outbox
         received = headers.get(RECEIVED_HEADER)
         if received is None:
-            return outbox.hand_out(who, limit)
+            return outbox.poll(who, limit)
         epoch, _, seq = received.rpartition(":")
         known = int(seq) if epoch == outbox.epoch and seq.isdecimal() else 0
-        return outbox.hand_out(who, limit, received=known)
+        return outbox.poll(who, limit, received=known)
 
     def _span(self, batch: Batch) -> str:
         return f"{self._node.network.outbox.epoch}:{batch.first}-{batch.last}"
@@ -136,7 +136,7 @@ class Responder:
         signature = self._node.identity.key.sign_digest(digest.digest())
         yield b',"signature":"%s"}' % signature.encode()
 
-    def _guarded(self, work: Any, request: Any) -> Reply:
+    def _catching_errors(self, work: Any, request: Any) -> Reply:
         """Convert errors caused by a message to error responses."""
         try:
             reply: Reply = work(request)
@@ -145,7 +145,7 @@ class Responder:
         return reply
 
 
-def asking(node: NodeInterface, opened: Opened[PollEvents]) -> KoiNetNode:
+def polling_node(node: NodeInterface, opened: Opened[PollEvents]) -> KoiNetNode:
     """Return the polling node. Rejects copies, and unsigned polls for a node that signs."""
     who = opened.sender or opened.payload.rid
     if who is None:
@@ -186,7 +186,7 @@ def _chain(opening: bytes, pieces: Iterable[bytes], ending: bytes) -> Iterator[b
 _SMALL = 1 << 16
 
 
-def _gathered(pieces: Iterator[bytes]) -> bytes | Iterator[bytes]:
+def _buffered(pieces: Iterator[bytes]) -> bytes | Iterator[bytes]:
     """Return a small response as a whole; a large one remains a stream."""
     start: list[bytes] = []
     size = 0

@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 logger = logging.getLogger(__name__)
 
-LARGEST_BODY = 16 << 20
+MAX_BODY_BYTES = 16 << 20
 MAX_CONCURRENT = 256
 BODY_SECONDS = 30.0
 STOP_SECONDS = 3  # for requests in progress, so that no client can keep a node from stopping
@@ -42,7 +42,7 @@ SMALL_BODY = 64 << 10
 
 NOT_FOUND = Reply(404, b'{"detail":"Not Found"}')
 WRONG_METHOD = Reply(405, b'{"detail":"Method Not Allowed"}', {"allow": "POST"})
-ONLY_READ = Reply(405, WRONG_METHOD.body, {"allow": "GET, HEAD"})
+READ_ONLY = Reply(405, WRONG_METHOD.body, {"allow": "GET, HEAD"})
 TOO_SLOW = Reply(408, b'{"detail":"the body did not arrive in time"}')
 TOO_LARGE = Reply(413, b'{"detail":"the body is too large"}')
 BUSY = Reply(503, b'{"detail":"too many requests at once"}', {"retry-after": "1"})
@@ -62,13 +62,13 @@ class App:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one connection (ASGI 3)."""
         if scope["type"] == "lifespan":
-            await self._live(receive, send)
+            await self._run_lifespan(receive, send)
         elif scope["type"] == "http":
             await self._respond(scope, receive, send)
         elif scope["type"] == "websocket":
             await send({"type": "websocket.close", "code": 1000})
 
-    async def _live(self, receive: Receive, send: Send) -> None:
+    async def _run_lifespan(self, receive: Receive, send: Send) -> None:
         loop = asyncio.get_running_loop()
         while True:
             message = await receive()
@@ -103,7 +103,7 @@ class App:
         if path == BROADCAST_EVENTS_PATH or path in REQUESTS:
             return await self._endpoint(path, scope, receive)
         if scope["method"] not in {"GET", "HEAD"}:
-            return ONLY_READ if path == NODE_PATH else NOT_FOUND
+            return READ_ONLY if path == NODE_PATH else NOT_FOUND
         if path == NODE_PATH:
             return await self._off_loop(self._responder.node)
         return await self._off_loop(_page, path)
@@ -112,7 +112,7 @@ class App:
         if scope["method"] != "POST":
             return WRONG_METHOD
         declared = _header(scope, "content-length")
-        if declared.isdecimal() and int(declared) > LARGEST_BODY:
+        if declared.isdecimal() and int(declared) > MAX_BODY_BYTES:
             return TOO_LARGE
         try:
             async with asyncio.timeout(BODY_SECONDS):
@@ -121,7 +121,7 @@ class App:
             return TOO_SLOW
         if body is None:
             return None
-        if len(body) > LARGEST_BODY:
+        if len(body) > MAX_BODY_BYTES:
             return TOO_LARGE
         return await self._answer(path, body, scope)
 
@@ -229,7 +229,7 @@ async def _read(receive: Receive) -> bytes | None:
     """Return the body, truncated above the size limit; None if the client disconnected."""
     parts: list[bytes] = []
     size = 0
-    while size <= LARGEST_BODY:
+    while size <= MAX_BODY_BYTES:
         message = await receive()
         if message["type"] == "http.disconnect":
             return None

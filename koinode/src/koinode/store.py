@@ -82,9 +82,9 @@ class Store:
         self.lock = threading.RLock()
         self._depth = 0
         self._due = False
-        self.undone = 0
+        self.rollbacks = 0
         """The number of times that uncommitted changes were rolled back."""
-        self._looking = threading.Lock()
+        self._reader_lock = threading.Lock()
         self._reader: sqlite3.Connection | None = None
         try:
             Path(self.path).parent.mkdir(parents=True, exist_ok=True)
@@ -137,12 +137,12 @@ class Store:
         """Leave a block; see `change`."""
         try:
             if isinstance(error, sqlite3.Error):
-                self._undo()
+                self._roll_back()
             elif error is None and self._due and self._depth == 1:
                 self._due = False
                 self._connection.execute("COMMIT")
         except sqlite3.Error as failed:
-            self._undo()
+            self._roll_back()
             error = failed
         finally:
             self._depth -= 1
@@ -150,9 +150,9 @@ class Store:
         if isinstance(error, sqlite3.Error):
             raise UnreadableState(f"{self.path}: {error}") from None
 
-    def _undo(self) -> None:
+    def _roll_back(self) -> None:
         if self._connection.in_transaction:
-            self.undone += 1
+            self.rollbacks += 1
             self._connection.execute("ROLLBACK")
 
     def commit(self) -> None:
@@ -177,12 +177,12 @@ class Store:
             except sqlite3.Error as error:
                 raise UnreadableState(f"{self.path}: {error}") from None
 
-    def look(self, statement: str, values: Sequence[Any] = ()) -> list[Any]:
+    def committed_rows(self, statement: str, values: Sequence[Any] = ()) -> list[Any]:
         """Return all rows of a query on committed data, without waiting for the lock.
 
         It uses a separate connection, so the result remains valid after a crash.
         """
-        with self._looking:
+        with self._reader_lock:
             try:
                 if self._reader is None:
                     self._reader = self._connect()
@@ -201,7 +201,7 @@ class Store:
     def abandon(self) -> None:
         """Close without a commit, to simulate a crash."""
         with self.lock:
-            self._undo()
+            self._roll_back()
             self._release()
 
     def close(self) -> None:
@@ -211,7 +211,7 @@ class Store:
             self._release()
 
     def _release(self) -> None:
-        with self._looking:
+        with self._reader_lock:
             if self._reader is not None:
                 self._reader.close()
                 self._reader = None

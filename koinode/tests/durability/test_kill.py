@@ -88,7 +88,7 @@ def test_no_accepted_event_is_lost(killable: Killable, size: int, after: float) 
     killable.child.stop()
 
 
-def test_what_was_visible_is_not_handled_again(killable: Killable) -> None:
+def test_processed_event_is_not_handled_again_after_a_kill(killable: Killable) -> None:
     subject, peer = killable.subject, killable.peer
     with ExitStack() as stack:
         stack.callback(killable.child.stop)
@@ -97,7 +97,7 @@ def test_what_was_visible_is_not_handled_again(killable: Killable) -> None:
         for round_ in range(4):
             rids = [f"{NOTE}:r{round_}-{n}" for n in range(30)]
             for rid in rids:
-                subject.tell(peer, raw.event("NEW", rid, {"rid": rid}))
+                subject.send_events(peer, raw.event("NEW", rid, {"rid": rid}))
             more_than(subject, peer, len(shown))
             shown = set(peer.rids(subject.url, subject.rid, (NOTE,)))
             killable.child.kill()
@@ -133,12 +133,12 @@ def test_a_copy_of_a_message_is_not_handled_again_after_a_kill(killable: Killabl
             subject.settles(peer, rid, {"v": 1})
             killable.restart()
         marker = raw.event("NEW", f"{NOTE}:end", {"v": 1})
-        subject.tell(peer, marker)
+        subject.send_events(peer, marker)
         subject.settles(peer, f"{NOTE}:end", {"v": 1})
         assert killable.handled_count()[rid] == 1
 
 
-def test_what_waits_for_a_poll_survives(killable: Killable) -> None:
+def test_poll_queue_survives_a_kill(killable: Killable) -> None:
     subject, peer = killable.subject, killable.peer
     with ExitStack() as stack:
         stack.callback(killable.child.stop)
@@ -179,12 +179,12 @@ def unread_poll(subject: Subject, peer: raw.Peer) -> None:
         sock.recv(1)
 
 
-def test_what_waits_for_a_webhook_survives_and_comes_once(killable: Killable) -> None:
+def test_webhook_queue_survives_a_kill_and_is_delivered_once(killable: Killable) -> None:
     subject = killable.subject
     with ExitStack() as stack:
         stack.callback(killable.child.stop)
         peer = stack.enter_context(FullPeer(name="hook"))
-        subject.tell(peer, *peer.introduction())
+        subject.send_events(peer, *peer.introduction())
         eventually(lambda: subject.knows(peer), "the node knows the peer")
         subscribe(subject, peer, "WEBHOOK")
         first = subject.meet(name="first").rid
@@ -201,11 +201,11 @@ def test_what_waits_for_a_webhook_survives_and_comes_once(killable: Killable) ->
         # A batch that may have arrived is sent again in the very same bytes, which a
         # receiver recognises; in different bytes nothing comes twice.
         bodies = {json.dumps(body): body for body in peer.asked(raw.BROADCAST)}
-        told = [e["rid"] for body in bodies.values() for e in body["payload"]["events"]]
-        assert {Counter(told)[rid] for rid in [first, *missed, last]} == {1}
+        announced = [e["rid"] for body in bodies.values() for e in body["payload"]["events"]]
+        assert {Counter(announced)[rid] for rid in [first, *missed, last]} == {1}
 
 
-def test_it_starts_again_after_many_kills_while_starting(tmp_path: Path) -> None:
+def test_node_starts_after_many_kills_during_startup(tmp_path: Path) -> None:
     child = Child(OURS, "coordinator", tmp_path / "home")
     child.start()
     rid = child.rid
@@ -243,7 +243,7 @@ def subscribe(subject: Subject, peer: raw.Peer, kind: str) -> None:
         "status": "PROPOSED",
         "rid_types": [raw.NODE],
     }
-    subject.tell(peer, raw.event("NEW", rid, contents))
+    subject.send_events(peer, raw.event("NEW", rid, contents))
     subject.settles(peer, rid, contents | {"status": "APPROVED"})
     if kind == "POLL":
         subject.polled(peer, lambda e: e["rid"] == rid)

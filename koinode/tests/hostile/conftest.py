@@ -24,14 +24,14 @@ def victim(running: Subject) -> Iterator[Subject]:
     watcher = running.meet(name="watcher")
     before = watcher.held(running.url, running.rid, running.rid)
     rid = f"orn:test.kept:{watcher.rid[-16:]}"
-    running.tell(watcher, _note(rid))
+    running.send_events(watcher, _note(rid))
     running.settles(watcher, rid, {"kept": True})
     yield running
     assert running.child.alive()
     assert watcher.held(running.url, running.rid, running.rid) == before
     assert watcher.held(running.url, running.rid, rid) == {"kept": True}
     late = running.meet(name="latecomer")
-    running.tell(late, _note(rid + "-late"))
+    running.send_events(late, _note(rid + "-late"))
     running.settles(late, rid + "-late", {"kept": True})
 
 

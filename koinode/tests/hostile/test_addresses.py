@@ -1,8 +1,8 @@
-"""A node that can be reached from outside is lured to its own network, and does not go there.
+"""A node that can be reached from outside does not call URLs in its own network.
 
-Names are resolved by a table of the test, so that a name of the outside can lead inside. Each
-lure is also laid before a node that is configured to call there: that one goes, so what the
-first did not do is shown by a listener that would have heard it.
+Names are resolved by a table of the test, so that a public name can resolve to a private address.
+As a control, each URL is also given to a node that is allowed to call it, and the listener there
+receives the requests.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ OURS = "https://node.example/koi-net"
 NOTE = "orn:test.note"
 LURES = [
     "127.0.0.1",
-    "lure.example",
+    "attacker.example",
     "both.example",
     "localhost",
     "2130706433",
@@ -39,7 +39,7 @@ LURES = [
     "127.1",
     "[::ffff:127.0.0.1]",
 ]
-NAMES = {"lure.example": ["127.0.0.1"], "both.example": ["8.8.8.8", "127.0.0.1"]}
+NAMES = {"attacker.example": ["127.0.0.1"], "both.example": ["8.8.8.8", "127.0.0.1"]}
 
 
 async def look_up(host: str, port: int) -> list[str]:
@@ -72,7 +72,7 @@ def reachable(home: Path, *, allowed: tuple[str, ...] = ()) -> Iterator[NodeInte
         node.store.close()
 
 
-def hear(node: NodeInterface, sender: FullPeer, *events: raw.Json) -> None:
+def receive_from(node: NodeInterface, sender: FullPeer, *events: raw.Json) -> None:
     """Give events to the pipeline as the server does, once their signature is checked."""
     who = RID.from_string(sender.rid)
     assert isinstance(who, KoiNetNode)
@@ -82,63 +82,63 @@ def hear(node: NodeInterface, sender: FullPeer, *events: raw.Json) -> None:
     node.processor.flush_kobj_queue(10)
 
 
-def lay(node: NodeInterface, lure: FullPeer) -> None:
+def subscribe(node: NodeInterface, attacker: FullPeer) -> None:
     """Everything by which a peer can have a node call: profile, edge, RID-only news, events."""
-    hear(node, lure, *lure.introduction())
+    receive_from(node, attacker, *attacker.introduction())
     edge = {
         "source": str(node.identity.rid),
-        "target": lure.rid,
+        "target": attacker.rid,
         "edge_type": "WEBHOOK",
         "status": "PROPOSED",
         "rid_types": [NOTE],
     }
-    rid = raw.edge_rid(str(node.identity.rid), lure.rid)
-    hear(node, lure, raw.event("NEW", rid, edge))
-    hear(node, lure, {"rid": f"{NOTE}:fetch-me", "event_type": "NEW"})
+    rid = raw.edge_rid(str(node.identity.rid), attacker.rid)
+    receive_from(node, attacker, raw.event("NEW", rid, edge))
+    receive_from(node, attacker, {"rid": f"{NOTE}:fetch-me", "event_type": "NEW"})
     note = decode(raw.compact(raw.event("NEW", f"{NOTE}:1", {"v": 1})), Event)
     node.processor.handle(event=note)
     node.processor.flush_kobj_queue(10)
-    target = RID.from_string(lure.rid)
+    target = RID.from_string(attacker.rid)
     assert isinstance(target, KoiNetNode)
     node.network.push_event_to(note, target, flush=True)
 
 
-def called(lure: FullPeer) -> set[str]:
-    return {path.removeprefix("/koi-net") for path, _ in lure.listener.received}
+def called(attacker: FullPeer) -> set[str]:
+    return {path.removeprefix("/koi-net") for path, _ in attacker.listener.received}
 
 
 @pytest.mark.parametrize("host", LURES)
-def test_nothing_that_a_peer_says_leads_inside(tmp_path: Path, host: str) -> None:
+def test_peer_url_cannot_reach_the_internal_network(tmp_path: Path, host: str) -> None:
     with (
-        FullPeer(name="lure", event=(NOTE,), state=(NOTE,)) as lure,
+        FullPeer(name="attacker", event=(NOTE,), state=(NOTE,)) as attacker,
         reachable(tmp_path / "node") as node,
     ):
-        lure.base_url = f"http://{host}:{lure.listener.port}/koi-net"
-        lay(node, lure)
-        target = RID.from_string(lure.rid)
+        attacker.base_url = f"http://{host}:{attacker.listener.port}/koi-net"
+        subscribe(node, attacker)
+        target = RID.from_string(attacker.rid)
         handler = node.network.request_handler
         with pytest.raises(UnreachablePeer):
             handler.fetch_rids(node=target)
         with pytest.raises(UnreachablePeer):
             handler.broadcast_events(node=target, events=[])
         with pytest.raises(UnreachablePeer):
-            handler.fetch_bundles(url=lure.base_url, rids=[])
+            handler.fetch_bundles(url=attacker.base_url, rids=[])
         assert node.network.poll_neighbors() == []
         assert node.network.fetch_remote_bundle(RID.from_string(f"{NOTE}:2")) is None
-        assert called(lure) == set()
+        assert called(attacker) == set()
         assert node.cache.exists(target), "the peer is known all the same"
 
 
-@pytest.mark.parametrize("host", ["127.0.0.1", "lure.example", "0x7f000001"])
-def test_the_same_lures_are_followed_where_that_is_configured(tmp_path: Path, host: str) -> None:
+@pytest.mark.parametrize("host", ["127.0.0.1", "attacker.example", "0x7f000001"])
+def test_internal_urls_are_called_if_allowed(tmp_path: Path, host: str) -> None:
     with (
-        FullPeer(name="lure", event=(NOTE,), state=(NOTE,)) as lure,
+        FullPeer(name="attacker", event=(NOTE,), state=(NOTE,)) as attacker,
         reachable(tmp_path / "node", allowed=("127.0.0.0/8",)) as node,
     ):
-        lure.base_url = f"http://{host}:{lure.listener.port}/koi-net"
-        lay(node, lure)
+        attacker.base_url = f"http://{host}:{attacker.listener.port}/koi-net"
+        subscribe(node, attacker)
         everything = {raw.BROADCAST, raw.MANIFESTS, raw.BUNDLES}
-        until(lambda: called(lure) >= everything)
+        until(lambda: called(attacker) >= everything)
 
 
 def test_a_redirect_is_not_followed(tmp_path: Path) -> None:
@@ -152,20 +152,20 @@ def test_a_redirect_is_not_followed(tmp_path: Path) -> None:
         for status in (301, 302, 307, 308):
             target = f"{inner.base_url}/rids/fetch".encode()
             outer.misbehave = lambda _, status=status, target=target: (status, target)  # type: ignore[misc]
-            hear(node, outer, *outer.introduction())
+            receive_from(node, outer, *outer.introduction())
             with pytest.raises(Exception, match=str(status)):
                 node.network.request_handler.fetch_rids(node=RID.from_string(outer.rid))
         assert called(outer)
         assert called(inner) == set()
 
 
-def test_the_first_contact_is_called_wherever_it_is(tmp_path: Path) -> None:
+def test_first_contact_is_exempt_from_the_address_policy(tmp_path: Path) -> None:
     """The operator named it; a name that says the same host at another port is not it."""
     with FullPeer(name="named") as named, FullPeer(name="beside") as beside:
         node = make(tmp_path / "node", base_url=OURS, first_contact=named.base_url)
         node.start()
         until(lambda: called(named))
-        hear(node, beside, *beside.introduction())
+        receive_from(node, beside, *beside.introduction())
         with pytest.raises(UnreachablePeer):
             node.network.request_handler.fetch_rids(node=RID.from_string(beside.rid))
         assert called(beside) == set()

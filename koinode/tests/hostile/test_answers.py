@@ -63,7 +63,7 @@ ANSWERS: dict[str, tuple[int, bytes]] = {
 
 
 @pytest.mark.parametrize("what", ANSWERS)
-def test_no_answer_reaches_the_program(
+def test_invalid_response_raises_no_exception(
     pair: tuple[NodeInterface, Liar], what: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     node, liar = pair
@@ -83,7 +83,7 @@ def test_no_answer_reaches_the_program(
 @pytest.mark.parametrize(
     "value", ["a:1-\u00b2", "a:\u00b3-1", "a:1-", "a", ":1-1", "a:9-1", "x" * 9000]
 )
-def test_no_header_reaches_the_program(pair: tuple[NodeInterface, Liar], value: str) -> None:
+def test_invalid_header_raises_no_exception(pair: tuple[NodeInterface, Liar], value: str) -> None:
     node, liar = pair
     liar.listener.headers = {"koi-sequence": value}
     assert node.network.poll_neighbors() == []

@@ -75,7 +75,7 @@ def test_a_compressed_body_is_not_inflated(victim: Subject) -> None:
     assert answer.status in {400, 413, 415, 422}
 
 
-def test_half_sent_requests_hold_nobody_up(victim: Subject) -> None:
+def test_incomplete_requests_do_not_block_others(victim: Subject) -> None:
     with ExitStack() as stack:
         for n in range(100):
             sock = stack.enter_context(connected(victim))
@@ -86,7 +86,7 @@ def test_half_sent_requests_hold_nobody_up(victim: Subject) -> None:
         assert victim.rid in peer.rids(victim.url, victim.rid, (raw.NODE,))
 
 
-def test_what_is_not_http_is_not_answered_with_a_stack(victim: Subject) -> None:
+def test_invalid_http_causes_no_traceback(victim: Subject) -> None:
     for junk in (
         b"\x16\x03\x01\x02\x00\x01",
         b"GET\r\n\r\n",
@@ -101,7 +101,7 @@ def test_what_is_not_http_is_not_answered_with_a_stack(victim: Subject) -> None:
 
 
 @pytest.mark.parametrize("path", [*PATHS, "/", "/openapi.json", "/docs", "/%00", "/../x"])
-def test_no_path_and_no_method_is_a_500(victim: Subject, path: str) -> None:
+def test_no_path_or_method_causes_a_500(victim: Subject, path: str) -> None:
     parts = urlsplit(victim.url)
     for method in ("GET", "HEAD", "PUT", "DELETE", "OPTIONS", "TRACE", "POST", "BREW"):
         connection = http.client.HTTPConnection(parts.netloc, timeout=10)

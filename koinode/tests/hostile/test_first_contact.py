@@ -21,7 +21,7 @@ def joining(home: Path, contact: str) -> Child:
     return Child(OURS, "full", home / "joiner", first_contact=contact)
 
 
-def test_one_that_is_down_is_found_when_it_comes_up(tmp_path: Path) -> None:
+def test_first_contact_is_retried_until_it_is_up(tmp_path: Path) -> None:
     port = free_port()
     with joining(tmp_path, f"http://127.0.0.1:{port}/koi-net") as node:
         assert Subject(node, "signed").meet()
@@ -29,30 +29,32 @@ def test_one_that_is_down_is_found_when_it_comes_up(tmp_path: Path) -> None:
             eventually(lambda: node.rid in coordinator.rids(), "they meet", 60)
 
 
-@pytest.mark.parametrize("mood", ["refuses", "garbage", "silent", "hangs-up"])
-def test_one_that_behaves_badly_stops_nobody(tmp_path: Path, mood: str) -> None:
+@pytest.mark.parametrize("fault", ["refuses", "garbage", "silent", "hangs-up"])
+def test_faulty_first_contact_does_not_stop_the_node(tmp_path: Path, fault: str) -> None:
     refusal = raw.compact({"type": "error_response", "error": "invalid_signature"})
-    with FullPeer(name="rude") as rude:
-        moods = {
+    with FullPeer(name="rude") as faulty:
+        faults = {
             "refuses": lambda _: (400, refusal),
             "garbage": lambda _: (200, b"\x00{{"),
-            "silent": rude.silence,
+            "silent": faulty.silence,
             "hangs-up": lambda _: None,
         }
-        rude.misbehave = moods[mood]
-        with joining(tmp_path, f"{rude.rid}@{rude.base_url}") as node:
-            eventually(lambda: bool(rude.listener.received), "it is contacted")
+        faulty.misbehave = faults[fault]
+        with joining(tmp_path, f"{faulty.rid}@{faulty.base_url}") as node:
+            eventually(lambda: bool(faulty.listener.received), "it is contacted")
             subject = Subject(node, "signed")
             peer = subject.meet()
-            subject.tell(peer, raw.event("NEW", "orn:test.note:1", {"v": 1}))
+            subject.send_events(peer, raw.event("NEW", "orn:test.note:1", {"v": 1}))
             subject.settles(peer, "orn:test.note:1", {"v": 1})
-            if mood in {"silent", "garbage"}:
+            if fault in {"silent", "garbage"}:
                 return  # nothing tells a garbled 200 from a plain one: it counts as heard
-            before = len(rude.listener.received)
-            eventually(lambda: len(rude.listener.received) > before, "it tries again", 40)
-            rude.misbehave = lambda _: "behave"
+            before = len(faulty.listener.received)
+            eventually(lambda: len(faulty.listener.received) > before, "it tries again", 40)
+            faulty.misbehave = lambda _: "behave"
             eventually(
-                lambda: any(e["rid"] == node.rid and e["event_type"] == "NEW" for e in rude.heard),
+                lambda: any(
+                    e["rid"] == node.rid and e["event_type"] == "NEW" for e in faulty.heard
+                ),
                 "it introduces itself",
                 60,
             )

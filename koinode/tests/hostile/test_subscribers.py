@@ -24,7 +24,7 @@ NOTE = "orn:test.note"
 
 
 def introduce(victim: Subject, peer: FullPeer) -> None:
-    victim.tell(peer, *peer.introduction())
+    victim.send_events(peer, *peer.introduction())
     eventually(lambda: victim.knows(peer), "the node knows the peer")
 
 
@@ -38,7 +38,7 @@ def subscribe(victim: Subject, peer: FullPeer) -> None:
         "rid_types": [raw.NODE],
     }
     rid = raw.edge_rid(victim.rid, peer.rid)
-    victim.tell(peer, raw.event("NEW", rid, contents))
+    victim.send_events(peer, raw.event("NEW", rid, contents))
     approved = contents | {"status": "APPROVED"}
     eventually(lambda: peer.held(victim.url, victim.rid, rid) == approved, "the edge is approved")
 
@@ -65,15 +65,15 @@ MOODS: dict[str, Callable[[FullPeer], Callable[[str], Answer | str]]] = {
 }
 
 
-@pytest.mark.parametrize("mood", MOODS)
-def test_one_bad_subscriber_delays_nobody(victim: Subject, mood: str) -> None:
+@pytest.mark.parametrize("fault", MOODS)
+def test_faulty_subscriber_does_not_delay_others(victim: Subject, fault: str) -> None:
     with ExitStack() as stack:
         bad = stack.enter_context(FullPeer(name="bad"))
         good = stack.enter_context(FullPeer(name="good"))
         for peer in (bad, good):
             introduce(victim, peer)
             subscribe(victim, peer)
-        bad.misbehave = MOODS[mood](bad)
+        bad.misbehave = MOODS[fault](bad)
         started = time.monotonic()
         for n in range(5):
             newcomer = victim.meet(name=f"newcomer{n}")
@@ -81,18 +81,18 @@ def test_one_bad_subscriber_delays_nobody(victim: Subject, mood: str) -> None:
         assert time.monotonic() - started < 5 * 8, "each waited for the bad one"
 
 
-@pytest.mark.parametrize("mood", MOODS)
-def test_a_provider_that_does_not_provide(victim: Subject, mood: str) -> None:
+@pytest.mark.parametrize("fault", MOODS)
+def test_provider_that_lacks_the_announced_object(victim: Subject, fault: str) -> None:
     """A RID-only event makes the node ask for the rest, of a peer that fails to answer."""
     with FullPeer(name="provider", state=(NOTE,)) as bad:
         introduce(victim, bad)
-        bad.misbehave = MOODS[mood](bad)
-        victim.tell(bad, raw.event("NEW", f"{NOTE}:missing-{bad.rid[-8:]}"))
+        bad.misbehave = MOODS[fault](bad)
+        victim.send_events(bad, raw.event("NEW", f"{NOTE}:missing-{bad.rid[-8:]}"))
         eventually(lambda: bool(bad.asked(raw.MANIFESTS) or bad.asked(raw.BUNDLES)), "it asks")
         peer = victim.meet()
         rid = f"{NOTE}:meanwhile-{peer.rid[-8:]}"
         started = time.monotonic()
-        victim.tell(peer, raw.event("NEW", rid, {"v": 1}))
+        victim.send_events(peer, raw.event("NEW", rid, {"v": 1}))
         victim.settles(peer, rid, {"v": 1})
         assert time.monotonic() - started < 8, "one provider held everybody up"
 
@@ -102,7 +102,7 @@ def test_a_rid_only_event_is_completed_from_its_sender(victim: Subject) -> None:
         introduce(victim, peer)
         rid = f"{NOTE}:fetched-{peer.rid[-8:]}"
         peer.holds[rid] = raw.bundle(rid, {"v": 1})
-        victim.tell(peer, raw.event("NEW", rid))
+        victim.send_events(peer, raw.event("NEW", rid))
         victim.settles(peer, rid, {"v": 1})
 
 
@@ -110,11 +110,11 @@ def asked_with(victim: Subject, liar: FullPeer, rid: str, answer: bytes) -> None
     """Make the node ask about a RID, and have it answered so."""
     liar.misbehave = lambda _: (200, answer)
     before = len(liar.listener.received)
-    victim.tell(liar, raw.event("NEW", rid))
+    victim.send_events(liar, raw.event("NEW", rid))
     eventually(lambda: len(liar.listener.received) > before, "it asks")
 
 
-def test_what_a_provider_answers_is_checked(victim: Subject) -> None:
+def test_provider_response_is_validated(victim: Subject) -> None:
     """Answers for another, by another, or about another RID are not taken."""
     with FullPeer(name="liar", state=(NOTE,)) as liar:
         introduce(victim, liar)
@@ -141,7 +141,7 @@ def test_what_a_provider_answers_is_checked(victim: Subject) -> None:
         assert peer.held(victim.url, victim.rid, other) is None
 
 
-def test_a_subscriber_that_was_away_hears_what_it_missed(victim: Subject) -> None:
+def test_offline_subscriber_receives_missed_events(victim: Subject) -> None:
     with FullPeer(name="away") as peer:
         introduce(victim, peer)
         subscribe(victim, peer)

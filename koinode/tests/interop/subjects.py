@@ -48,7 +48,7 @@ class Subject:
         answer = peer.send(self.url, self.rid, raw.BUNDLES, payload)
         return answer.status == 200 and bool(peer.open(answer, self.rid)["bundles"])
 
-    def tell(self, peer: raw.Peer, *events: raw.Json) -> None:
+    def send_events(self, peer: raw.Peer, *events: raw.Json) -> None:
         """Have the peer broadcast events, which must be accepted."""
         answer = peer.broadcast(self.url, self.rid, list(events))
         assert (answer.status, answer.body) == (200, b"null")
@@ -72,7 +72,7 @@ class Subject:
         Nodes work first in, first out: once a later event shows, earlier ones are done.
         """
         marker = f"orn:test.marker:{raw.timestamp()}"
-        self.tell(peer, raw.event("NEW", marker, {"seen": True}))
+        self.send_events(peer, raw.event("NEW", marker, {"seen": True}))
         self.settles(peer, marker, {"seen": True})
         assert peer.held(self.url, self.rid, rid) == contents
 

@@ -70,7 +70,7 @@ def test_every_kind_of_answer_is_signed_in_canonical_order(coordinator: Subject)
         assert list(opened) == fields[path]
 
 
-def test_a_stranger_is_unknown(coordinator: Subject) -> None:
+def test_unknown_sender_gets_unknown_node(coordinator: Subject) -> None:
     stranger = raw.Peer()
     answer = stranger.send(coordinator.url, coordinator.rid, raw.RIDS, FETCH)
     assert error(answer) == "unknown_node"
@@ -343,7 +343,7 @@ def test_a_malformed_rid_is_a_422(coordinator: Subject, rid: str) -> None:
 
 
 @pytest.mark.parametrize("kind", [None, "text/plain", "application/x-www-form-urlencoded"])
-def test_the_content_type_does_not_matter_to_us(coordinator: Subject, kind: str | None) -> None:
+def test_content_type_is_ignored(coordinator: Subject, kind: str | None) -> None:
     peer = coordinator.meet()
     body = raw.compact(peer.envelope(FETCH, coordinator.rid))
     headers = {} if kind is None else {"Content-Type": kind}

@@ -35,7 +35,7 @@ def printed(home: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Any, 
 
 @pytest.mark.parametrize("release", PLAIN)
 @pytest.mark.parametrize("kind", ["full", "partial"])
-def test_a_plain_release_joins_it(
+def test_koi_net_1_0_joins_a_fastapi_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, release: str, kind: str
 ) -> None:
     (tmp_path / "ours").mkdir()

@@ -125,7 +125,7 @@ def in_one_body(kind: str, rid: str, contents: raw.Json | None = None) -> raw.Js
 
 @releases
 @kinds
-def test_they_join_us(stack: ExitStack, tmp_path: Path, release: str, kind: str) -> None:
+def test_koi_net_joins_koinode(stack: ExitStack, tmp_path: Path, release: str, kind: str) -> None:
     with stack:
         pair = Pair(stack, tmp_path, OURS, release, kind)
         meets(pair)
@@ -137,7 +137,7 @@ def test_they_join_us(stack: ExitStack, tmp_path: Path, release: str, kind: str)
 
 @releases
 @kinds
-def test_we_join_them(stack: ExitStack, tmp_path: Path, release: str, kind: str) -> None:
+def test_koinode_joins_koi_net(stack: ExitStack, tmp_path: Path, release: str, kind: str) -> None:
     with stack:
         pair = Pair(stack, tmp_path, release, OURS, kind)
         meets(pair)
@@ -149,9 +149,7 @@ def test_we_join_them(stack: ExitStack, tmp_path: Path, release: str, kind: str)
 
 
 @pytest.mark.parametrize("turn", range(5))
-def test_a_real_coordinator_that_joins_ours_stays(
-    stack: ExitStack, tmp_path: Path, turn: int
-) -> None:
+def test_koi_net_coordinator_stays_subscribed(stack: ExitStack, tmp_path: Path, turn: int) -> None:
     """Its subscriptions, and ours to it, outlast the first events that go between the two."""
     with stack:
         ours = stack.enter_context(Child(OURS, "coordinator", tmp_path / "ours"))
@@ -200,7 +198,7 @@ def test_a_type_of_interest_is_subscribed_at_its_provider(
 
 
 @pytest.mark.parametrize("release", SIGNED)
-def test_a_node_that_lost_its_cache_is_met_again(
+def test_node_rejoins_after_losing_its_cache(
     stack: ExitStack, tmp_path: Path, release: str
 ) -> None:
     """Our node's coordinator forgets it (unknown_node); it introduces itself once more."""
@@ -213,7 +211,7 @@ def test_a_node_that_lost_its_cache_is_met_again(
 
 
 @pytest.mark.parametrize("kind", ["full", "partial"])
-def test_ours_goes_on_where_a_plain_release_stopped(tmp_path: Path, kind: str) -> None:
+def test_koinode_resumes_from_the_state_of_koi_net_1_0(tmp_path: Path, kind: str) -> None:
     """A real node's directory: our node starts in it and is that node."""
     peer = raw.PlainPeer()
     options: raw.Json = {"allow_unsigned": True, "name": "moving", "port": free_port()}

@@ -47,7 +47,7 @@ def test_no_types_means_all_types(coordinator: Subject) -> None:
 
 
 @plain
-def test_nulls_and_unknown_fields_are_taken(coordinator: Subject) -> None:
+def test_nulls_and_unknown_fields_are_accepted(coordinator: Subject) -> None:
     peer = coordinator.meet()
     rid = f"orn:test.note:{peer.rid[-8:]}"
     kept = raw.event("NEW", rid, {"v": 1}) | {"extra": [1]}
@@ -81,7 +81,7 @@ def test_a_malformed_body_is_a_422(coordinator: Subject, path: str, body: raw.Js
 
 @plain
 @pytest.mark.parametrize("rid", ["", "x:", "orn:a.b:", "no-colon"])
-def test_a_malformed_rid_is_never_taken(coordinator: Subject, rid: str) -> None:
+def test_malformed_rid_is_refused(coordinator: Subject, rid: str) -> None:
     answer = raw.post(coordinator.url, raw.BUNDLES, {"rids": [rid]})
     assert answer.status == (422 if coordinator.release == OURS else 500)
 
@@ -92,7 +92,7 @@ def test_a_get_is_not_allowed_and_a_wrong_path_not_found(coordinator: Subject) -
 
 
 @pytest.mark.parametrize("path", [raw.BROADCAST, raw.POLL, raw.RIDS, raw.MANIFESTS, raw.BUNDLES])
-def test_a_signed_node_answers_nobody_without_a_signature(tmp_path: Path, path: str) -> None:
+def test_signed_node_refuses_unsigned_requests(tmp_path: Path, path: str) -> None:
     with Child(OURS, "coordinator", tmp_path) as child:
         subject = Subject(child, "signed")
         peer = raw.PlainPeer()

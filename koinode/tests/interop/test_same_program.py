@@ -185,7 +185,7 @@ class Reader(PartialNode):
     config_schema = PollingConfig
 
 
-def test_a_partial_node_hears_of_nodes_that_join_koi_net_later(tmp_path: Path) -> None:
+def test_partial_node_learns_of_nodes_that_join_later(tmp_path: Path) -> None:
     with Child("2.1.2", "coordinator", tmp_path / "hub") as hub:
         config = PollingConfig.load_from_yaml(tmp_path / "config.yaml")
         config.koi_net.first_contact = hub.contact

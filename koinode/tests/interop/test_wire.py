@@ -23,7 +23,7 @@ NOTE = "orn:test.note"
 
 
 @coordinators
-def test_the_handshake_is_answered_by_news_and_a_proposal(coordinator: Subject) -> None:
+def test_handshake_is_answered_with_profile_and_proposal(coordinator: Subject) -> None:
     peer = coordinator.meet()
     # One look: a poll hands out all there is, so the proposal may come with the greeting.
     hello, proposal = coordinator.polled_all(
@@ -90,7 +90,7 @@ def test_foreign_types_are_kept_served_and_filtered(coordinator: Subject) -> Non
     peer = coordinator.meet()
     rid = f"{NOTE}:{peer.rid[-8:]}"
     contents = {"text": "é…", "n": None, "list": [1, 2.5, {}]}
-    coordinator.tell(peer, raw.event("NEW", rid, contents))
+    coordinator.send_events(peer, raw.event("NEW", rid, contents))
     coordinator.settles(peer, rid, contents)
     url, me = coordinator.url, coordinator.rid
     assert rid in peer.rids(url, me, (NOTE,))
@@ -107,31 +107,31 @@ def test_foreign_types_are_kept_served_and_filtered(coordinator: Subject) -> Non
 
 
 @any_node
-def test_only_what_is_newer_and_different_changes_anything(coordinator: Subject) -> None:
+def test_update_needs_a_newer_time_and_another_hash(coordinator: Subject) -> None:
     peer = coordinator.meet()
     rid = f"{NOTE}:age-{peer.rid[-8:]}"
     now = datetime.now(UTC)
-    coordinator.tell(peer, raw.event("NEW", rid, {"v": 1}, at=now))
+    coordinator.send_events(peer, raw.event("NEW", rid, {"v": 1}, at=now))
     coordinator.settles(peer, rid, {"v": 1})
-    coordinator.tell(peer, raw.event("UPDATE", rid, {"v": 0}, at=now - timedelta(seconds=9)))
-    coordinator.tell(peer, raw.event("UPDATE", rid, {"v": 9}, at=now))
+    coordinator.send_events(peer, raw.event("UPDATE", rid, {"v": 0}, at=now - timedelta(seconds=9)))
+    coordinator.send_events(peer, raw.event("UPDATE", rid, {"v": 9}, at=now))
     coordinator.stays(peer, rid, {"v": 1})
-    coordinator.tell(peer, raw.event("UPDATE", rid, {"v": 2}, at=now + timedelta(seconds=1)))
+    coordinator.send_events(peer, raw.event("UPDATE", rid, {"v": 2}, at=now + timedelta(seconds=1)))
     coordinator.settles(peer, rid, {"v": 2})
     same = raw.event("UPDATE", rid, {"v": 2}, at=now + timedelta(seconds=2))
-    coordinator.tell(peer, same)
+    coordinator.send_events(peer, same)
     coordinator.stays(peer, rid, {"v": 2})
     kept = peer.manifests(coordinator.url, coordinator.rid, rids=(rid,))["manifests"][0]
     assert kept["timestamp"] == raw.timestamp(now + timedelta(seconds=1))
 
 
 @any_node
-def test_the_label_does_not_decide_but_the_cache_does(coordinator: Subject) -> None:
+def test_cache_decides_between_new_and_update(coordinator: Subject) -> None:
     peer = coordinator.meet()
     rid = f"{NOTE}:label-{peer.rid[-8:]}"
-    coordinator.tell(peer, raw.event("UPDATE", rid, {"v": 1}))
+    coordinator.send_events(peer, raw.event("UPDATE", rid, {"v": 1}))
     coordinator.settles(peer, rid, {"v": 1})
-    coordinator.tell(peer, raw.event("NEW", rid, {"v": 2}))
+    coordinator.send_events(peer, raw.event("NEW", rid, {"v": 2}))
     coordinator.settles(peer, rid, {"v": 2})
 
 
@@ -139,18 +139,18 @@ def test_the_label_does_not_decide_but_the_cache_does(coordinator: Subject) -> N
 def test_forget_deletes(coordinator: Subject) -> None:
     peer = coordinator.meet()
     rid = f"{NOTE}:gone-{peer.rid[-8:]}"
-    coordinator.tell(peer, raw.event("NEW", rid, {"v": 1}))
+    coordinator.send_events(peer, raw.event("NEW", rid, {"v": 1}))
     coordinator.settles(peer, rid, {"v": 1})
-    coordinator.tell(peer, raw.event("FORGET", rid))
+    coordinator.send_events(peer, raw.event("FORGET", rid))
     coordinator.settles(peer, rid, None)
     assert rid not in peer.rids(coordinator.url, coordinator.rid, (NOTE,))
 
 
 @any_node
-def test_nobody_makes_a_node_forget_itself(coordinator: Subject) -> None:
+def test_forget_of_the_node_itself_is_ignored(coordinator: Subject) -> None:
     peer = coordinator.meet()
     mine = peer.held(coordinator.url, coordinator.rid, coordinator.rid)
-    coordinator.tell(peer, raw.event("FORGET", coordinator.rid))
+    coordinator.send_events(peer, raw.event("FORGET", coordinator.rid))
     coordinator.stays(peer, coordinator.rid, mine)
 
 
@@ -164,7 +164,7 @@ def propose(coordinator: Subject, peer: raw.Peer, kind: str, types: list[str]) -
         "rid_types": types,
     }
     rid = raw.edge_rid(coordinator.rid, peer.rid)
-    coordinator.tell(peer, raw.event("NEW", rid, contents))
+    coordinator.send_events(peer, raw.event("NEW", rid, contents))
 
 
 def approved(coordinator: Subject, peer: raw.Peer) -> Callable[[raw.Json], bool]:

@@ -26,7 +26,7 @@ def record(release: str, home: Path) -> list[raw.Json]:
     with FullPeer() as peer, Child(release, "coordinator", home) as child:
         subject = Subject(child, wire)
         asker = subject.meet()
-        subject.tell(asker, raw.event("NEW", NOTE, CONTENTS))
+        subject.send_events(asker, raw.event("NEW", NOTE, CONTENTS))
         subject.settles(asker, NOTE, CONTENTS)
         asks: dict[str, raw.Json] = {
             raw.RIDS: {"type": "fetch_rids", "rid_types": []},
@@ -42,7 +42,7 @@ def record(release: str, home: Path) -> list[raw.Json]:
             for answer in [asker.send(subject.url, subject.rid, path, ask)]
         ]
         if wire == "signed":
-            subject.tell(peer, *peer.introduction())
+            subject.send_events(peer, *peer.introduction())
             eventually(lambda: bool(peer.listener.received), "the coordinator calls")
             path, body = peer.listener.received[0]
             path = path.removeprefix("/koi-net")

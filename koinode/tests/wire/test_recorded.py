@@ -39,19 +39,19 @@ def forms(body: bytes, kind: type[Any]) -> tuple[wire.Envelope, list[bytes]]:
 
 
 @each
-def test_it_is_read(record: raw.Json) -> None:
+def test_recorded_message_is_parsed(record: raw.Json) -> None:
     _, envelope = wire.read(record["body"].encode(), KINDS[record["path"]])
     assert (envelope is not None) == (record["wire"] == "signed")
 
 
 @signed
-def test_its_signature_holds(record: raw.Json) -> None:
+def test_recorded_signature_verifies(record: raw.Json) -> None:
     envelope, found = forms(record["body"].encode(), KINDS[record["path"]])
     assert any(verifies(record["public_key"], form, envelope.signature) for form in found)
 
 
 @signed
-def test_its_signature_holds_when_written_in_another_order(record: raw.Json) -> None:
+def test_recorded_signature_verifies_in_another_key_order(record: raw.Json) -> None:
     """Sorted keys, other whitespace and escapes: only the re-serialised model verifies."""
     sorted_body = json.dumps(json.loads(record["body"]), indent=2)
     outer = json.loads(sorted_body)
@@ -64,7 +64,7 @@ def test_its_signature_holds_when_written_in_another_order(record: raw.Json) -> 
 
 
 @signed
-def test_its_signature_breaks_with_any_of_its_words(record: raw.Json) -> None:
+def test_modified_recording_fails_verification(record: raw.Json) -> None:
     outer = json.loads(record["body"])
     outer["target_node"] = outer["source_node"]
     envelope, found = forms(raw.compact(outer), KINDS[record["path"]])
@@ -72,7 +72,7 @@ def test_its_signature_breaks_with_any_of_its_words(record: raw.Json) -> None:
 
 
 @each
-def test_its_hashes_are_recognised(record: raw.Json) -> None:
+def test_recorded_hashes_match(record: raw.Json) -> None:
     outer = json.loads(record["body"])
     payload = outer["payload"] if record["wire"] == "signed" else outer
     for holder in [*payload.get("events", []), *payload.get("bundles", [])]:
@@ -82,7 +82,7 @@ def test_its_hashes_are_recognised(record: raw.Json) -> None:
 
 
 @each
-def test_what_we_write_of_it_is_what_it_wrote(record: raw.Json) -> None:
+def test_encoding_matches_the_recording(record: raw.Json) -> None:
     """Reading and writing again gives the same bytes, but for fields that we leave out."""
     kind = KINDS[record["path"]]
     ours, _ = wire.read(record["body"].encode(), kind)

@@ -86,18 +86,18 @@ def test_a_rid_is_cut_at_its_first_colons(text: str, kind: str, reference: str) 
         "orn:koi-net.node:a+b+c",
     ],
 )
-def test_what_is_no_rid(text: str) -> None:
+def test_invalid_rids(text: str) -> None:
     with pytest.raises(InvalidRid):
         RID.from_string(text)
 
 
 @pytest.mark.parametrize("text", ["orn:a", "http", "https", "orn:koi-net.node", "urn:isbn", "x"])
-def test_a_type(text: str) -> None:
+def test_valid_types(text: str) -> None:
     assert str(RIDType.from_string(text)) == text
 
 
 @pytest.mark.parametrize("text", ["", "orn", "orn:", "orn:a:b", "http:x", "urn", ":a"])
-def test_what_is_no_type(text: str) -> None:
+def test_invalid_types(text: str) -> None:
     with pytest.raises(InvalidRid):
         RIDType.from_string(text)
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-LARGEST_PAGE = 16 << 20
+MAX_PAGE_BYTES = 16 << 20
 FETCH_SECONDS = 30.0
 
 
@@ -118,7 +118,7 @@ class HTTPDerefHandler(DerefHandler):
         """Fetch the page; return None if that fails or the page is not a JSON object."""
         try:
             with urllib.request.urlopen(str(rid), timeout=FETCH_SECONDS) as page:
-                contents = msgspec.json.decode(page.read(LARGEST_PAGE))
+                contents = msgspec.json.decode(page.read(MAX_PAGE_BYTES))
         except (OSError, ValueError) as error:
             self.log.info("cannot fetch %s: %s", rid, error)
             return None

@@ -276,10 +276,10 @@ class BaseNodeConfig(BaseModel):
         yaml.width = 4096
         data = self.model_dump(mode="json", exclude={"env"}, exclude_none=False)
         path = self._file_path
-        held = yaml.load(path.read_text("utf-8")) if path.exists() else None
-        if isinstance(held, dict):
-            _update(held, data, self)
-            data = held
+        document = yaml.load(path.read_text("utf-8")) if path.exists() else None
+        if isinstance(document, dict):
+            _update(document, data, self)
+            data = document
         text = StringIO()
         yaml.dump(data, text)
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -402,20 +402,20 @@ def _write_identity(koi_net: KoiNetConfig, path: Path, key: Path) -> None:
     path.write_bytes(msgspec.json.encode(found))
 
 
-def _update(held: dict[str, Any], data: dict[str, Any], section: object) -> None:
+def _update(document: dict[str, Any], data: dict[str, Any], section: object) -> None:
     """Copy values into a loaded document in place, which keeps its comments.
 
     `data` is the dump of `section`. A key that a model lacks is an unknown setting, and stays in
     the file; a key that a dict lacks was removed by the program.
     """
     if not isinstance(section, BaseModel):
-        for key in [key for key in held if key not in data]:
-            del held[key]
+        for key in [key for key in document if key not in data]:
+            del document[key]
     for key, value in data.items():
-        if isinstance(value, dict) and isinstance(held.get(key), dict):
-            _update(held[key], value, getattr(section, key, None))
-        elif key not in held or held[key] != value:
-            held[key] = value
+        if isinstance(value, dict) and isinstance(document.get(key), dict):
+            _update(document[key], value, getattr(section, key, None))
+        elif key not in document or document[key] != value:
+            document[key] = value
 
 
 def _check_url(url: str) -> None:

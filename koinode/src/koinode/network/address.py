@@ -18,7 +18,7 @@ from ..errors import ForbiddenAddress
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
-LONGEST_URL = 2000
+MAX_URL_LENGTH = 2000
 _NAME = re.compile(r"[a-z0-9._-]+")
 _EMBEDDING = (ipaddress.IPv6Network("64:ff9b::/96"), ipaddress.IPv6Network("::/96"))
 """NAT64 (RFC 6052) and IPv4-compatible addresses: the last 32 bits are an IPv4 address."""
@@ -56,12 +56,12 @@ class AddressPolicy:
         """Raise ForbiddenAddress if `host` resolved to a forbidden address."""
         if (host, port) in self.named:
             return
-        meant = behind(address)
-        if any(one in network for one in (address, meant) for network in self.allowed):
+        effective = embedded_ipv4(address)
+        if any(one in network for one in (address, effective) for network in self.allowed):
             return
-        if _is_never_called(meant):
+        if _is_never_called(effective):
             raise ForbiddenAddress(f"{host} is {address}, which is a forbidden address")
-        if _is_inside(meant) and not self.local:
+        if _is_inside(effective) and not self.local:
             raise ForbiddenAddress(f"{host} is {address}, inside this node's own network")
 
 
@@ -75,7 +75,7 @@ def endpoint(url: str) -> tuple[str, int]:
     odd = parts.username or parts.password or parts.query or parts.fragment
     if parts.scheme not in {"http", "https"} or not parts.hostname or odd:
         raise ForbiddenAddress(f"not the base URL of a node: {url[:100]!r}")
-    if len(url) > LONGEST_URL or any(character.isspace() for character in url):
+    if len(url) > MAX_URL_LENGTH or any(character.isspace() for character in url):
         raise ForbiddenAddress("not the base URL of a node")
     # HTTP clients normalise host names differently, and may read such a name as an IP address.
     if literal(parts.hostname) is None and not _NAME.fullmatch(parts.hostname):
@@ -91,7 +91,7 @@ def literal(host: str) -> Address | None:
         return None
 
 
-def behind(address: Address) -> Address:
+def embedded_ipv4(address: Address) -> Address:
     """Return the IPv4 address embedded in an IPv6 address, or else the address itself."""
     if isinstance(address, ipaddress.IPv4Address):
         return address

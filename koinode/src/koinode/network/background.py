@@ -42,7 +42,7 @@ class Runner(Protocol):
         """Run all coroutines, concurrently if possible; return the results in the given order."""
         ...
 
-    def turn(self) -> bool:
+    def run_pending(self) -> bool:
         """Run pending background work if this runner has no thread; return whether any ran."""
         ...
 
@@ -109,7 +109,7 @@ class Background:
         """Run all coroutines concurrently."""
         return list(await asyncio.gather(*work))
 
-    def turn(self) -> bool:
+    def run_pending(self) -> bool:
         """Return False: background work runs in its own thread."""
         return False
 

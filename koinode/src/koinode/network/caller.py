@@ -229,8 +229,8 @@ class Caller:
     async def pause(self, node: RID, seconds: float) -> None:
         """Pause before a failed request is repeated; end early if the node sends a message."""
         peer, end = self.peers.record(node), self.runner.time() + seconds
-        heard = peer.heard
-        while peer.heard == heard and (rest := end - self.runner.time()) > 0:
+        message_count = peer.message_count
+        while peer.message_count == message_count and (rest := end - self.runner.time()) > 0:
             await self.runner.sleep(min(rest, seconds / PAUSE_PARTS))
 
     async def post(self, endpoint: Endpoint, path: str, body: bytes, headers: Any = None) -> Answer:

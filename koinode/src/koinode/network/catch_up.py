@@ -30,9 +30,9 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-AT_ONCE = 100
+BATCH_SIZE = 100
 FIRST_PAUSE = 0.5
-LONGEST_PAUSE = 300.0
+MAX_PAUSE = 300.0
 MAX_PAGES = 100_000
 
 
@@ -78,7 +78,7 @@ class CatchUp:
             except KoiError as error:
                 logger.info("cannot catch up with %s: %s", node, error)
                 await self._caller.pause(node, pause)
-                pause = min(pause * 2, LONGEST_PAUSE)
+                pause = min(pause * 2, MAX_PAUSE)
                 if self._caller.graph.get_node_profile(node) is not None:
                     wanted.update(types)
 
@@ -126,10 +126,10 @@ class CatchUp:
 
         An object that is not in the cache may still be in the queue, before this FORGET.
         """
-        held = self._held(gone.rid)
-        if held is not None and held.timestamp > gone.timestamp:
+        cached = self._cached(gone.rid)
+        if cached is not None and cached.timestamp > gone.timestamp:
             return []
-        if held is None:
+        if cached is None:
             stamp = self._tombstones.stamp(gone.rid, node)
             if stamp is not None and stamp >= gone.timestamp:
                 return []
@@ -144,20 +144,20 @@ class CatchUp:
         request = FetchManifests(rid_types=list(rid_types))
         state = await self._caller.ask(peer, FETCH_MANIFESTS_PATH, request, ManifestsPayload)
         await self._fetch(peer, node, self._wanted(state.manifests))
-        held = {manifest.rid for manifest in state.manifests}
-        self._accept([_forget(node, rid) for rid in before if rid not in held])
+        listed = {manifest.rid for manifest in state.manifests}
+        self._accept([_forget(node, rid) for rid in before if rid not in listed])
 
     def _wanted(self, manifests: Iterable[Manifest]) -> list[RID]:
         found = []
         for manifest in manifests:
-            mine = self._held(manifest.rid)
+            mine = self._cached(manifest.rid)
             if manifest.rid != self._caller.identity.rid and (
                 mine is None or self._is_newer(manifest, mine)
             ):
                 found.append(manifest.rid)
         return found
 
-    def _held(self, rid: RID) -> Manifest | None:
+    def _cached(self, rid: RID) -> Manifest | None:
         record = self._records.record(rid)
         return None if record is None else record.manifest
 
@@ -168,8 +168,8 @@ class CatchUp:
 
     async def _fetch(self, peer: Endpoint, node: KoiNetNode, rids: list[RID]) -> None:
         sender = node if peer.signed else None
-        for start in range(0, len(rids), AT_ONCE):
-            request = FetchBundles(rids[start : start + AT_ONCE])
+        for start in range(0, len(rids), BATCH_SIZE):
+            request = FetchBundles(rids[start : start + BATCH_SIZE])
             answer = await self._caller.ask(peer, FETCH_BUNDLES_PATH, request, BundlesPayload)
             asked = set(request.rids)
             self._accept(

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 FIRST_PAUSE = 0.5
-LONGEST_PAUSE = 60.0
+MAX_PAUSE = 60.0
 ANSWER_SECONDS = 3 * INTRODUCTION_SECONDS
 """How long the first contact has to answer the first introduction; the time doubles after that."""
 
@@ -92,7 +92,7 @@ async def introduce(
                 "first contact failed, retrying in %.1f s: %s%s", pause, error, hint, exc_info=fault
             )
             await runner.sleep(pause)
-            pause = min(pause * 2, LONGEST_PAUSE)
+            pause = min(pause * 2, MAX_PAUSE)
         else:
             return
 

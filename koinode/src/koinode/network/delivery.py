@@ -34,10 +34,10 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 FIRST_PAUSE = 0.5
-LONGEST_PAUSE = 60.0
-LONGEST_ABSENCE = timedelta(days=60)
+MAX_PAUSE = 60.0
+MAX_ABSENCE = timedelta(days=60)
 """How long events are kept for an unreachable node; after that, the node is forgotten."""
-_FAULTY = {400, 413, 422}
+_INVALID_BATCH = {400, 413, 422}
 
 
 class Delivery:
@@ -52,7 +52,7 @@ class Delivery:
     ) -> None:
         self._clock = clock
         self.on_gone: Callable[[KoiNetNode], None] = lambda _: None
-        """Called with a node that has been unreachable for LONGEST_ABSENCE."""
+        """Called with a node that has been unreachable for MAX_ABSENCE."""
         self._outbox = outbox
         self._caller = caller
         self._runner = runner
@@ -104,9 +104,9 @@ class Delivery:
                 self._again.add(target)
             elif not self._stopped:
                 self._active.add(target)
-                self._runner.spawn(self._pump(target))
+                self._runner.spawn(self._run_lane(target))
 
-    async def _pump(self, target: KoiNetNode) -> None:
+    async def _run_lane(self, target: KoiNetNode) -> None:
         pause = FIRST_PAUSE
         try:
             while not self._stopped and self.is_webhook(target):
@@ -122,7 +122,7 @@ class Delivery:
                     self._pausing.add(target)
                     await self._caller.pause(target, pause)
                     self._pausing.discard(target)
-                    pause = min(pause * 2, LONGEST_PAUSE)
+                    pause = min(pause * 2, MAX_PAUSE)
                     continue
                 pause = FIRST_PAUSE
                 self._faults.pop(target, None)
@@ -146,7 +146,7 @@ class Delivery:
             logger.warning("cannot deliver events to %s, keeping them queued: %s", target, error)
         else:
             logger.debug("cannot deliver to %s, retrying in %.1f s: %s", target, pause, error)
-        if absence < LONGEST_ABSENCE:
+        if absence < MAX_ABSENCE:
             return False
         logger.warning("removed %s: it was unreachable for %d days", target, absence.days)
         self._outbox.drop(target)
@@ -196,7 +196,7 @@ class Delivery:
         if self._caller.speaks_plain(await self._caller.peer(target, None), error):
             self._outbox.attempt(target, batch.last, "")
             return
-        if error.status not in _FAULTY or error.code == ErrorType.InvalidTarget:
+        if error.status not in _INVALID_BATCH or error.code == ErrorType.InvalidTarget:
             raise UnreachablePeer(str(error)) from None
         if batch.first == batch.last:
             logger.warning("dropped an event that %s rejected: %s", target, error)

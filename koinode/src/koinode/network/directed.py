@@ -35,8 +35,8 @@ class EdgeView(Edges):
         if data is False:
             return list(self)
         return [
-            (*pair, dict(held) if data is True else held.get(str(data)))
-            for pair, held in self.items()
+            (*pair, dict(attributes) if data is True else attributes.get(str(data)))
+            for pair, attributes in self.items()
         ]
 
 

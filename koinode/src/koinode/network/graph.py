@@ -57,7 +57,7 @@ class NetworkGraph:
         for rid in self.cache.list_rids([KoiNetNode, KoiNetEdge]):
             bundle = self.cache.read(rid)
             if bundle is not None:
-                self.apply(rid, bundle.contents, told_by=self._introducer(rid))
+                self.apply(rid, bundle.contents, sender=self._introducer(rid))
 
     def _introducer(self, rid: RID) -> RID | None:
         record = self.cache.record(rid) if isinstance(self.cache, Cache) else None
@@ -66,11 +66,11 @@ class NetworkGraph:
         return self.identity.rid if record.source is None else record.source_node
 
     def apply(
-        self, rid: RID, contents: dict[str, Any] | None, *, told_by: RID | None = None
+        self, rid: RID, contents: dict[str, Any] | None, *, sender: RID | None = None
     ) -> None:
         """Update the graph after a change of the cache; None means that the object was deleted.
 
-        `told_by` is the node that signed the change, or this node. Any node may send edges
+        `sender` is the node that signed the change, or this node. Any node may send edges
         between other nodes. An edge that was sent by one of its own two nodes is *vouched for*,
         and takes precedence.
         """
@@ -86,7 +86,7 @@ class NetworkGraph:
             edge = None if contents is None else _profile(contents, EdgeProfile)
             if edge is not None:
                 ends = (edge.source, edge.target)
-                if told_by in ends or (vouched and (vouched.source, vouched.target) == ends):
+                if sender in ends or (vouched and (vouched.source, vouched.target) == ends):
                     self._vouched.add(rid)
                 self._link(rid, edge)
 

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from .upkeep import Upkeep
 
 T = TypeVar("T")
-LONGEST_SPAN = 200
+MAX_SEQUENCE_LENGTH = 200
 START_PAUSE = 0.3
 
 logger = logging.getLogger(__name__)
@@ -106,7 +106,7 @@ class NetworkInterface:
         self.caller = Caller(identity, self.graph, self.envelopes, self.transport, self.runner)
         self.peers = self.caller.peers
         self.caller.on_replaced = self._rediscover
-        self._looking = False
+        self._rediscovering = False
         self.first_contact = None
         self.contact: Contact | None = None
         if first_contact is not None:
@@ -115,8 +115,8 @@ class NetworkInterface:
         self.request_handler = RequestHandler(
             cache, self.graph, caller=self.caller, runner=self.runner
         )
-        kept_here = isinstance(cache, Cache) and cache.store is self.store
-        self.response_handler = ResponseHandler(cache, Journal(self.store) if kept_here else None)
+        has_journal = isinstance(cache, Cache) and cache.store is self.store
+        self.response_handler = ResponseHandler(cache, Journal(self.store) if has_journal else None)
         self.cursors = Cursors(self.store)
         self.undated: frozenset[RIDType] = frozenset()
         self.on_found: Callable[[list[KnowledgeObject]], None] | None = None
@@ -155,10 +155,10 @@ class NetworkInterface:
     def _rediscover(self, url: str) -> None:
         """Contact the node that replaced the first contact, if only a URL was configured."""
         contact = self.contact
-        if contact is None or contact.rid is not None or contact.url != url or self._looking:
+        if contact is None or contact.rid is not None or contact.url != url or self._rediscovering:
             return
         if not self._has_neighbor_at(url):
-            self._looking = True
+            self._rediscovering = True
             self.runner.spawn(self._contact_successor(url))
 
     def _has_neighbor_at(self, url: str | None) -> bool:
@@ -175,7 +175,7 @@ class NetworkInterface:
         except KoiError as error:
             logger.info("cannot contact the new node at %s: %s", url, error)
         finally:
-            self._looking = False
+            self._rediscovering = False
 
     async def _prepare(self) -> None:
         """Import the HTTP client, after a pause in which the node can answer its first requests.
@@ -212,7 +212,7 @@ class NetworkInterface:
 
         They stay queued until the node's next poll, which confirms that they arrived.
         """
-        batch = self.outbox.hand_out(node, limit)
+        batch = self.outbox.poll(node, limit)
         return [] if batch is None else [decode(event, Event) for event in batch.events]
 
     def flush_webhook_queue(self, node: RID) -> None:
@@ -387,6 +387,11 @@ def _span(sequence: str) -> tuple[str, int, int]:
     """Parse `<lane>:<first>-<last>`; the lane is empty if the text is invalid."""
     lane, _, span = sequence.rpartition(":")
     first, _, last = span.partition("-")
-    if not lane or not first.isdecimal() or not last.isdecimal() or len(sequence) > LONGEST_SPAN:
+    if (
+        not lane
+        or not first.isdecimal()
+        or not last.isdecimal()
+        or len(sequence) > MAX_SEQUENCE_LENGTH
+    ):
         return "", 0, 0
     return lane, int(first), int(last)

@@ -62,7 +62,7 @@ class RequestHandler:
         if caller is None or runner is None:
             own = Background()
             caller, runner = standalone(graph, own), own
-            finalize(self, _end, own, caller)
+            finalize(self, _close, own, caller)
         self._caller, self._runner = caller, runner
 
     def get_url(self, node_rid: KoiNetNode | None, url: str | None) -> str:
@@ -142,7 +142,7 @@ def standalone(graph: NetworkGraph, runner: Runner) -> Caller:
     return Caller(identity, graph, envelopes, HttpTransport(addresses), runner)
 
 
-def _end(runner: Background, caller: Caller) -> None:
+def _close(runner: Background, caller: Caller) -> None:
     if runner.running:
         runner.call(caller.transport.close())
         runner.close()

@@ -38,16 +38,16 @@ CHUNK = 1000
 class Audience(Protocol):
     """Access control for state queries."""
 
-    def hidden_from(self, asker: KoiNetNode | None) -> Callable[[str], bool] | None:
+    def hidden_from(self, requester: KoiNetNode | None) -> Callable[[str], bool] | None:
         """Return a function that is True for hidden RIDs (as text); None if nothing is hidden.
 
-        `asker` is the node that signed the request, None if it is unsigned.
+        `requester` is the node that signed the request, None if it is unsigned.
         """
         ...
 
 
 class ResponseHandler:
-    """Answers the three state queries. `asker` is the node that signed the request."""
+    """Answers the three state queries. `requester` is the node that signed the request."""
 
     cache: BundleCache
 
@@ -56,35 +56,39 @@ class ResponseHandler:
         self.journal = journal
         self.audience: Audience | None = None
 
-    def _answers(self, asker: KoiNetNode | None) -> _Answers:
-        hidden = None if self.audience is None else self.audience.hidden_from(asker)
+    def _answers(self, requester: KoiNetNode | None) -> _Answers:
+        hidden = None if self.audience is None else self.audience.hidden_from(requester)
         return _Answers(self.cache, self.journal, hidden)
 
-    def fetch_rids(self, req: FetchRids, asker: KoiNetNode | None = None) -> RidsPayload:
+    def fetch_rids(self, req: FetchRids, requester: KoiNetNode | None = None) -> RidsPayload:
         """Return the RIDs of the requested types, or of all types."""
-        return RidsPayload([RID.from_string(rid) for rid in self._answers(asker).rids(req)])
+        return RidsPayload([RID.from_string(rid) for rid in self._answers(requester).rids(req)])
 
     def fetch_manifests(
-        self, req: FetchManifests, asker: KoiNetNode | None = None
+        self, req: FetchManifests, requester: KoiNetNode | None = None
     ) -> ManifestsPayload:
         """Return manifests by RID or, if the request has no RIDs, by type."""
         missing: list[RID] = []
-        found = [decode(blob, Manifest) for blob in self._answers(asker).manifests(req, missing)]
+        found = [
+            decode(blob, Manifest) for blob in self._answers(requester).manifests(req, missing)
+        ]
         return ManifestsPayload(found, missing)
 
-    def fetch_bundles(self, req: FetchBundles, asker: KoiNetNode | None = None) -> BundlesPayload:
+    def fetch_bundles(
+        self, req: FetchBundles, requester: KoiNetNode | None = None
+    ) -> BundlesPayload:
         """Return bundles by RID."""
         missing: list[RID] = []
-        blobs = self._answers(asker).picked(req.rids, missing, "bundle")
+        blobs = self._answers(requester).by_rid(req.rids, missing, "bundle")
         found = [decode(blob, Bundle) for blob in blobs]
         return BundlesPayload(found, missing)
 
     def stream(
-        self, req: FetchRids | FetchManifests | FetchBundles, asker: KoiNetNode | None = None
+        self, req: FetchRids | FetchManifests | FetchBundles, requester: KoiNetNode | None = None
     ) -> Iterator[bytes]:
         """Yield the response's JSON in pieces, without the opening brace and `type`."""
         missing: list[RID] = []
-        answers = self._answers(asker)
+        answers = self._answers(requester)
         if isinstance(req, FetchRids):
             yield b'"rids":['
             yield from _joined(msgspec.json.encode(rid) for rid in answers.rids(req))
@@ -96,7 +100,7 @@ class ResponseHandler:
             yield b'],"not_found":%s}' % wire_form(missing)
             return
         yield b'"bundles":['
-        yield from _joined(answers.picked(req.rids, missing, "bundle"))
+        yield from _joined(answers.by_rid(req.rids, missing, "bundle"))
         yield b'],"not_found":%s,"deferred":[]}' % wire_form(missing)
 
 
@@ -110,7 +114,7 @@ class _Answers:
         self._journal = journal
         self._hidden = hidden
 
-    def _shown(self, rows: Iterable[Any]) -> Iterator[Any]:
+    def _visible(self, rows: Iterable[Any]) -> Iterator[Any]:
         """Yield the rows whose RID is visible; the RID is the first column."""
         hidden = self._hidden
         return iter(rows) if hidden is None else (row for row in rows if not hidden(row[0]))
@@ -119,24 +123,24 @@ class _Answers:
         """Yield the RIDs of some types."""
         if isinstance(self._cache, Cache):
             rows = self._cache.scan("rid, verified", req.rid_types or None, durable=True)
-            yield from (rid for rid, verified in self._shown(rows) if verified)
+            yield from (rid for rid, verified in self._visible(rows) if verified)
         else:
-            held = self._cache.list_rids(req.rid_types or None)
-            yield from (rid for (rid,) in self._shown((str(rid),) for rid in held))
+            cached = self._cache.list_rids(req.rid_types or None)
+            yield from (rid for (rid,) in self._visible((str(rid),) for rid in cached))
 
     def manifests(self, req: FetchManifests, missing: list[RID]) -> Iterator[bytes]:
         """Yield manifests by RID or, if the request has no RIDs, by type."""
         if req.rids:
-            yield from self.picked(req.rids, missing, "manifest")
+            yield from self.by_rid(req.rids, missing, "manifest")
         elif isinstance(self._cache, Cache):
             columns = "rid, manifest, verified"
             rows = self._cache.scan(columns, req.rid_types or None, durable=True)
-            yield from (blob for _, blob, verified in self._shown(rows) if verified)
+            yield from (blob for _, blob, verified in self._visible(rows) if verified)
         else:
-            held = self._cache.list_rids(req.rid_types or None)
-            yield from self.picked(held, missing, "manifest")
+            cached = self._cache.list_rids(req.rid_types or None)
+            yield from self.by_rid(cached, missing, "manifest")
 
-    def picked(self, rids: list[RID], missing: list[RID], what: str) -> Iterator[bytes]:
+    def by_rid(self, rids: list[RID], missing: list[RID], what: str) -> Iterator[bytes]:
         """Yield manifests or bundles by RID; add the others to `missing`."""
         wanted: list[RID] = []
         for rid in rids:
@@ -147,9 +151,9 @@ class _Answers:
                 missing.append(rid)
             else:
                 wanted.append(rid)
-        yield from self._held(wanted, missing, what)
+        yield from self._cached(wanted, missing, what)
 
-    def _held(self, rids: list[RID], missing: list[RID], what: str) -> Iterator[bytes]:
+    def _cached(self, rids: list[RID], missing: list[RID], what: str) -> Iterator[bytes]:
         if not isinstance(self._cache, Cache):
             for rid in rids:
                 bundle = self._cache.read(rid)
@@ -158,7 +162,7 @@ class _Answers:
                 else:
                     yield wire_form(bundle if what == "bundle" else bundle.manifest)
             return
-        for rid, row in self._cache.pick("manifest, contents, verified", rids):
+        for rid, row in self._cache.rows_by_rid("manifest, contents, verified", rids):
             if row is None or not row[2]:
                 missing.append(rid)
             else:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-SOON = 2.0
+APPROVAL_DELAY = 2.0
 """Seconds after which events that were already on their way have arrived."""
 
 Outcome = KnowledgeObject | StopChain | None
@@ -131,10 +131,12 @@ def _approved(processor: Processor, kobj: KnowledgeObject, edge: EdgeProfile) ->
     """
     known = processor.network.graph.get_edge_profile(source=edge.source, target=edge.target)
     provider = processor.network.graph.get_node_profile(edge.source)
-    if kobj.sender in {None, edge.source} and provider and provider.node_type == NodeType.FULL:
+    # Without the proposal, a copy that another node forwards can arrive first, and counts too.
+    starts = known is None or kobj.sender in {None, edge.source}
+    if starts and provider and provider.node_type == NodeType.FULL:
         asked = {*types_of_interest(processor, provider), *(known.rid_types if known else ())}
         rid_types = [kind for kind in edge.rid_types if kind in asked]
-        processor.network.catch_up(edge.source, rid_types, after=SOON)
+        processor.network.catch_up(edge.source, rid_types, after=APPROVAL_DELAY)
 
 
 def _refuse(processor: Processor, kobj: KnowledgeObject, edge: EdgeProfile) -> StopChain:
@@ -149,8 +151,18 @@ def _refuse(processor: Processor, kobj: KnowledgeObject, edge: EdgeProfile) -> S
 def coordinator_contact(processor: Processor, kobj: KnowledgeObject) -> Outcome:
     """Subscribe to a node that provides types of interest, and synchronise with it."""
     profile = _node_profile(kobj)
-    if kobj.normalized_event_type != EventType.FORGET and profile is not None:
-        subscribe(processor, kobj.rid, profile)  # type: ignore[arg-type]
+    node, network = kobj.rid, processor.network
+    if (
+        kobj.normalized_event_type == EventType.FORGET
+        or not profile
+        or not isinstance(node, KoiNetNode)
+    ):
+        return None
+    subscribe(processor, node, profile)
+    edge = network.graph.vouched_edge(node, processor.identity.rid)
+    if kobj.normalized_event_type == EventType.NEW and edge and edge.status == EdgeStatus.APPROVED:
+        # The approval arrived before the profile, when the provider's URL was not known.
+        network.catch_up(node, types_of_interest(processor, profile))
     return None
 
 
@@ -213,9 +225,9 @@ def basic_network_output_filter(processor: Processor, kobj: KnowledgeObject) -> 
         mine = mine or kobj.rid == me.rid
     kind = type(kobj.rid)
     if mine or kind in me.profile.provides.event:
-        speakers = _other_senders(kobj, me.rid)
+        senders = _other_senders(kobj, me.rid)
         for subscriber in graph.get_neighbors("out", allowed_type=kind):
-            if not any(graph.delivers(speaker, subscriber, kind) for speaker in speakers):
+            if not any(graph.delivers(sender, subscriber, kind) for sender in senders):
                 kobj.network_targets.add(subscriber)
     if kobj.sender is not None:
         kobj.network_targets.discard(kobj.sender)

@@ -32,13 +32,13 @@ MAX_QUEUED = 200_000
 MAX_PER_SENDER = 50_000
 MAX_UNTRUSTED_BYTES = 16 << 20
 """The size of the queue, in bytes, from which on messages of unknown senders are refused."""
-LOADED_AT_ONCE = 100
-LONGEST_NUMBERED = 200
+LOAD_BATCH_SIZE = 100
+MAX_SEQUENCE_LENGTH = 200
 MAX_SEEN = 500_000
 """The number of stored signatures, which serve to recognise copies of messages."""
 
 
-class Numbered(NamedTuple):
+class SequenceRange(NamedTuple):
     """The sequence numbers of a batch of events, from the sender's queue for this node."""
 
     queue: str
@@ -46,12 +46,12 @@ class Numbered(NamedTuple):
     last: int
 
     @classmethod
-    def parse(cls, text: str) -> Numbered | None:
+    def parse(cls, text: str) -> SequenceRange | None:
         """Parse the header `<queue>:<first>-<last>`; return None if it is invalid."""
         queue, _, span = text.rpartition(":")
         first, _, last = span.partition("-")
         is_numbered = queue and first.isdecimal() and last.isdecimal()
-        if not is_numbered or len(text) > LONGEST_NUMBERED:
+        if not is_numbered or len(text) > MAX_SEQUENCE_LENGTH:
             return None
         return cls(queue, int(first), int(last))
 
@@ -81,7 +81,7 @@ class Inbox:
 
     def _count(self) -> None:
         """Initialise the counters from the database, after a start or a failed transaction."""
-        self._undone = self._store.undone
+        self._rollbacks = self._store.rollbacks
         self._loaded.clear()
         self._after = 0
         count, size = self._store.row("SELECT count(*), total(length(knowledge)) FROM inbox")
@@ -94,7 +94,7 @@ class Inbox:
         kobjs: Sequence[KnowledgeObject],
         *,
         token: bytes = b"",
-        batch: Numbered | None = None,
+        batch: SequenceRange | None = None,
         later: bool = False,
     ) -> bool:
         """Queue objects; they are durable when this returns, unless `later` is set.
@@ -115,7 +115,7 @@ class Inbox:
                 self._check_capacity(kobjs[0].sender, len(rows))
             with self._store.change(later=later) as connection:
                 if token:
-                    self._note(connection, token)
+                    self._store_token(connection, token)
                 if batch is not None:
                     row = (batch.queue, batch.last)
                     connection.execute("INSERT OR REPLACE INTO mark VALUES (?, ?)", row)
@@ -148,7 +148,7 @@ class Inbox:
         row = self._store.row("SELECT seq FROM mark WHERE source=?", (queue,))
         return 0 if row is None else int(row[0])
 
-    def _note(self, connection: sqlite3.Connection, token: bytes) -> None:
+    def _store_token(self, connection: sqlite3.Connection, token: bytes) -> None:
         connection.execute("INSERT INTO seen VALUES (?, ?)", (token, int(time.time())))
         self._seen += 1
         if self._seen > MAX_SEEN:
@@ -179,11 +179,11 @@ class Inbox:
             return None if item is None else item.kobj.rid
 
     def _next(self) -> Item | None:
-        if self._undone != self._store.undone:
+        if self._rollbacks != self._store.rollbacks:
             self._count()
         while not self._loaded and self.waiting:
             query = "SELECT id, knowledge FROM inbox WHERE id>? ORDER BY id LIMIT ?"
-            rows = self._store.rows(query, (self._after, LOADED_AT_ONCE))
+            rows = self._store.rows(query, (self._after, LOAD_BATCH_SIZE))
             if not rows:
                 return None
             self._after = rows[-1][0]

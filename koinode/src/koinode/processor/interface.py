@@ -31,7 +31,7 @@ from ..knowledge import (
 from ..protocol.event import EventType, ReceivedEvent
 from ..rid import RID, KoiNetEdge, KoiNetNode, RIDType
 from .default_handlers import STANDARD_HANDLERS
-from .inbox import Inbox, Item, Numbered
+from .inbox import Inbox, Item, SequenceRange
 from .kobj_queue import KnowledgeQueue
 from .pipeline import Broadcast, Effect, Fetch, UpdateCache, run
 from .policy import ANONYMOUS, Facts, Refusal, SourcePolicy
@@ -69,14 +69,14 @@ _STANDARD = frozenset(id(handler) for handler in STANDARD_HANDLERS)
 
 
 class _Job:
-    """One object in the pipeline; `is_watched`: a handler that is not a default one has seen it."""
+    """One object in the pipeline; `has_custom_handler`: one that is not a default has seen it."""
 
-    __slots__ = ("handlers", "is_watched", "item", "run")
+    __slots__ = ("handlers", "has_custom_handler", "item", "run")
 
     def __init__(self, item: Item, handlers: _Handlers) -> None:
         self.item = item
         self.handlers = handlers
-        self.is_watched = False
+        self.has_custom_handler = False
         self.run: Run | None = None
 
 
@@ -86,10 +86,10 @@ class _Handlers:
     __slots__ = ("by_phase", "only_standard")
 
     def __init__(self, handlers: Sequence[KnowledgeHandler], kind: RIDType) -> None:
-        seeing = [handler for handler in handlers if handler.wants_type(kind)]
-        self.only_standard = all(id(handler) in _STANDARD for handler in seeing)
+        matching = [handler for handler in handlers if handler.wants_type(kind)]
+        self.only_standard = all(id(handler) in _STANDARD for handler in matching)
         self.by_phase = {
-            phase: [handler for handler in seeing if handler.handler_type is phase]
+            phase: [handler for handler in matching if handler.handler_type is phase]
             for phase in HandlerType
         }
 
@@ -104,10 +104,10 @@ class _Effects:
         inbox: Inbox,
         policy: Policy,
         clock: Callable[[], datetime],
-        most_bytes: int,
+        max_bytes: int,
     ) -> None:
-        self._most_bytes = most_bytes
-        self._looked = 0
+        self._max_bytes = max_bytes
+        self._size_checks = 0
         self._full = False
         self.policy = policy
         self._store = network.store
@@ -204,9 +204,9 @@ class _Effects:
 
     def _is_full(self) -> bool:
         """Return whether the database has reached its size limit; checks it only now and then."""
-        if self._looked % CHECK_EVERY == 0:
-            self._full = self._store.size > self._most_bytes
-        self._looked += 1
+        if self._size_checks % CHECK_EVERY == 0:
+            self._full = self._store.size > self._max_bytes
+        self._size_checks += 1
         return self._full
 
     def _note_early_forget(self, kobj: KnowledgeObject) -> None:
@@ -251,7 +251,7 @@ class _Effects:
             self._network.graph.apply(
                 kobj.rid,
                 None if forgotten else kobj.contents,
-                told_by=self._network.identity.rid if internal else kobj.sender,
+                sender=self._network.identity.rid if internal else kobj.sender,
             )
         # An introduction is a FORGET and a NEW; the sender must stay known between the two.
         if forgotten and kobj.rid != self._inbox.next_rid():
@@ -303,7 +303,7 @@ class ProcessorInterface:
         *,
         policy: Policy | None = None,
         clock: Callable[[], datetime] = utc_now,
-        most_bytes: int = MAX_BYTES,
+        max_bytes: int = MAX_BYTES,
     ) -> None:
         self.cache = cache
         self.network = network
@@ -319,19 +319,19 @@ class ProcessorInterface:
             inbox=self._inbox,
             policy=policy or SourcePolicy(),
             clock=clock,
-            most_bytes=most_bytes,
+            max_bytes=max_bytes,
         )
         self.handlers = list(default_handlers)
-        self._arranged: list[KnowledgeHandler] = []
+        self._indexed_handlers: list[KnowledgeHandler] = []
         self._by_type: dict[str, _Handlers] = {}
         self.kobj_queue = KnowledgeQueue(self)
         if use_kobj_processor_thread:
             self.worker_thread = self._worker()
         self._changed = threading.Condition()
         self._flush_requested = threading.Event()
-        self._turn = threading.RLock()
-        self._returned: deque[tuple[_Job, Any]] = deque()
-        self._aside: dict[RID, deque[Item]] = {}
+        self._step_lock = threading.RLock()
+        self._resumable: deque[tuple[_Job, Any]] = deque()
+        self._suspended: dict[RID, deque[Item]] = {}
         self._busy_thread: int | None = None
         self._uncommitted = 0
         self._stopping = False
@@ -398,7 +398,7 @@ class ProcessorInterface:
         found.sender = found.sender or sender
         if not (isinstance(event, ReceivedEvent) and event.lane):
             self.accept([found])
-        elif self._inbox.add([found], batch=Numbered(event.lane, event.seq, event.seq)):
+        elif self._inbox.add([found], batch=SequenceRange(event.lane, event.seq, event.seq)):
             self.wake()
 
     def accept(self, kobjs: Sequence[KnowledgeObject], *, later: bool = False) -> None:
@@ -439,7 +439,7 @@ class ProcessorInterface:
             assert self.worker_thread is not None
             self.worker_thread.join()
             self.worker_thread = None
-        with self._turn:
+        with self._step_lock:
             self._commit()
 
     def flush_kobj_queue(self, timeout: float | None = None) -> None:
@@ -452,11 +452,11 @@ class ProcessorInterface:
                 self._changed.wait_for(lambda: self._inbox.size == 0 or self._stopping, timeout)
             return
         while True:
-            with self._turn:
+            with self._step_lock:
                 idle = not self._step()
                 if idle:
                     self._commit()
-            if idle and not self._wait_for_returned():
+            if idle and not self._wait_for_fetches():
                 return
 
     @property
@@ -465,7 +465,7 @@ class ProcessorInterface:
 
     def process_kobj(self, kobj: KnowledgeObject) -> None:
         """Process one object immediately, without the queue."""
-        with self._turn:
+        with self._step_lock:
             job = self._job(Item(0, kobj))
             value: Any = None
             while isinstance(effect := self._advance(job, value), Fetch):
@@ -476,7 +476,7 @@ class ProcessorInterface:
         streak = 0
         while not self._stopping:
             try:
-                with self._turn:
+                with self._step_lock:
                     busy = self._step()
                     if not busy:
                         self._commit()
@@ -498,41 +498,41 @@ class ProcessorInterface:
         """Wait up to a second for an object to process; return the seconds waited."""
         started = time.monotonic()
         with self._changed:
-            if not self._returned and not self._inbox.waiting and not self._stopping:
+            if not self._resumable and not self._inbox.waiting and not self._stopping:
                 self._changed.notify_all()
                 self._changed.wait(1.0)
         return time.monotonic() - started
 
-    def _wait_for_returned(self) -> bool:
+    def _wait_for_fetches(self) -> bool:
         """Wait for responses of other nodes; return whether there is work to do."""
         with self._changed:
-            while self._aside and not self._returned and not self._inbox.waiting:
-                if not self.network.runner.turn():
+            while self._suspended and not self._resumable and not self._inbox.waiting:
+                if not self.network.runner.run_pending():
                     self._changed.wait(1.0)
-            return bool(self._returned or self._inbox.waiting)
+            return bool(self._resumable or self._inbox.waiting)
 
     def _step(self) -> bool:
         """Process one object, or resume one; return whether there was one."""
-        if self._returned:
-            job, value = self._returned.popleft()
+        if self._resumable:
+            job, value = self._resumable.popleft()
             self._drive(job, value)
             return True
         item = self._inbox.take()
         if item is None:
             return False
-        if self._aside and item.kobj.rid in self._aside:
-            self._aside[item.kobj.rid].append(item)
+        if self._suspended and item.kobj.rid in self._suspended:
+            self._suspended[item.kobj.rid].append(item)
         else:
             self._drive(self._job(item), None)
         return True
 
     def _job(self, item: Item) -> _Job:
-        if self._arranged != self.handlers or len(self._by_type) > MAX_TYPES:
-            self._arranged = list(self.handlers)
+        if self._indexed_handlers != self.handlers or len(self._by_type) > MAX_TYPES:
+            self._indexed_handlers = list(self.handlers)
             self._by_type.clear()
         kind = type(item.kobj.rid)
         if kind.text not in self._by_type:
-            self._by_type[kind.text] = _Handlers(self._arranged, kind)
+            self._by_type[kind.text] = _Handlers(self._indexed_handlers, kind)
         job = _Job(item, self._by_type[kind.text])
         chain = partial(self._chain, job)
         job.run = run(item.kobj, chain, self._effects.admits, stored=item.stored)
@@ -546,7 +546,7 @@ class ProcessorInterface:
                 continue
             given = kobj
             if id(handler) not in _STANDARD:
-                job.is_watched = True
+                job.has_custom_handler = True
                 given = kobj.model_copy()  # changes that the handler does not return are discarded
                 self._effects.known = None, None
             result = handler.func(self, given)
@@ -564,20 +564,20 @@ class ProcessorInterface:
 
     def _drive(self, job: _Job, value: Any) -> None:
         effect = self._advance(job, value)
-        while isinstance(effect, Fetch) and len(self._aside) >= MAX_FETCHES:
+        while isinstance(effect, Fetch) and len(self._suspended) >= MAX_FETCHES:
             self._effects.refusals.refuse(job.item.kobj, "too many objects are being fetched")
             effect = self._advance(job, None)  # as if the other node did not have the object
         if isinstance(effect, Fetch):
-            self._aside.setdefault(job.item.kobj.rid, deque())
+            self._suspended.setdefault(job.item.kobj.rid, deque())
             self.network.runner.spawn(self._obtain(job, effect))
             return
-        if not self._aside:
+        if not self._suspended:
             return
-        waiting = self._aside.pop(job.item.kobj.rid, deque())
-        while waiting and job.item.kobj.rid not in self._aside:
+        waiting = self._suspended.pop(job.item.kobj.rid, deque())
+        while waiting and job.item.kobj.rid not in self._suspended:
             self._drive(self._job(waiting.popleft()), None)
         if waiting:
-            self._aside[job.item.kobj.rid].extend(waiting)
+            self._suspended[job.item.kobj.rid].extend(waiting)
 
     async def _obtain(self, job: _Job, effect: Fetch) -> None:
         value = None
@@ -587,7 +587,7 @@ class ProcessorInterface:
                 reason = f"the event has no {effect.what}, and no node supplied it"
                 self._effects.refusals.refuse(job.item.kobj, reason)
         finally:
-            self._returned.append((job, value))
+            self._resumable.append((job, value))
             self.wake()
 
     def _advance(self, job: _Job, value: Any) -> Effect | None:
@@ -603,7 +603,7 @@ class ProcessorInterface:
             effect = self._run(job, value)
         if effect is None:
             self._uncommitted += 1
-            if job.is_watched or self._uncommitted >= COMMIT_EVERY:
+            if job.has_custom_handler or self._uncommitted >= COMMIT_EVERY:
                 self._commit()
         return effect
 

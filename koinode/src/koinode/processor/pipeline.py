@@ -97,10 +97,10 @@ def _complete(
     if kobj.event_type is EventType.FORGET:
         if not gate(kobj):
             return None
-        held = yield Fetch("bundle", kobj.rid, "cache")
-        if held is None:
+        cached = yield Fetch("bundle", kobj.rid, "cache")
+        if cached is None:
             return None
-        kobj.manifest, kobj.contents = held.manifest, held.contents
+        kobj.manifest, kobj.contents = cached.manifest, cached.contents
         return kobj
     internal = kobj.source == KnowledgeSource.Internal
     origin: Literal["cache", "network"] = "cache" if internal else "network"

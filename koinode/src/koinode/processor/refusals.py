@@ -17,8 +17,6 @@ from typing import TYPE_CHECKING
 from ..protocol.event import EventType
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable
-
     from ..cache import Record
     from ..knowledge import KnowledgeObject
     from ..network.interface import NetworkInterface
@@ -40,14 +38,14 @@ class RefusalLog:
     def __init__(self, network: NetworkInterface) -> None:
         self._network = network
         self._lock = threading.Lock()
-        self._warned: set[Hashable] = set()
+        self._warned: set[int] = set()
         self._logged: set[int] = set()
         self._waiting: set[tuple[RID, KoiNetNode | None]] = set()
 
     def refuse(self, kobj: KnowledgeObject, reason: str, level: int = logging.WARNING) -> None:
         """Log a refusal, unless the same one was logged before; `reason` includes the remedy."""
-        kind = (kobj.sender, reason)
-        key = hash((kobj.rid, kind))  # a RID can be megabytes long
+        kind = hash((kobj.sender, reason))  # hashes, because a RID can be megabytes long
+        key = hash((kobj.rid, kind))
         with self._lock:
             if key in self._logged:
                 return
@@ -60,8 +58,8 @@ class RefusalLog:
                 self._warned.add(kind)
         action = "FORGET of " if kobj.event_type == EventType.FORGET else ""
         sender = kobj.sender or "a node that does not sign"
+        text = f"refused {action}{str(kobj.rid)[:300]} from {str(sender)[:300]}: {reason[:1000]}"
         # Escaped, because RIDs may contain line breaks.
-        text = f"refused {action}{str(kobj.rid)[:300]} from {str(sender)[:300]}: {reason}"
         logger.log(level, "%s", text if text.isprintable() else repr(text)[1:-1])
 
     def conflict(self, kobj: KnowledgeObject, record: Record) -> None:

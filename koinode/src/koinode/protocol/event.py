@@ -10,11 +10,11 @@ import msgspec
 
 from ..bundle import Bundle, Manifest
 from ..canonical import wire_form
-from ..model import WireModel, quick
+from ..model import WireModel, fast_members
 from ..rid import RID, KoiNetNode
 
 
-@quick
+@fast_members
 class EventType(StrEnum):
     """What happened in the cache of the node that says so. A signal, not a command."""
 

@@ -197,7 +197,7 @@ def _manifests(plain: dict[str, Any]) -> list[dict[str, Any]]:
 
 # The four checks of the signed protocol
 
-LONGEST_HANDSHAKE = 16
+MAX_HANDSHAKE_EVENTS = 16
 """The number of events in which to search for an introduction, if the sender is known."""
 
 
@@ -265,7 +265,7 @@ class Envelopes:
             self.introduce(envelope.source, key)
         peer = self.peers.get(envelope.source)
         if peer is not None:
-            peer.heard += 1
+            peer.message_count += 1
         return Opened(payload, envelope.source, token)
 
     def introduce(self, node: KoiNetNode, key: str) -> None:
@@ -309,7 +309,7 @@ def _introduces_again(payload: Any, source: RID) -> bool:
 
     It sends FORGET and NEW, and its profile is not in the cache between the two.
     """
-    if not isinstance(payload, EventsPayload) or len(payload.events) > LONGEST_HANDSHAKE:
+    if not isinstance(payload, EventsPayload) or len(payload.events) > MAX_HANDSHAKE_EVENTS:
         return False
     return introduction(payload.events, source) is not None
 

@@ -131,7 +131,7 @@ class Ring:
         for number, node in enumerate(self.nodes):
             if number in self.down:
                 continue
-            if self._schedulers[number].turn() or node.processor.queue_size:
+            if self._schedulers[number].run_pending() or node.processor.queue_size:
                 node.processor.flush_kobj_queue()
 
     def settle(self, *, rounds: int = 200) -> None:

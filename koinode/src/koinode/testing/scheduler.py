@@ -58,7 +58,7 @@ class Scheduler:
         """Run the coroutines one after the other."""
         return [await one for one in work]
 
-    def turn(self) -> bool:
+    def run_pending(self) -> bool:
         """Run all coroutines that are ready; return whether there were any."""
         ran = bool(self._ready)
         for _ in range(len(self._ready)):
@@ -70,7 +70,7 @@ class Scheduler:
         self._time += seconds
         while self._asleep and self._asleep[0][0] <= self._time:
             self._ready.append(heappop(self._asleep)[2])
-        self.turn()
+        self.run_pending()
 
     def _run(self, work: Coroutine[Any, Any, Any]) -> None:
         try:
