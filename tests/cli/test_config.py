@@ -7,6 +7,7 @@ import pytest
 
 from dpip import settings
 from dpip.cli.main import main
+from dpip.home import Home
 
 
 def said(capsys: pytest.CaptureFixture[str], *words: str) -> str:
@@ -16,7 +17,13 @@ def said(capsys: pytest.CaptureFixture[str], *words: str) -> str:
 
 @pytest.mark.parametrize(
     ("name", "value"),
-    [("port", "4848"), ("offline", "true"), ("name", 'quo"ted \\ Ω'), ("page-max-age", "12.5")],
+    [
+        ("port", "4848"),
+        ("offline", "true"),
+        ("name", 'quo"ted \\ Ω'),
+        ("name", "box🐍"),
+        ("page-max-age", "12.5"),
+    ],
 )
 def test_settings_take_effect(capsys: pytest.CaptureFixture[str], name: str, value: str) -> None:
     before = said(capsys, "get", name)
@@ -29,7 +36,7 @@ def test_settings_take_effect(capsys: pytest.CaptureFixture[str], name: str, val
 
 def test_every_setting_is_listed(capsys: pytest.CaptureFixture[str]) -> None:
     listed = json.loads(said(capsys, "list", "--json"))
-    assert listed.keys() == settings.field_types().keys()
+    assert listed.keys() == set(settings.names())
 
 
 def test_several_values_are_a_list(capsys: pytest.CaptureFixture[str]) -> None:
@@ -42,6 +49,7 @@ def test_several_values_are_a_list(capsys: pytest.CaptureFixture[str]) -> None:
 
 @pytest.mark.parametrize(
     "words", [("set", "port", "high"), ("set", "colour", "red"), ("get", "colour"),
+              ("unset", "colour"),
               ("set", "home", "/elsewhere")]
 )  # fmt: skip
 def test_invalid_settings_are_refused(
@@ -51,13 +59,54 @@ def test_invalid_settings_are_refused(
     assert capsys.readouterr().err.startswith("error: ")
 
 
+@pytest.fixture
+def config_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    return Home(tmp_path).config
+
+
+def test_comments_and_order_survive(capsys: pytest.CaptureFixture[str], config_file: Path) -> None:
+    config_file.write_text("# Office\nport = 1  # firewall\n\nlan = true\nhost = '::1'\n")
+    said(capsys, "set", "port", "2")
+    said(capsys, "unset", "lan")
+    assert config_file.read_text() == "# Office\nport = 2  # firewall\n\nhost = '::1'\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "message"),
+    [
+        ("engine", "bogus", "'bogus' is not embedded or kubo"),
+        ("log_level", "loud", "'loud' is not debug, info, warning or error"),
+        ("ofline", "on", "did you mean offline?"),
+        ("name", "not Unicode \udcff", "cannot write this value"),
+    ],
+)
+def test_invalid_value_leaves_the_file_unchanged(
+    capsys: pytest.CaptureFixture[str], config_file: Path, name: str, value: str, message: str
+) -> None:
+    config_file.write_text("port = 1\n")
+    assert main(["config", "set", name, value]) == 2
+    assert message in capsys.readouterr().err
+    assert config_file.read_text() == "port = 1\n"
+
+
+@pytest.mark.parametrize("line", ["log_level = 'loud'", "ofline = true", "port = true"])
+def test_invalid_setting_in_the_file_can_be_unset(
+    capsys: pytest.CaptureFixture[str], config_file: Path, line: str
+) -> None:
+    config_file.write_text(line)
+    assert main(["config", "list"]) == 2
+    said(capsys, "unset", line.split(maxsplit=1)[0])
+    said(capsys, "list")
+
+
 def test_a_damaged_file_is_named(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
-    (tmp_path / settings.CONFIG_NAME).write_text("port = = 1")
+    (tmp_path / "config.toml").write_text("port = = 1")
     assert main(["config", "list"]) == 2
-    assert settings.CONFIG_NAME in capsys.readouterr().err
+    assert "config.toml" in capsys.readouterr().err
 
 
 def test_a_list_shows_no_password(capsys: pytest.CaptureFixture[str]) -> None:
@@ -79,7 +128,7 @@ def test_a_linked_file_is_written_where_it_is(
     monkeypatch.setenv("DPIP_HOME", str(tmp_path / "home"))
     (tmp_path / "home").mkdir()
     (tmp_path / "dotfiles.toml").write_text('name = "mine"\n')
-    (tmp_path / "home" / settings.CONFIG_NAME).symlink_to(tmp_path / "dotfiles.toml")
+    (tmp_path / "home" / "config.toml").symlink_to(tmp_path / "dotfiles.toml")
     said(capsys, "set", "port", "4848")
-    assert (tmp_path / "home" / settings.CONFIG_NAME).is_symlink()
+    assert (tmp_path / "home" / "config.toml").is_symlink()
     assert (tmp_path / "dotfiles.toml").read_text() == 'name = "mine"\nport = 4848\n'

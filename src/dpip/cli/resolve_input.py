@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from dpip.errors import UsageError
+from dpip.home import Home
 from dpip.http.urls import without_credentials
 from dpip.resolve.formats import requirements_txt
 from dpip.resolve.names import normalize
@@ -173,9 +174,10 @@ def is_project(path: str) -> bool:
 
 def _project(path: str, args: argparse.Namespace) -> tuple[UserRequirement, ...]:
     """Return the dependencies of a project. If only a build can tell them, it will be built."""
-    from dpip.resolve.formats import pyproject
+    from dpip.resolve.formats import pyproject, sources
 
     text = _text(path, args)
+    sources.refuse_in(Path(path).parent)
     if PurePath(path).name == pyproject.PROJECT_FILE:
         with suppress(pyproject.DynamicProject):
             found = pyproject.project(text, path)
@@ -212,13 +214,15 @@ def _add_projects(args: argparse.Namespace, inputs: Inputs) -> None:
     """Add the requirements of dependency groups and scripts."""
     if not args.group and not args.requirements_from_script:
         return
-    from dpip.resolve.formats import pyproject
+    from dpip.resolve.formats import pyproject, sources
 
     for words in args.group:
         path, name = pyproject.split_group(words)
+        sources.refuse_in(Path(path).parent)
         inputs.requirements += pyproject.group(_text(path, args), name, path)
     for path in args.requirements_from_script:
         script = pyproject.script(_text(path, args), path)
+        sources.refuse({"tool": script.tool}, path)
         _check_python(args, path, script.requires_python)
         inputs.requirements += script.requirements
 
@@ -399,9 +403,8 @@ def find_default_index(node: str | None) -> DefaultIndex:
 def _needs_node(loaded: Settings) -> bool:
     """Return whether a home has a cooldown, blocks or the rules of a mirror."""
     from dpip.node.routes import is_guarded
-    from dpip.settings import MIRROR_NAME
 
-    return is_guarded(loaded) or (loaded.home / MIRROR_NAME).is_file()
+    return is_guarded(loaded) or Home(loaded.home).mirror_config.is_file()
 
 
 def own_index(words: CommandInputs, args: argparse.Namespace) -> str:
@@ -434,14 +437,13 @@ def watched_files() -> list[str]:
     They include the write-ahead logs of the databases.
     """
     from dpip import settings
-    from dpip.node.process import RECORD
     from dpip.node.tools import pip_config
 
     home = settings.load().home
     pip_files = pip_config.configuration(None, os.environ)
-    databases = ("catalog.sqlite3", "private.sqlite3", "koi/ledger.sqlite3", settings.RULINGS_NAME)
-    names = [settings.CONFIG_NAME, RECORD, settings.MIRROR_NAME, settings.GUARD_NAME, *databases]
-    names += [f"{name}-wal" for name in databases]
+    databases = (Home.catalog, Home.private, Home.peer_database, Home.rulings)
+    names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, *databases]
+    names += [Path(f"{name}-wal") for name in databases]
     return [*(str(home / name) for name in names), *map(str, pip_files)]
 
 
