@@ -62,3 +62,14 @@ def test_introduction_is_repeated_if_the_contact_loses_it(
         network.run(int(ANSWER_SECONDS) + 5)
         assert network[SENSOR].identity.rid in network[COORDINATOR].graph.get_neighbors()
         assert caplog.text.count("has not answered the introduction") == 1
+
+
+def test_node_that_is_its_own_first_contact_stays_quiet(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """All nodes of a network can have the same settings."""
+    with Sensors(tmp_path) as network:
+        caplog.set_level("INFO")
+        restart(network, SENSOR, "http://node1/koi-net")
+        network.run(int(2 * ANSWER_SECONDS))
+        assert "introduc" not in caplog.text

@@ -142,15 +142,15 @@ class NetworkInterface:
             self.runner.spawn(join(self.contact, self.caller, self._is_contact_connected))
 
     def _is_contact_connected(self) -> bool:
-        """Return whether there is an edge between this node and its first contact."""
+        """Return whether the first contact is a neighbour, or this node itself."""
         if self.contact is None:
             return False
-        if self.contact.rid is not None:
-            return self.contact.rid in self.graph.get_neighbors()
         found = self.peers.get(self.contact.url)  # the URL need not be the one in its profile
-        if found is not None and found.rid is not None:
-            return found.rid in self.graph.get_neighbors()
-        return self._has_neighbor_at(self.contact.url)
+        node = self.contact.rid or (found.rid if found else None)
+        if node is None:
+            is_own = self.identity.rid in self.graph.nodes_at(self.contact.url)
+            return is_own or self._has_neighbor_at(self.contact.url)
+        return node == self.identity.rid or node in self.graph.get_neighbors()
 
     def _rediscover(self, url: str) -> None:
         """Contact the node that replaced the first contact, if only a URL was configured."""
