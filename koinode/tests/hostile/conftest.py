@@ -3,6 +3,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from tests import raw
 from tests.interop.child import OURS, Child
 from tests.interop.subjects import Subject
 
@@ -23,18 +24,16 @@ def victim(running: Subject) -> Iterator[Subject]:
     watcher = running.meet(name="watcher")
     before = watcher.held(running.url, running.rid, running.rid)
     rid = f"orn:test.kept:{watcher.rid[-16:]}"
-    running.tell(watcher, _note(rid))
+    running.send_events(watcher, _note(rid))
     running.settles(watcher, rid, {"kept": True})
     yield running
     assert running.child.alive()
     assert watcher.held(running.url, running.rid, running.rid) == before
     assert watcher.held(running.url, running.rid, rid) == {"kept": True}
     late = running.meet(name="latecomer")
-    running.tell(late, _note(rid + "-late"))
+    running.send_events(late, _note(rid + "-late"))
     running.settles(late, rid + "-late", {"kept": True})
 
 
 def _note(rid: str) -> dict[str, object]:
-    from tests import raw
-
     return raw.event("NEW", rid, {"kept": True})

@@ -15,18 +15,27 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from ..bundle import utc_now
-from ..cache import Cache, Record, Tombstones
+from ..cache import Record, Tombstones
 from ..errors import InvalidContents
+from ..knowledge import (
+    HandlerType,
+    KnowledgeEventType,
+    KnowledgeHandler,
+    KnowledgeObject,
+    KnowledgeSource,
+    StopChain,
+)
 from ..protocol.event import EventType, ReceivedEvent
 from ..rid import RID, KoiNetEdge, KoiNetNode, RIDType
 from .default_handlers import STANDARD_HANDLERS
-from .handler import HandlerType, KnowledgeHandler, StopChain
-from .inbox import Inbox, Item, Numbered
-from .knowledge_object import KnowledgeEventType, KnowledgeObject, KnowledgeSource
+from .inbox import Inbox, Item, SequenceRange
 from .kobj_queue import KnowledgeQueue
 from .pipeline import Broadcast, Effect, Fetch, UpdateCache, run
-from .policy import ANONYMOUS, Facts, SourcePolicy
+from .policy import ANONYMOUS, Facts, Refusal, SourcePolicy
+from .refusals import RefusalLog, is_change
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -35,9 +44,9 @@ if TYPE_CHECKING:
     from ..bundle import Bundle, Manifest
     from ..cache import BundleCache
     from ..identity import NodeIdentity
+    from ..knowledge import HandlerFunction
     from ..network.interface import NetworkInterface
     from ..protocol.event import Event
-    from .handler import HandlerFunction
     from .pipeline import Run
     from .policy import Policy
 
@@ -60,14 +69,14 @@ _STANDARD = frozenset(id(handler) for handler in STANDARD_HANDLERS)
 
 
 class _Job:
-    """One object in the pipeline; `is_watched`: a handler that is not a default one has seen it."""
+    """One object in the pipeline; `has_custom_handler`: one that is not a default has seen it."""
 
-    __slots__ = ("handlers", "is_watched", "item", "run")
+    __slots__ = ("handlers", "has_custom_handler", "item", "run")
 
     def __init__(self, item: Item, handlers: _Handlers) -> None:
         self.item = item
         self.handlers = handlers
-        self.is_watched = False
+        self.has_custom_handler = False
         self.run: Run | None = None
 
 
@@ -77,10 +86,10 @@ class _Handlers:
     __slots__ = ("by_phase", "only_standard")
 
     def __init__(self, handlers: Sequence[KnowledgeHandler], kind: RIDType) -> None:
-        seeing = [handler for handler in handlers if handler.wants_type(kind)]
-        self.only_standard = all(id(handler) in _STANDARD for handler in seeing)
+        matching = [handler for handler in handlers if handler.wants_type(kind)]
+        self.only_standard = all(id(handler) in _STANDARD for handler in matching)
         self.by_phase = {
-            phase: [handler for handler in seeing if handler.handler_type is phase]
+            phase: [handler for handler in matching if handler.handler_type is phase]
             for phase in HandlerType
         }
 
@@ -95,15 +104,17 @@ class _Effects:
         inbox: Inbox,
         policy: Policy,
         clock: Callable[[], datetime],
-        most_bytes: int,
+        max_bytes: int,
     ) -> None:
-        self._most_bytes = most_bytes
-        self._looked = 0
+        self._max_bytes = max_bytes
+        self._size_checks = 0
         self._full = False
         self.policy = policy
         self._store = network.store
         self._cache = network.cache
+        self._records = network.records
         self._network = network
+        self.refusals = RefusalLog(network)
         self._inbox = inbox
         self._outbox = network.outbox
         self._tombstones = Tombstones(network.store)
@@ -126,13 +137,13 @@ class _Effects:
         facts = Facts(
             now=self.clock(),
             me=self._network.identity.rid,
-            record=record,
+            record=self._handed_over(record, kobj.sender),
             forgotten=forgotten,
             edge=edge,
             keyed=self._keyed,
         )
         if not self.policy.admits(kobj, facts):
-            self._recheck_source(kobj, record)
+            self._on_refusal(kobj, facts)
             return False
         if record is None and kobj.event_type == EventType.FORGET:
             self._note_early_forget(kobj)
@@ -144,24 +155,47 @@ class _Effects:
         ):
             # Another node has forgotten this version; the sender may not have received the FORGET.
             self._ask_again(kobj.sender)
-        return record is not None or not self._is_full()
+        if record is None and kobj.event_type != EventType.FORGET and self._is_full():
+            self.refusals.refuse(kobj, "the database is full; raise max_bytes")
+            return False
+        return True
 
-    def _recheck_source(self, kobj: KnowledgeObject, record: Record | None) -> None:
+    def _handed_over(self, record: Record | None, sender: KoiNetNode | None) -> Record | None:
+        """Return the record with the sender as its source, if that is the source's successor."""
+        successors = self._network.successors
+        source = record.source_node if successors and record is not None else None
+        if record is not None and source is not None and sender in successors.of(source):
+            return replace(record, source=str(sender))
+        return record
+
+    def _on_refusal(self, kobj: KnowledgeObject, facts: Facts) -> None:
+        """Log why the policy refused an object, unless nothing is lost with it."""
+        record = facts.record
+        if record is not None:
+            if not is_change(kobj, record):
+                return
+            self._recheck_source(kobj, record)
+        if isinstance(kobj.rid, KoiNetNode | KoiNetEdge) and kobj.sender != kobj.rid:
+            return  # forwarded by a third node; the nodes concerned send these themselves
+        if not isinstance(self.policy, SourcePolicy):
+            self.refusals.refuse(kobj, "the policy does not admit it", logging.DEBUG)
+            return
+        refusal = self.policy.refusal(kobj, facts)
+        if refusal is Refusal.FUTURE:
+            self.refusals.refuse(kobj, "its time is in the future; check the clocks of both nodes")
+        elif refusal is Refusal.NOT_SOURCE and record is not None:
+            self.refusals.conflict(kobj, record)
+
+    def _recheck_source(self, kobj: KnowledgeObject, record: Record) -> None:
         """If another node reports a change of an object, query the node that introduced it.
 
         The introducer need not be the author. It may have forwarded the object, and does not
         forward changes that this node gets from the author.
         """
-        if record is None or not record.source:
-            return
-        held = record.manifest
-        newer = kobj.manifest is None or kobj.manifest.timestamp >= held.timestamp
-        changed = kobj.event_type == EventType.FORGET or (
-            kobj.manifest is not None and kobj.manifest.sha256_hash != held.sha256_hash
-        )
-        source = RID.from_string(record.source)
-        if newer and changed and source != kobj.sender and isinstance(source, KoiNetNode):
-            self._ask_again(source)
+        source = record.source_node
+        if source is not None and source != kobj.sender:
+            for node in (source, *self._network.successors.of(source)):
+                self._ask_again(node)
 
     def _ask_again(self, node: KoiNetNode | None) -> None:
         """Read a node's journal soon, and again later, when it may have received the change."""
@@ -170,9 +204,9 @@ class _Effects:
 
     def _is_full(self) -> bool:
         """Return whether the database has reached its size limit; checks it only now and then."""
-        if self._looked % CHECK_EVERY == 0:
-            self._full = self._store.size > self._most_bytes
-        self._looked += 1
+        if self._size_checks % CHECK_EVERY == 0:
+            self._full = self._store.size > self._max_bytes
+        self._size_checks += 1
         return self._full
 
     def _note_early_forget(self, kobj: KnowledgeObject) -> None:
@@ -185,10 +219,7 @@ class _Effects:
         """Return the cached metadata of an object, without its contents."""
         if rid is self.known[0]:
             return self.known[1]
-        if isinstance(self._cache, Cache):
-            return self._cache.record(rid)
-        bundle = self._cache.read(rid)
-        return None if bundle is None else Record(bundle.manifest, None, True)
+        return self._records.record(rid)
 
     def read(self, effect: Fetch) -> Any:
         """Return a manifest or bundle from the cache, or None."""
@@ -220,27 +251,21 @@ class _Effects:
             self._network.graph.apply(
                 kobj.rid,
                 None if forgotten else kobj.contents,
-                told_by=self._network.identity.rid if internal else kobj.sender,
+                sender=self._network.identity.rid if internal else kobj.sender,
             )
         # An introduction is a FORGET and a NEW; the sender must stay known between the two.
         if forgotten and kobj.rid != self._inbox.next_rid():
             self._network.envelopes.forget(kobj.rid)
 
     def _change(self, kobj: KnowledgeObject, bundle: Bundle) -> None:
-        cache = self._cache
         if kobj.normalized_event_type == EventType.FORGET:
-            if isinstance(cache, Cache):
-                cache.delete(bundle.rid, later=True)
-            else:
-                cache.delete(bundle.rid)
+            self._records.delete(bundle.rid, later=True)
             self._tombstones.add(bundle.rid, bundle.manifest.timestamp, later=True)
-        elif isinstance(cache, Cache):
-            source = None
-            if kobj.source == KnowledgeSource.External:
-                source = ANONYMOUS if kobj.sender is None else str(kobj.sender)
-            cache.put(bundle, source=source, verified=kobj.verified, later=True)
-        else:
-            cache.write(bundle)
+            return
+        source = None
+        if kobj.source == KnowledgeSource.External:
+            source = ANONYMOUS if kobj.sender is None else str(kobj.sender)
+        self._records.put(bundle, source=source, verified=kobj.verified, later=True)
 
     def broadcast(self, effect: Broadcast, kobj: KnowledgeObject) -> None:
         """Queue the event for its targets, unless its contents do not match their hash."""
@@ -278,7 +303,7 @@ class ProcessorInterface:
         *,
         policy: Policy | None = None,
         clock: Callable[[], datetime] = utc_now,
-        most_bytes: int = MAX_BYTES,
+        max_bytes: int = MAX_BYTES,
     ) -> None:
         self.cache = cache
         self.network = network
@@ -294,19 +319,19 @@ class ProcessorInterface:
             inbox=self._inbox,
             policy=policy or SourcePolicy(),
             clock=clock,
-            most_bytes=most_bytes,
+            max_bytes=max_bytes,
         )
         self.handlers = list(default_handlers)
-        self._arranged: list[KnowledgeHandler] = []
+        self._indexed_handlers: list[KnowledgeHandler] = []
         self._by_type: dict[str, _Handlers] = {}
         self.kobj_queue = KnowledgeQueue(self)
         if use_kobj_processor_thread:
             self.worker_thread = self._worker()
         self._changed = threading.Condition()
         self._flush_requested = threading.Event()
-        self._turn = threading.RLock()
-        self._returned: deque[tuple[_Job, Any]] = deque()
-        self._aside: dict[RID, deque[Item]] = {}
+        self._step_lock = threading.RLock()
+        self._resumable: deque[tuple[_Job, Any]] = deque()
+        self._suspended: dict[RID, deque[Item]] = {}
         self._busy_thread: int | None = None
         self._uncommitted = 0
         self._stopping = False
@@ -373,7 +398,7 @@ class ProcessorInterface:
         found.sender = found.sender or sender
         if not (isinstance(event, ReceivedEvent) and event.lane):
             self.accept([found])
-        elif self._inbox.add([found], batch=Numbered(event.lane, event.seq, event.seq)):
+        elif self._inbox.add([found], batch=SequenceRange(event.lane, event.seq, event.seq)):
             self.wake()
 
     def accept(self, kobjs: Sequence[KnowledgeObject], *, later: bool = False) -> None:
@@ -414,7 +439,7 @@ class ProcessorInterface:
             assert self.worker_thread is not None
             self.worker_thread.join()
             self.worker_thread = None
-        with self._turn:
+        with self._step_lock:
             self._commit()
 
     def flush_kobj_queue(self, timeout: float | None = None) -> None:
@@ -427,11 +452,11 @@ class ProcessorInterface:
                 self._changed.wait_for(lambda: self._inbox.size == 0 or self._stopping, timeout)
             return
         while True:
-            with self._turn:
+            with self._step_lock:
                 idle = not self._step()
                 if idle:
                     self._commit()
-            if idle and not self._wait_for_returned():
+            if idle and not self._wait_for_fetches():
                 return
 
     @property
@@ -440,7 +465,7 @@ class ProcessorInterface:
 
     def process_kobj(self, kobj: KnowledgeObject) -> None:
         """Process one object immediately, without the queue."""
-        with self._turn:
+        with self._step_lock:
             job = self._job(Item(0, kobj))
             value: Any = None
             while isinstance(effect := self._advance(job, value), Fetch):
@@ -451,7 +476,7 @@ class ProcessorInterface:
         streak = 0
         while not self._stopping:
             try:
-                with self._turn:
+                with self._step_lock:
                     busy = self._step()
                     if not busy:
                         self._commit()
@@ -473,41 +498,41 @@ class ProcessorInterface:
         """Wait up to a second for an object to process; return the seconds waited."""
         started = time.monotonic()
         with self._changed:
-            if not self._returned and not self._inbox.waiting and not self._stopping:
+            if not self._resumable and not self._inbox.waiting and not self._stopping:
                 self._changed.notify_all()
                 self._changed.wait(1.0)
         return time.monotonic() - started
 
-    def _wait_for_returned(self) -> bool:
+    def _wait_for_fetches(self) -> bool:
         """Wait for responses of other nodes; return whether there is work to do."""
         with self._changed:
-            while self._aside and not self._returned and not self._inbox.waiting:
-                if not self.network.runner.turn():
+            while self._suspended and not self._resumable and not self._inbox.waiting:
+                if not self.network.runner.run_pending():
                     self._changed.wait(1.0)
-            return bool(self._returned or self._inbox.waiting)
+            return bool(self._resumable or self._inbox.waiting)
 
     def _step(self) -> bool:
         """Process one object, or resume one; return whether there was one."""
-        if self._returned:
-            job, value = self._returned.popleft()
+        if self._resumable:
+            job, value = self._resumable.popleft()
             self._drive(job, value)
             return True
         item = self._inbox.take()
         if item is None:
             return False
-        if self._aside and item.kobj.rid in self._aside:
-            self._aside[item.kobj.rid].append(item)
+        if self._suspended and item.kobj.rid in self._suspended:
+            self._suspended[item.kobj.rid].append(item)
         else:
             self._drive(self._job(item), None)
         return True
 
     def _job(self, item: Item) -> _Job:
-        if self._arranged != self.handlers or len(self._by_type) > MAX_TYPES:
-            self._arranged = list(self.handlers)
+        if self._indexed_handlers != self.handlers or len(self._by_type) > MAX_TYPES:
+            self._indexed_handlers = list(self.handlers)
             self._by_type.clear()
         kind = type(item.kobj.rid)
         if kind.text not in self._by_type:
-            self._by_type[kind.text] = _Handlers(self._arranged, kind)
+            self._by_type[kind.text] = _Handlers(self._indexed_handlers, kind)
         job = _Job(item, self._by_type[kind.text])
         chain = partial(self._chain, job)
         job.run = run(item.kobj, chain, self._effects.admits, stored=item.stored)
@@ -521,7 +546,7 @@ class ProcessorInterface:
                 continue
             given = kobj
             if id(handler) not in _STANDARD:
-                job.is_watched = True
+                job.has_custom_handler = True
                 given = kobj.model_copy()  # changes that the handler does not return are discarded
                 self._effects.known = None, None
             result = handler.func(self, given)
@@ -539,26 +564,30 @@ class ProcessorInterface:
 
     def _drive(self, job: _Job, value: Any) -> None:
         effect = self._advance(job, value)
-        while isinstance(effect, Fetch) and len(self._aside) >= MAX_FETCHES:
+        while isinstance(effect, Fetch) and len(self._suspended) >= MAX_FETCHES:
+            self._effects.refusals.refuse(job.item.kobj, "too many objects are being fetched")
             effect = self._advance(job, None)  # as if the other node did not have the object
         if isinstance(effect, Fetch):
-            self._aside.setdefault(job.item.kobj.rid, deque())
+            self._suspended.setdefault(job.item.kobj.rid, deque())
             self.network.runner.spawn(self._obtain(job, effect))
             return
-        if not self._aside:
+        if not self._suspended:
             return
-        waiting = self._aside.pop(job.item.kobj.rid, deque())
-        while waiting and job.item.kobj.rid not in self._aside:
+        waiting = self._suspended.pop(job.item.kobj.rid, deque())
+        while waiting and job.item.kobj.rid not in self._suspended:
             self._drive(self._job(waiting.popleft()), None)
         if waiting:
-            self._aside[job.item.kobj.rid].extend(waiting)
+            self._suspended[job.item.kobj.rid].extend(waiting)
 
     async def _obtain(self, job: _Job, effect: Fetch) -> None:
         value = None
         try:
             value = await self._effects.fetch(effect)
+            if value is None:
+                reason = f"the event has no {effect.what}, and no node supplied it"
+                self._effects.refusals.refuse(job.item.kobj, reason)
         finally:
-            self._returned.append((job, value))
+            self._resumable.append((job, value))
             self.wake()
 
     def _advance(self, job: _Job, value: Any) -> Effect | None:
@@ -574,7 +603,7 @@ class ProcessorInterface:
             effect = self._run(job, value)
         if effect is None:
             self._uncommitted += 1
-            if job.is_watched or self._uncommitted >= COMMIT_EVERY:
+            if job.has_custom_handler or self._uncommitted >= COMMIT_EVERY:
                 self._commit()
         return effect
 
