@@ -96,7 +96,7 @@ def resident(pid: int) -> float:
 
 def sync(home: Path, projects: int) -> dict[str, float]:
     """Follow an upstream in which some projects changed, then read the changes."""
-    catalog = Catalog(home / "catalog.sqlite3")
+    catalog = Catalog(home / "cache.db")
     worklist = SyncQueue(catalog)
     worklist.set_mark(RULES, "none").result()
     count = min(CHANGES, projects // 2)
@@ -201,7 +201,7 @@ def measure(projects: int, directory: Path) -> dict[str, float]:
         began = time.perf_counter()
         make(home, projects)
         found = {"made s": time.perf_counter() - began}
-        found["catalog MB"] = (home / "catalog.sqlite3").stat().st_size / 1e6
+        found["catalog MB"] = (home / "cache.db").stat().st_size / 1e6
         for phase in PHASES:
             print(f"{projects:,}: {phase}", file=sys.stderr, flush=True)
             words = ["--phase", phase, "--home", folder, "--sizes", str(projects)]

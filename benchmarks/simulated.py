@@ -73,7 +73,7 @@ def project_of(number: int, serial: int = SERIAL) -> Project:
 
 def make(home: Path, projects: int) -> None:
     """Fill the catalog of a home."""
-    database, _ = schema.open_catalog(home / "catalog.sqlite3")
+    database, _ = schema.open_catalog(home / "cache.db")
     for trigger in totals.TRIGGERS:
         database.execute(f"DROP TRIGGER {trigger}")
     for index in _INDEXES:
@@ -85,7 +85,7 @@ def make(home: Path, projects: int) -> None:
     database.execute(f"PRAGMA user_version={schema.VERSION - 1}")
     database.close()
     # An older version number lets the next one who opens it make indexes and totals.
-    schema.open_catalog(home / "catalog.sqlite3")[0].close()
+    schema.open_catalog(home / "cache.db")[0].close()
 
 
 def _fill(database: sqlite3.Connection, staged: Path, projects: int) -> None:

@@ -111,7 +111,7 @@ class Demo:
 
     def files(self) -> list[list[str]]:
         """Return a row for each stored file."""
-        catalog = Catalog(self.home / "catalog.sqlite3")
+        catalog = Catalog(self.home / "cache.db")
         try:
             rows = [
                 [shortened(a.filename), f"{a.size:,}", a.sha256, a.cid or "", a.origin]

@@ -41,9 +41,12 @@ class Home:
     """What `dpip setup` has changed."""
     keys = _Entry("keys")
     """Private keys of IPNS names."""
+    state = _Entry("state.db")
+    """What cannot be fetched again, see `dpip.mirror.state`."""
+    state_mark = _Entry("state.created")
+    recovery_mark = _Entry("state.recovering")
 
-    catalog = _Entry("catalog.sqlite3")
-    private = _Entry("private.sqlite3")
+    catalog = _Entry("cache.db")
     archives = _Entry("archives")
     whole_archives = _Entry("archives/whole")
     partial_downloads = _Entry("archives/arriving")
@@ -65,7 +68,6 @@ class Home:
     fleet = _Entry("fleet")
 
     guard = _Entry("guard")
-    rulings = _Entry("guard/rulings.sqlite3")
     download_history = _Entry("guard/history.sqlite3")
     environments = _Entry("guard/environments")
 
@@ -82,6 +84,19 @@ class Home:
     node_lock = _Entry("node.lock")
     mirror_lock = _Entry("mirror.lock")
     refresh_lock = _Entry("refresh.lock")
+    upgrade_lock = _Entry("upgrade.lock")
+
+    old_catalog = _Entry("catalog.sqlite3")
+    old_private = _Entry("private.sqlite3")
+    old_rulings = _Entry("guard/rulings.sqlite3")
+
+    def has_old_layout(self) -> bool:
+        """Return whether the home has files from before `state.db`, see `dpip.mirror.upgrade`."""
+        return any(map(Path.exists, (self.old_catalog, self.old_private, self.old_rulings)))
+
+    def has_state(self) -> bool:
+        """Return whether the home has, or had, databases. Commands that only read create none."""
+        return self.state_mark.exists() or self.state.exists() or self.has_old_layout()
 
     def published_index(self, name: str) -> Path:
         """Return the database of the index that is published under an IPNS name."""

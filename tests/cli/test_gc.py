@@ -14,8 +14,8 @@ from tests.simple.fixture_index import Archive, wheel
 from dpip.cli import main
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
+from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import maintain, opened
-from dpip.mirror.pages.private import PrivatePackages
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
 
@@ -27,31 +27,26 @@ def store(home: Path, archive: Archive, origin: str) -> None:
     part = home / archive.filename
     part.write_bytes(archive.content)
     LocalArchives(home / "archives").put(part, archive.sha256, archive.filename)
-    with closing(Catalog(home / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(home / "cache.db")) as catalog:
         size = len(archive.content)
         row = ArchiveRecord(archive.sha256, archive.filename, size, None, origin, 0.0)
         catalog.put_archive(row).result()
-        if origin == "upload":
-            catalog.put_route("uploaded", "private").result()
 
 
 @pytest.mark.parametrize("taken_in", [False, True])
-@pytest.mark.parametrize("lost", [False, True])
 def test_gc_keeps_private_packages(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     taken_in: bool,
-    lost: bool,
 ) -> None:
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
     store(tmp_path, FETCHED, "upstream")
     store(tmp_path, UPLOADED, "upload")
-    with closing(PrivatePackages(tmp_path / "private.sqlite3")) as private:
-        if not lost:
-            made = Distribution(UPLOADED.filename, "uploaded", "1.0", True, b"", None)
-            size = len(UPLOADED.content)
-            private.add_file(Upload(made, tmp_path, size, UPLOADED.sha256, "me"), NOW)
+    with Databases(tmp_path) as databases:
+        made = Distribution(UPLOADED.filename, "uploaded", "1.0", True, b"", None)
+        size = len(UPLOADED.content)
+        databases.private.add_file(Upload(made, tmp_path, size, UPLOADED.sha256, "me"), NOW)
     if taken_in:
         with opened(tmp_path) as archives:
             assert maintain(archives, 10**9).taken == 2
@@ -60,8 +55,19 @@ def test_gc_keeps_private_packages(
         assert json.loads(capsys.readouterr().out)["archives"] == removed
     left = [path for path in (tmp_path / "archives" / "whole").rglob("*") if path.is_file()]
     assert [hashlib.sha256(path.read_bytes()).hexdigest() for path in left] == [UPLOADED.sha256]
-    with closing(Catalog(tmp_path / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(tmp_path / "cache.db")) as catalog:
         assert [record.filename for record in catalog.archives()] == [UPLOADED.filename]
+
+
+def test_gc_deletes_nothing_if_the_list_of_uploads_is_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DPIP_HOME", str(tmp_path))
+    store(tmp_path, UPLOADED, "upload")
+    Databases(tmp_path).close()
+    (tmp_path / "state.db").unlink()
+    assert main.main(["gc", "--cache", "--grace", "0"]) == 3
+    assert list(tmp_path.rglob(UPLOADED.filename))
 
 
 @pytest.mark.parametrize("folder", [".", "extra-indexes/0123"])

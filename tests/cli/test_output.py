@@ -109,7 +109,7 @@ def test_gc_deletes_what_a_mirror_excludes(
     goes: bool,
 ) -> None:
     now = ("--grace", "-60")
-    with closing(Catalog(home() / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(home() / "cache.db")) as catalog:
         catalog.put_page(*listed(archive, "demo")).result()
         catalog.put_archive(
             ArchiveRecord(archive.sha256, NAME, archive.size, None, "x", 1.0)
@@ -131,7 +131,7 @@ def test_gc_deletes_what_a_mirror_excludes(
 def test_gc_keeps_pinned_files_that_a_mirror_excludes(
     archive: Archive, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with closing(Catalog(home() / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(home() / "cache.db")) as catalog:
         catalog.put_page(*listed(archive, "demo")).result()
         absent = PageRecord("demo", 2.0, absent=True)
         catalog.put_page_record(absent, reason=Reason.FILTERED).result()

@@ -23,6 +23,7 @@ from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
 
 HERE = Path(__file__).parent
+OTHER_INDEX = "http://127.0.0.1:9/simple/"
 BOUNDARY = "b0und4ry"
 TEXT = b"".join(b"Line %d of a text that compresses well.\n" % line for line in range(3000))
 RECIPE = wheel(
@@ -65,7 +66,7 @@ def fetch(url: str, name: str) -> bytes:
 def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
     """Use a home: a recipe, a whole file, an upload, routes, a published index, an identity."""
     from dpip.mirror.files.content_store import maintain, opened
-    from dpip.peers.state import PeerDatabase
+    from dpip.mirror.state import State
 
     known = {"DPIP_HOME": str(home)}
     with node(home, "--index-url", index.url) as running:
@@ -79,6 +80,8 @@ def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
         )
     token = dpip("private", "token", "add", "ci", **known).stdout.strip()
     assert dpip("route", "set", "secret-*", "private", **known).returncode == 0
+    assert dpip("route", "set", "torch", OTHER_INDEX, **known).returncode == 0
+    assert dpip("block", "evil==1.0", "--why", "steals keys", **known).returncode == 0
     assert dpip("config", "set", "page_max_age", "600", **known).returncode == 0
     with node(home, "--index-url", index.url) as running:
         fetch(running.url, "warm")
@@ -89,13 +92,14 @@ def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
         running.stop()
     published = dpip("index", "publish", **known)
     assert published.returncode == 0, published.stderr
-    with closing(PeerDatabase(home / "koi" / "ledger.sqlite3")) as ledger:
-        ledger.block("f" * 64)
+    with closing(State(home)) as state:
+        state.block_node("f" * 64)
+        state.add_peer_name("their-tool", "e" * 64)
     return {
         "token": token,
         "rid": json.loads((home / "koi" / "identity.json").read_text())["rid"],
         "ipns": next((home / "indexes").glob("*.sqlite3")).stem,
-        "dropped": "f" * 64,
+        "blocked_node": "f" * 64,
         "recipe": RECIPE.sha256,
         "whole": WHOLE.sha256,
         "private": PRIVATE.sha256,

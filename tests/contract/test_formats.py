@@ -13,15 +13,17 @@ from tests.peers.processes import until
 
 from dpip.ipfs.database import DatabaseFormat, connect
 from dpip.mirror.check.backup import restore
+from dpip.mirror.databases import Databases
 
 pytestmark = pytest.mark.process
 
-NEEDED = ("catalog.sqlite3", "private.sqlite3", "blocks/index.sqlite", "koi/ledger.sqlite3")
+NEEDED = ("cache.db", "state.db", "blocks/index.sqlite", "koi/ledger.sqlite3")
 
 
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
     restore(HERE / "home-1.tar.gz", tmp_path / "home")
+    Databases(tmp_path / "home").close()
     return tmp_path / "home"
 
 
@@ -37,7 +39,7 @@ def test_every_database_has_a_version(home: Path) -> None:
     with node(home, "--offline") as running:
         until(lambda: fetch(running.url, "warm") == WHOLE.content)
     assert dpip("index", "publish", DPIP_HOME=str(home)).returncode == 0
-    databases = [*home.rglob("*.sqlite"), *home.rglob("*.sqlite3")]
+    databases = [*home.glob("*.db"), *home.rglob("*.sqlite"), *home.rglob("*.sqlite3")]
     assert len(databases) == 7
     assert all(version(path) > 0 for path in databases)
 

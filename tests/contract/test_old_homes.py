@@ -4,16 +4,22 @@ from __future__ import annotations
 
 import hashlib
 import json
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.contract.make_home import HERE, fetch, upload
+from tests.contract.make_home import HERE, OTHER_INDEX, fetch, upload
 from tests.node.nodes import dpip, node
 from tests.peers.processes import page, rid
 from tests.simple.fixture_index import wheel
 
+from dpip.guard.store import RulingLog
+from dpip.home import Home
 from dpip.mirror.check.backup import restore
-from dpip.peers.state import PeerDatabase
+from dpip.mirror.databases import Databases
 
 pytestmark = pytest.mark.process
 
@@ -29,6 +35,22 @@ def old(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, dict[str,
     return tmp_path / "home", facts
 
 
+def check_state(home: Path, facts: dict[str, str]) -> None:
+    with Databases(home) as databases:
+        assert databases.state.routing_table() == {
+            "acme-tool": "private",
+            "secret-*": "private",
+            "their-tool": "network",
+            "torch": OTHER_INDEX,
+        }
+        assert databases.state.blocked_nodes() == [facts["blocked_node"]]
+        assert [str(one.subject) for one in RulingLog(databases.state).entries()] == ["evil==1.0"]
+        assert databases.private.grant(facts["token"])
+        assert facts["private"] in databases.private.listed_hashes()
+        assert databases.catalog.archive(facts["whole"])
+    assert not Home(home).has_old_layout()
+
+
 def test_a_home_of_an_earlier_release_opens(old: tuple[Path, dict[str, str]]) -> None:
     home, facts = old
     with node(home, "--offline") as running:
@@ -38,11 +60,59 @@ def test_a_home_of_an_earlier_release_opens(old: tuple[Path, dict[str, str]]) ->
         assert page(running.url, "secret-thing") is None
         assert rid(running.url) == facts["rid"]
     assert json.loads((home / "koi" / "identity.json").read_text())["rid"] == facts["rid"]
-    ledger = PeerDatabase(home / "koi" / "ledger.sqlite3")
-    assert ledger.blocked_nodes() == [facts["dropped"]]
-    ledger.close()
+    check_state(home, facts)
     known = {"DPIP_HOME": str(home)}
     assert facts["ipns"] in dpip("index", "list", **known).stdout
     assert dpip("index", "publish", **known).returncode == 0
     assert dpip("config", "get", "page_max_age", **known).stdout.strip() == "600.0"
     assert dpip("fsck", **known).stdout.strip() == "clean"
+
+
+KILLED_AT = """
+import os, pathlib, sys
+from dpip.mirror.state import State
+left = int(sys.argv[2])
+def count(event, arguments):
+    global left
+    if event in {"os.rename", "os.remove", "os.link", "sqlite3.connect"}:
+        left -= 1
+        if left < 0:
+            os._exit(9)
+sys.addaudithook(count)
+State(pathlib.Path(sys.argv[1]))
+"""
+
+
+def test_an_upgrade_that_is_killed_at_any_step_loses_nothing(tmp_path: Path) -> None:
+    facts = json.loads((HERE / "home-1.json").read_text())
+    for steps in range(100):
+        home = tmp_path / str(steps)
+        restore(HERE / "home-1.tar.gz", home)
+        done = subprocess.run([sys.executable, "-c", KILLED_AT, home, str(steps)], check=False)
+        check_state(home, facts)
+        if done.returncode != 9:
+            break
+    assert (done.returncode, steps > 8) == (0, True)
+
+
+def test_a_home_is_not_upgraded_under_an_earlier_node(tmp_path: Path) -> None:
+    restore(HERE / "home-1.tar.gz", tmp_path)
+    with closing(sqlite3.connect(tmp_path / "catalog.sqlite3")) as in_use:
+        in_use.execute("PRAGMA journal_mode=WAL")
+        in_use.execute("SELECT * FROM routes").fetchall()
+        done = dpip("route", "list", "--home", str(tmp_path))
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "dpip node stop" in done.stderr
+    check_state(tmp_path, json.loads((HERE / "home-1.json").read_text()))
+
+
+@pytest.mark.parametrize("left", [b"", b"rubbish" * 1000])
+def test_a_damaged_home_is_upgraded_only_on_request(tmp_path: Path, left: bytes) -> None:
+    restore(HERE / "home-1.tar.gz", tmp_path)
+    (tmp_path / "private.sqlite3").write_bytes(left)
+    done = dpip("route", "list", "--home", str(tmp_path))
+    assert (done.returncode, "private.sqlite3" in done.stderr) == (3, True)
+    assert dpip("node", "recover", "--home", str(tmp_path)).returncode == 0
+    with Databases(tmp_path) as databases:
+        assert databases.private.projects() == ["acme-tool"]
+        assert databases.state.routes()["secret-*"] == "private"

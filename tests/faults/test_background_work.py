@@ -132,8 +132,8 @@ def test_a_route_is_obeyed_without_a_free_file_descriptor(
             return answer.status, answer.read()
 
         assert ask_on("/readyz")[0] == 200
+        route_to_private(running.home)
         with without_descriptors(running):
-            route_to_private(running.home)
             assert ask_on(f"/simple/{PRIVATE}/")[0] == 404
             assert eventually(lambda: b'"background"' in ask_on("/readyz")[1])
         assert index.count(f"/simple/{PRIVATE}") == 0

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 from tests.contract.make_home import PRIVATE, RECIPE, WHOLE, fetch, fill, upload
-from tests.node.nodes import node
+from tests.node.nodes import dpip, node
 from tests.peers.processes import page
 from tests.simple.fixture_index import FixtureIndex, wheel
 
@@ -39,7 +39,7 @@ def rubbish(path: Path) -> None:
     path.write_bytes(b"\xff\x00rubbish" * 1000)
 
 
-ESSENTIAL = ("catalog.sqlite3", "private.sqlite3", "blocks/index.sqlite", "keys/self.pem",
+ESSENTIAL = ("cache.db", "state.db", "blocks/index.sqlite", "keys/self.pem",
              "koi/identity.json", "koi/identity.pem")  # fmt: skip
 ALL = [pytest.param(damage, (), marks=pytest.mark.slow) for damage in (emptied, halved, rubbish)]
 
@@ -134,20 +134,28 @@ def test_any_one_damaged_file(
     assert not found, "\n".join(f"{name}: {'; '.join(what)}" for name, what in found.items())
 
 
-def test_uploads_are_listed_again_when_their_database_is_lost(
-    used: Path, index: FixtureIndex, tmp_path: Path
+@pytest.mark.parametrize("damage", [Path.unlink, rubbish])
+def test_a_home_without_its_state_is_refused_until_it_is_recovered(
+    damage: Callable[[Path], None], used: Path, index: FixtureIndex, tmp_path: Path
 ) -> None:
-    for name in ("private.sqlite3", "private.sqlite3-wal", "private.sqlite3-shm"):
-        (used / name).unlink()
+    damage(used / "state.db")
     index.requests.clear()
+    known = {"DPIP_HOME": str(used), "DPIP_INDEX_URL": index.url, "DPIP_PORT": "0"}
+    download = ("download", "acme-tool", "-d", str(tmp_path))
+    for words in (("node", "run"), ("resolve", "secret-thing"), download):
+        done = dpip(*words, **known)
+        assert (done.returncode, "dpip node recover" in done.stderr) == (3, True), done.stderr
+    done = dpip("node", "recover", **known)
+    assert "uploads: 1" in done.stdout
+    assert "dpip route list" in done.stderr
+    assert dpip("node", "recover", **known).stdout == "nothing to recover\n"
     facts = json.loads((tmp_path / "facts.json").read_text())
     with node(used, "--index-url", index.url) as running:
         assert fetch(running.url, "acme-tool") == PRIVATE.content
         with pytest.raises(urllib.error.HTTPError) as refused:
             upload(running.url, facts["token"], wheel("acme-tool", "2.0"))
         refused.value.close()
-        assert "private.sqlite3 was lost" in (used / "node.log").read_text()
-    assert not [request for request in index.requests if "acme" in str(request)]
+    assert not [one for one in index.requests if any(name in str(one) for name in NAMES)]
 
 
 def test_a_start_that_was_killed_leaves_empty_files_and_no_trouble(
@@ -155,7 +163,7 @@ def test_a_start_that_was_killed_leaves_empty_files_and_no_trouble(
 ) -> None:
     home = tmp_path / "home"
     (home / "koi").mkdir(parents=True)
-    for name in ("catalog.sqlite3", "private.sqlite3", "koi/ledger.sqlite3", "koi/identity.json"):
+    for name in ("cache.db", "state.db", "koi/ledger.sqlite3", "koi/identity.json"):
         (home / name).touch()
     with node(home, "--index-url", index.url) as running:
         assert fetch(running.url, "warm") == WHOLE.content

@@ -85,7 +85,7 @@ def test_the_reserve_leaves_a_small_disk_its_room(
     fill(disk)
     assert disk_reserve.release(disk)
     assert shutil.disk_usage(disk).free >= disk_reserve.SIZE
-    Catalog(disk / "catalog.sqlite3").close()
+    Catalog(disk / "cache.db").close()
     fill(disk)
     with pytest.raises(DiskFull):
-        Catalog(disk / "catalog.sqlite3")
+        Catalog(disk / "cache.db")

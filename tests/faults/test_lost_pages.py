@@ -48,7 +48,7 @@ def test_a_file_whose_page_is_lost_is_served(tmp_path: Path) -> None:
         with node(home, "--index-url", index.url) as running, PipClient(running.simple) as client:
             known = client.page("demo")["files"][0]["url"]
             running.kill()
-        for path in home.glob("catalog.sqlite3*"):
+        for path in home.glob("cache.db*"):
             path.unlink()
         with node(home, "--index-url", index.url) as running, PipClient(running.simple) as client:
             url = urljoin(f"{running.simple}demo/", known)

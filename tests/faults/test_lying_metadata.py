@@ -58,7 +58,7 @@ def test_the_wheel_wins_as_soon_as_it_is_here(tmp_path: Path, old_home: bool) ->
             if old_home:
                 # As an earlier version left it, which did not compare.
                 running.stop()
-                catalog = Catalog(tmp_path / "home/catalog.sqlite3")
+                catalog = Catalog(tmp_path / "home/cache.db")
                 catalog.put_metadata(HONEST.sha256, LIE).result()
                 catalog.close()
         if old_home:

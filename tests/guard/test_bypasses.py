@@ -19,9 +19,10 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.cli.main import main
-from dpip.guard.environments import locked_hashes
 from dpip.guard.rules import Action, Ruling, Subject
 from dpip.guard.store import RulingLog
+from dpip.mirror.databases import Databases
+from dpip.node import control
 from dpip.node.access.owner import Owner
 from dpip.node.monitoring.refusals import PackageRequest
 
@@ -103,7 +104,8 @@ def test_verdicts_records_and_quarantine_apply_to_a_mirror(
     home: Path, index: FixtureIndex, extra: FixtureIndex, tmp_path: Path
 ) -> None:
     issuer = f"orn:koi-net.node:security+{'a' * 64}"
-    with contextlib.closing(RulingLog(home)) as log:
+    with Databases(home) as databases:
+        log = RulingLog(databases.state)
         for version, private in (("1", False), ("2", True)):
             log.add(
                 Ruling(Action.BLOCK, Subject("acme", version), "", "", 1, None, issuer, private)
@@ -146,15 +148,16 @@ def test_blocks_on_an_index_without_hashes(home: Path, index: FixtureIndex) -> N
             assert ask(f"{running.url}/files/{OLD.sha256}/{name}")[0] == 403
 
 
-def test_a_killed_command_leaves_no_exception_from_the_cooldown(tmp_path: Path) -> None:
-    script = (
-        "import pathlib, sys, dpip.guard.environments as e\n"
-        "with e.announce_hashes(pathlib.Path(sys.argv[1]), ['a']): input()"
-    )
-    with subprocess.Popen([sys.executable, "-c", script, tmp_path], stdin=subprocess.PIPE) as child:
-        until(lambda: locked_hashes(tmp_path) == {"a"})
+def test_a_killed_command_leaves_no_exception_from_the_cooldown(home: Path) -> None:
+    with (
+        node(home, DPIP_COOLDOWN="7d") as running,
+        subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child,
+    ):
+        assert filenames(running.url, "demo") == [OLD.filename]
+        control.admin(home).post("set_locked_hashes", pid=child.pid, hashes=[NEW.sha256])
+        assert NEW.filename in filenames(running.url, "demo")
         child.kill()
-    assert not locked_hashes(tmp_path)
+        until(lambda: filenames(running.url, "demo") == [OLD.filename])
 
 
 @pytest.mark.parametrize("subject", [NEW.filename, NEW.sha256[:-1], "demo==1.x"])

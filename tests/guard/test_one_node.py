@@ -154,7 +154,7 @@ def test_private_packages_are_not_held_back_and_not_revealed(home: Path, tmp_pat
         assert ask(running.url + path_of(own))[0] == 403
         guessed = f"/files/{'0' * 64}/{own.filename}"
         paths = (path_of(own), guessed, "/simple/acme/", f"/ipfs/f01551220{own.sha256}")
-        for path in (*paths, "/guard/explain/acme", "/guard/has/acme", "/guard/popular"):
+        for path in (*paths, "/admin/explain?subject=acme", "/guard/has/acme", "/guard/popular"):
             status, body = ask(running.url + path, via="a proxy")
             assert (status, b"password" in body) == (404, False), path
 
@@ -190,7 +190,7 @@ def test_no_file_vanishes_because_of_a_route(home: Path) -> None:
     command(home, "route", "rm", "demo")
     with node(home) as running:
         assert ask(running.url + path_of(OLD)) == (200, OLD.content)
-        assert control.ask_guard(home, running.url, "warnings/600000")["warnings"] == []
+        assert control.admin(home).get("warnings", seconds=600)["warnings"] == []
         assert "vanished" not in command(home, "status")
 
 

@@ -68,7 +68,7 @@ class Mirror:
 @pytest.fixture
 def mirror(tmp_path: Path) -> Iterator[Mirror]:
     index, clock = FakeIndex(), Clock()
-    catalog = Catalog(tmp_path / "catalog.sqlite3")
+    catalog = Catalog(tmp_path / "cache.db")
     archives = LocalArchives(tmp_path / "archives")
     downloader = Downloader(
         upstream=index,

@@ -16,7 +16,7 @@ from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.mirror.check.backup import BackupFailed, HomeNotEmpty, backup, restore
-from dpip.mirror.pages.private import PrivatePackages
+from dpip.mirror.databases import Databases
 
 
 def test_restored_home_is_identical(tmp_path: Path) -> None:
@@ -27,10 +27,9 @@ def test_restored_home_is_identical(tmp_path: Path) -> None:
     for name in ("node.log", "node.json", "archives/arriving/x.part", "old.damaged-1.sqlite3"):
         (home / name).parent.mkdir(parents=True, exist_ok=True)
         (home / name).write_bytes(b"not this")
-    private = PrivatePackages(home / "private.sqlite3")
-    private.add_file(upload(), NOW)
-    copied = backup(home, tmp_path / "backup.tar")
-    private.close()
+    with Databases(home) as databases:
+        databases.private.add_file(upload(), NOW)
+        copied = backup(home, tmp_path / "backup.tar")
     again = tmp_path / "again"
     assert restore(tmp_path / "backup.tar", again) == copied
     found = sorted(
@@ -40,11 +39,11 @@ def test_restored_home_is_identical(tmp_path: Path) -> None:
         "archives/whole/ab/c/f.whl",
         "config.toml",
         "keys/self.pem",
-        "private.sqlite3",
+        "state.created",
+        "state.db",
     ]
-    opened = PrivatePackages(again / "private.sqlite3")
-    assert opened.projects() == ["tool"]
-    opened.close()
+    with Databases(again) as databases:
+        assert databases.private.projects() == ["tool"]
 
 
 def test_backup_is_consistent_during_writes(tmp_path: Path) -> None:

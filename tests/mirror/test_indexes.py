@@ -67,7 +67,7 @@ published(Path(sys.argv[1]))
 
 def fill(home: Path, count: int) -> None:
     """Store a wheel and a page for each of `count` projects."""
-    catalog, archives = Catalog(home / "catalog.sqlite3"), LocalArchives(home / "archives")
+    catalog, archives = Catalog(home / "cache.db"), LocalArchives(home / "archives")
     done = [_project(catalog, archives, wheel(f"p{n}", "1.0")) for n in range(count)]
     for future in done:
         future.result()
@@ -88,7 +88,7 @@ def _project(catalog: Catalog, archives: LocalArchives, made: Archive) -> Future
 
 def published(home: Path) -> Publication:
     """Publish the changes of a home."""
-    catalog = Catalog(home / "catalog.sqlite3")
+    catalog = Catalog(home / "cache.db")
     try:
         with opened(home) as archives:
             return publish_changes(
@@ -133,7 +133,7 @@ def assert_whole(home: Path, done: Publication, projects: int) -> None:
 
 def test_only_projects_of_the_default_source_are_published(tmp_path: Path) -> None:
     fill(tmp_path, 4)
-    catalog = Catalog(tmp_path / "catalog.sqlite3")
+    catalog = Catalog(tmp_path / "cache.db")
     for name, source in (
         ("p1", "private"),
         ("p2", "https://inner.invalid/simple/"),

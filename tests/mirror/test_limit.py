@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -13,9 +12,9 @@ from tests.ipfs.conformance.archive_store import put
 from tests.mirror.conftest import Mirror
 
 from dpip.ipfs.disk import size_limit
+from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import limit_of, maintain, opened, rebuild_archive
 from dpip.mirror.files.files import Files
-from dpip.mirror.pages.private import PrivatePackages
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.repository import ArrivingFile
 from dpip.simple.server.upload import Upload
@@ -63,7 +62,8 @@ async def remove_and_fetch_again(mirror: Mirror, monkeypatch: pytest.MonkeyPatch
         assert used[-1] == keys[0]
         store.touch(used[-1:])
         later += 3600
-        with limit_of(mirror.home, 1) as room:
+        with Databases(mirror.home) as databases:
+            room = limit_of(databases, 1)
             room_for_one = size_limit.store_size(store) // 2
             done = await asyncio.to_thread(
                 maintain, store, 10**9, limit=type(room)(room_for_one, room.private, room.forget)
@@ -85,17 +85,16 @@ def test_private_packages_are_never_deleted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with (
-        closing(PrivatePackages(tmp_path / "private.sqlite3")) as private,
+        Databases(tmp_path) as databases,
         opened(tmp_path) as store,
     ):
         for n, data in enumerate(wheels(2)):
             sha256 = store.add(put(store.files, data, name(n)).sha256).sha256
             if n == 0:
-                private.add_file(_upload(tmp_path, sha256, data), "2026-01-01T00:00:00Z")
+                databases.private.add_file(_upload(tmp_path, sha256, data), "2026-01-01T00:00:00Z")
         later = store.store.clock() + 86400
         monkeypatch.setattr(store.store, "clock", lambda: later)
-        with limit_of(tmp_path, 1) as room:
-            assert maintain(store, 10**9, limit=room).removed == 1
+        assert maintain(store, 10**9, limit=limit_of(databases, 1)).removed == 1
         assert [one.filename for one in store.listing()] == [name(0)]
 
 

@@ -61,7 +61,7 @@ class BothSides:
 
 @pytest.fixture
 def both(tmp_path: Path) -> Iterator[BothSides]:
-    with closing(Catalog(tmp_path / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(tmp_path / "cache.db")) as catalog:
         yield BothSides(tmp_path, catalog)
 
 

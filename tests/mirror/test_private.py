@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dpip.errors import HomeNotWritable
-from dpip.mirror.catalog.database import DatabaseDamaged
+from dpip.mirror.databases import Databases
 from dpip.mirror.pages.private import NoSuchFile, NoSuchToken, PrivatePackages
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import FileExists, Upload
@@ -17,9 +17,8 @@ NOW = "2026-01-01T00:00:00Z"
 
 @pytest.fixture
 def private(tmp_path: Path) -> Iterator[PrivatePackages]:
-    opened = PrivatePackages(tmp_path / "private.sqlite3")
-    yield opened
-    opened.close()
+    with Databases(tmp_path) as databases:
+        yield databases.private
 
 
 def upload(filename: str = "tool-1-py3-none-any.whl", content: bytes = b"1") -> Upload:
@@ -56,19 +55,16 @@ def test_token_expires(private: PrivatePackages) -> None:
 
 def test_secrets_are_not_stored(private: PrivatePackages, tmp_path: Path) -> None:
     _, secret = private.add_token("ci", None, NOW)
-    private.close()
     for path in tmp_path.iterdir():
         assert secret.encode() not in path.read_bytes()
-    private.__init__(tmp_path / "private.sqlite3")  # type: ignore[misc]
 
 
 def test_upload_is_listed_after_reopening(private: PrivatePackages, tmp_path: Path) -> None:
     assert private.project("tool") is None
     assert private.add_file(upload(), NOW)
     assert not private.add_file(upload(), NOW), "the same upload again is accepted, but not new"
-    again = PrivatePackages(tmp_path / "private.sqlite3")
-    page = again.project("tool")
-    again.close()
+    with Databases(tmp_path) as again:
+        page = again.private.project("tool")
     assert page is not None
     (file,) = page.files
     assert (file.filename, file.requires_python, file.upload_time) == (
@@ -146,7 +142,7 @@ def test_other_versions_builds_and_tags_are_other_files(private: PrivatePackages
 def test_files_accepted_by_an_earlier_version(private: PrivatePackages) -> None:
     for name, content in ((WHEEL, b"1"), ("ACME_lib-1.0-py3-none-any.whl", b"2")):
         row = (name, "tool", "1", hashlib.sha256(content).hexdigest(), 1, None, b"", 1, NOW, "me")
-        private._run("INSERT INTO files VALUES (?,?,?,?,?,?,?,?,?,?,NULL,NULL,0)", row)
+        private._state.write("INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,NULL,NULL,0)", *row)
     assert not private.add_file(upload(WHEEL), NOW)
     assert not private.add_file(upload(WHEEL, b"2"), NOW)
     with pytest.raises(FileExists):
@@ -168,20 +164,4 @@ def test_yank_and_undo(private: PrivatePackages) -> None:
 def test_read_only_home(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(HomeNotWritable):
-        PrivatePackages(tmp_path / "file" / "private.sqlite3")
-
-
-def test_damaged_database_is_only_replaced_at_node_start(tmp_path: Path) -> None:
-    path = tmp_path / "private.sqlite3"
-    opened = PrivatePackages(path)
-    opened.add_file(upload(), NOW)
-    opened.close()
-    with path.open("rb+") as file:
-        file.truncate(path.stat().st_size // 2)
-    with pytest.raises(DatabaseDamaged, match=r"private\.sqlite3"):
-        PrivatePackages(path)
-    again = PrivatePackages(path, repair=True)
-    assert again.set_aside == tmp_path / "private.damaged-1.sqlite3"
-    again.add_file(upload(), NOW)
-    again.close()
-    PrivatePackages(path).close()
+        Databases(tmp_path / "file")

@@ -22,7 +22,7 @@ A, B, C = "a" * 64, "b" * 64, "c" * 64
 
 @pytest.fixture
 def catalog(tmp_path: Path) -> Iterator[Catalog]:
-    with closing(Catalog(tmp_path / "catalog.sqlite3")) as found:
+    with closing(Catalog(tmp_path / "cache.db")) as found:
         yield found
 
 

@@ -77,11 +77,11 @@ def test_first_schema_version_is_upgraded(tmp_path: Path) -> None:
 
 
 def test_damaged_catalog_of_the_first_version_is_recovered(tmp_path: Path) -> None:
-    path = tmp_path / "catalog.sqlite3"
+    path = tmp_path / "cache.db"
     filled_first_layout(path)
     mark_damaged(path)
     catalog = Catalog(path)
-    assert catalog.set_aside == tmp_path / "catalog.damaged-1.sqlite3"
+    assert catalog.set_aside == tmp_path / "cache.damaged-1.db"
     record = catalog.page_record("flask")
     assert record is not None
     assert record.source == "upstream"

@@ -22,7 +22,7 @@ class Home:
     """A home with stored archives, some of them as recipes."""
 
     def __init__(self, folder: Path, contents: Contents) -> None:
-        self.catalog = Catalog(folder / "catalog.sqlite3")
+        self.catalog = Catalog(folder / "cache.db")
         self.archives = contents.files
         self.contents = contents
         ticks = itertools.count()

@@ -81,7 +81,7 @@ def download(running: NodeProcess, index: FixtureIndex, name: str) -> None:
 
 def _record_week(home: Path) -> None:
     chance, counters, now = random.Random(1), TrafficSample(), time.time() - 7 * 24 * HOUR
-    with closing(Catalog(home / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(home / "cache.db")) as catalog:
         history = TrafficHistory(SyncQueue(catalog), lambda: counters, lambda: now)
         totals = SavedTotals(catalog)
         traffic = totals.savings.traffic
@@ -114,7 +114,7 @@ def seeded(
         synced = dpip("mirror", "sync", DPIP_HOME=str(home), DPIP_INDEX_URL=index.url)
         assert synced.returncode == 0, synced.stderr
         mirror.write(home, {"allow": [*index.projects, "fresh"]})
-        with closing(Catalog(home / "catalog.sqlite3")) as catalog:
+        with closing(Catalog(home / "cache.db")) as catalog:
             SyncQueue(catalog).mark_failed("cffi", 2, time.time(), "upstream answered 503")
         _record_week(home)
 

@@ -134,7 +134,7 @@ def test_a_lock_stays_as_it_is_and_installs_without_the_index(name: str, place: 
     place.run(*through_node, *tool.installs[0], cache="other")
     assert not place.changes()
 
-    with closing(Catalog(Path(os.environ["DPIP_HOME"], "catalog.sqlite3"))) as catalog:
+    with closing(Catalog(Path(os.environ["DPIP_HOME"], "cache.db"))) as catalog:
         stored = {archive.filename for archive in catalog.archives()}
     assert {"demo-1.1-py3-none-any.whl", "needed-2.0-py3-none-any.whl"} <= stored
     place.index.stop()

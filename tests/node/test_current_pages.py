@@ -181,7 +181,7 @@ def test_a_file_that_cannot_come_is_refused_without_retries(
         assert refusal(url) == refusal(f"{url}.metadata") == (404, expected)
         refusal(f"{running.simple}other/")
         refusal(url)
-        reason = control.refusal(tmp_path, running.url, 600) or {}
+        reason = control.admin(tmp_path).get("refusal", seconds=600)["refusal"]
         assert "demo" in reason["message"]
 
 

@@ -1,18 +1,17 @@
 from __future__ import annotations
 
-from contextlib import closing
 from pathlib import Path
 
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror.databases import Databases
 from dpip.node.mirroring.dependency_closure import closure_finder
 from dpip.settings import Settings
 
 
 def test_a_mirror_asks_upstream_for_no_private_name(tmp_path: Path) -> None:
-    with closing(Catalog(tmp_path / "catalog.sqlite3")) as catalog:
-        catalog.put_route("acme-*", "private").result()
+    with Databases(tmp_path) as databases:
+        databases.state.set_route("acme-*", "private")
     with FixtureIndex() as index:
         index.add("acme-app", wheel("acme-app", "99.0"))
         index.add("public", wheel("public", "2.0", requires=["acme-app"]), wheel("public", "1.0"))

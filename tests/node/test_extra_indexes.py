@@ -20,7 +20,7 @@ from dpip.guard.catalogs import Guards
 from dpip.guard.policy import Guard, GuardPolicy
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.transport import Request, Transport
-from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror.databases import Databases
 from dpip.node.endpoints.extra_indexes import ExtraIndex
 from dpip.node.tools.project_indexes import NamedIndex, extra_indexes, index_root
 from dpip.settings import Settings
@@ -159,14 +159,14 @@ def test_a_403_means_not_found_only_on_indexes_known_for_it(
     extra: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fetch() -> None:
-        settings, catalog = Settings(home=tmp_path), Catalog(tmp_path / "catalog.sqlite3")
-        guards = Guards(tmp_path, Guard(GuardPolicy(settings), catalog, str))
+        settings, opened = Settings(home=tmp_path), Databases(tmp_path)
+        guards = Guards(tmp_path, Guard(GuardPolicy(settings, opened.state), opened.catalog, str))
         index = ExtraIndex(extra.url, settings, ConnectionSettings(), guards)
         try:
             await index.fetch("demo")
         finally:
             await index.aclose()
-            catalog.close()
+            opened.close()
 
     extra.switches.status = 403
     with pytest.raises(AccessDenied):

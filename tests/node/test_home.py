@@ -52,7 +52,7 @@ def test_a_node_closes_an_old_home(tmp_path: Path) -> None:
         path.chmod(0o755 if path.is_dir() else 0o644)
     with node(home, "--offline"):
         assert mode(home) == 0o700
-        assert mode(home / "private.sqlite3") == 0o600
+        assert mode(home / "state.db") == 0o600
         unknown = {path.name.partition(".")[0] for path in home.iterdir()} - ENTRIES
         assert not unknown, "dpip.home has to know them, or it leaves an old home open"
 
@@ -66,7 +66,7 @@ def test_secrets_are_for_their_owner_also_in_a_directory_of_others(tmp_path: Pat
         for _ in range(2):
             assert dpip(*words, DPIP_HOME=str(project)).returncode == 0
             assert mode(project) == 0o755
-    assert mode(project / "config.toml") == mode(project / "private.sqlite3") == 0o600
+    assert mode(project / "config.toml") == mode(project / "state.db") == 0o600
 
 
 @pytest.mark.parametrize("before", [0o1777, 0o755])
@@ -85,7 +85,7 @@ def test_a_restored_home_is_for_its_owner(tmp_path: Path) -> None:
     assert dpip("node", "backup", backup, DPIP_HOME=first).returncode == 0
     assert dpip("node", "restore", backup, DPIP_HOME=second).returncode == 0
     assert mode(tmp_path / "second") == 0o700
-    assert mode(tmp_path / "second" / "private.sqlite3") == 0o600
+    assert mode(tmp_path / "second" / "state.db") == 0o600
 
 
 def test_the_cache_of_answers_is_for_its_owner(tmp_path: Path) -> None:

@@ -14,12 +14,10 @@ from tests.peers.processes import fetch, until
 from tests.simple.fixture_index import Archive, FixtureIndex, Switches, wheel
 
 from dpip import settings
+from dpip.mirror.databases import Databases
 from dpip.mirror.sync.queue import Coverage
 from dpip.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.node.mirroring import mirror
-from dpip.peers.access import PeerPrivateNames
-from dpip.peers.state import PeerDatabase
-from koinode import KoiNetNode
 
 pytestmark = pytest.mark.process
 
@@ -136,9 +134,8 @@ def test_a_sync_is_complete_despite_an_unreachable_peer(
 
 
 def test_a_sync_does_not_ask_for_what_is_private_to_another_node(tmp_path: Path) -> None:
-    ledger = PeerDatabase(tmp_path / "koi" / "ledger.sqlite3")
-    PeerPrivateNames(ledger).add("thing", KoiNetNode("office", "a" * 64))
-    ledger.close()
+    with Databases(tmp_path) as databases:
+        databases.state.add_peer_name("thing", "a" * 64)
     mirror.write(tmp_path, {})
     with upstream() as index:
         done, _ = sync(tmp_path, index)

@@ -165,7 +165,7 @@ def test_a_damaged_catalog_is_rebuilt_from_the_disk(tmp_path: Path, damage: str)
             get(f"{running.simple}demo/")
             get(running.url + path)
             running.stop()
-    database = home / "catalog.sqlite3"
+    database = home / "cache.db"
     data = bytearray(database.read_bytes())
     start = {"header": 0, "middle": 4096, "empty-page": len(data) // 2}[damage]
     data[start : start + 4096] = b"\xa5" * 4096
@@ -180,7 +180,7 @@ def test_a_damaged_catalog_is_rebuilt_from_the_disk(tmp_path: Path, damage: str)
     assert archive.sha256.encode() in page
     with node(home, "--offline", "--index-url", index.url) as running:
         assert get(running.url + path) == archive.content
-    with sqlite3.connect(home / "catalog.sqlite3") as rebuilt:
+    with sqlite3.connect(home / "cache.db") as rebuilt:
         assert rebuilt.execute("SELECT count(*) FROM archives").fetchone() == (1,)
     rebuilt.close()
     log = (home / "node.log").read_text()

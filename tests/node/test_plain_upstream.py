@@ -59,7 +59,7 @@ def test_a_sync_of_it_is_complete_and_later_ones_take_what_changed(
         done, covered = sync(tmp_path, index)
         assert (done.files, covered.complete) == (1, True)
         assert covered.gone == {"deleted": 2}
-    catalog, archives = Catalog(tmp_path / "catalog.sqlite3"), LocalArchives(tmp_path / "archives")
+    catalog, archives = Catalog(tmp_path / "cache.db"), LocalArchives(tmp_path / "archives")
     assert {file.filename for file in catalog.files("plain")} == {NEW.filename, SOURCE.filename}
     for archive in (OLD, NEW, SOURCE, OTHER):
         found = archives.find(archive.sha256, archive.filename)
@@ -82,7 +82,7 @@ def test_rules_that_need_what_it_does_not_tell_find_it_or_leave_out(tmp_path: Pa
         index.add("plain", NEW)
         _, covered = sync(tmp_path, index)
         assert covered.complete
-    catalog = Catalog(tmp_path / "catalog.sqlite3")
+    catalog = Catalog(tmp_path / "cache.db")
     assert {file.filename for file in catalog.files("plain")} == {NEW.filename, SOURCE.filename}
     catalog.close()
     mirror.write(tmp_path, {"uploaded-after": "2020-01-01T00:00:00Z"})

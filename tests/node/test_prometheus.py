@@ -75,7 +75,7 @@ def prometheus(folder: Path, node_url: str) -> Iterator[str]:
 def test_faults_raise_alerts_and_every_panel_has_data(tmp_path: Path) -> None:
     home, good, bad = tmp_path / "home", wheel("good", "1.0"), wheel("bad", "1.0")
     home.mkdir()
-    (home / "private.sqlite3").write_bytes(b"rubbish" * 1000)
+    (home / "cache.db").write_bytes(b"rubbish" * 1000)
     with (
         FixtureIndex() as index,
         node(home, "--index-url", index.url) as running,

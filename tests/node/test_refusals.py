@@ -1,16 +1,10 @@
 from __future__ import annotations
 
-import asyncio
-from typing import Any
-
-import pytest
-
 from dpip.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.monitoring.refusals import (
     MAX_REQUESTS,
     RecentRequests,
-    Refusals,
     refused,
     unsuitable,
 )
@@ -55,20 +49,3 @@ def test_few_requests_are_remembered_and_none_of_web_pages() -> None:
     found = recent.since(0, "127.0.0.1")
     assert len(found) == MAX_REQUESTS
     assert found[0].page_of == f"p{MAX_REQUESTS + 4}"
-
-
-@pytest.mark.parametrize(("is_owner", "status"), [(True, 200), (False, 404)])
-def test_only_the_owner_reads_them(is_owner: bool, status: int) -> None:
-    sent: list[dict[str, Any]] = []
-
-    async def send(message: Any) -> None:
-        sent.append(message)
-
-    application = Refusals(
-        RecentRequests(),
-        None,  # type: ignore[arg-type]
-        is_owner=lambda _: is_owner,
-        untrusted_peer=lambda _: None,
-    )
-    asyncio.run(application({"query_string": b"seconds=x"}, None, send))  # type: ignore[arg-type]
-    assert sent[0]["status"] == status

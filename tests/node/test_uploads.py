@@ -113,7 +113,7 @@ def test_private_files_survive_a_kill_and_are_served_offline(
     token = secret(running)
     assert twine(running, token, built).returncode == 0
     running.kill()
-    (running.home / "catalog.sqlite3").unlink()
+    (running.home / "cache.db").unlink()
     with node(running.home, "--offline") as again:
         (file,) = page(again, "acme-tool")["files"]
         url = urljoin(f"{again.simple}acme-tool/", file["url"])

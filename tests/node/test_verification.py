@@ -24,8 +24,8 @@ from dpip.errors import UsageError
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
 from dpip.mirror.check.differences import Difference
+from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import opened
-from dpip.mirror.pages.private import PrivatePackages
 from dpip.node.mirroring import verification
 from dpip.node.mirroring.verification import VerifiedBatch, VerifyJournal
 from dpip.simple.archive_metadata import Distribution
@@ -155,11 +155,11 @@ def test_archives_that_no_page_lists_are_extra(tmp_path: Path) -> None:
         assert verify(tmp_path)[0] == 0, "what upstream deleted has a tombstone"
         stray, uploaded = wheel("stray", "1.0"), wheel("ours", "1.0")
         put(tmp_path, stray)
-        with closing(PrivatePackages(tmp_path / "private.sqlite3")) as private:
+        with Databases(tmp_path) as databases:
             put(tmp_path, uploaded)
             about = Distribution(uploaded.filename, "ours", "1.0", True, b"", None)
             upload = Upload(about, tmp_path, len(uploaded.content), uploaded.sha256, "me")
-            private.add_file(upload, "2026-01-01T00:00:00Z")
+            databases.private.add_file(upload, "2026-01-01T00:00:00Z")
         code, found = verify(tmp_path)
     [difference] = found["differences"]
     assert (code, difference["kind"], difference["filename"]) == (1, "extra", stray.filename)
@@ -172,7 +172,7 @@ def put(home: Path, archive: Archive) -> None:
     part = archives.scratch / f"{archive.sha256}.part"
     part.write_bytes(archive.content)
     archives.put(part, archive.sha256, archive.filename)
-    with closing(Catalog(home / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(home / "cache.db")) as catalog:
         size = len(archive.content)
         record = ArchiveRecord(archive.sha256, archive.filename, size, None, "upstream", 0.0)
         catalog.put_archive(record).result()

@@ -76,7 +76,7 @@ class Mirrors(Ring):
         home.mkdir(parents=True, exist_ok=True)
         cache = Cache(home / "rid_cache")
         ledger = PeerDatabase(home / "ledger.sqlite3")
-        catalog = Catalog(home / "catalog.sqlite3")
+        catalog = Catalog(home / "cache.db")
         trust = Trust.from_settings(
             [] if number == SOURCE else self.trusted, (), is_private=lambda _: False
         )

@@ -21,8 +21,9 @@ from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.mirror.files.content_store import opened
-from dpip.peers.access import NETWORK, PeerPrivateNames, add_peer_routes
-from dpip.peers.state import PeerDatabase
+from dpip.mirror.pages.sources import NETWORK, add_peer_routes
+from dpip.mirror.state import State
+from dpip.peers.access import PeerPrivateNames
 from koinode import KoiNetNode
 
 pytestmark = pytest.mark.process
@@ -31,13 +32,13 @@ A, B = KoiNetNode("a", "a" * 64), KoiNetNode("b", "b" * 64)
 
 
 def test_private_names_and_their_owners_are_stored(tmp_path: Path) -> None:
-    ledger = PeerDatabase(tmp_path / "koi" / "ledger.sqlite3")
-    guarded = PeerPrivateNames(ledger)
+    state = State(tmp_path)
+    guarded = PeerPrivateNames(state)
     assert guarded.add("tool", A)
     assert not guarded.add("tool", A)
     assert not guarded.add("tool", B)
-    ledger.close()
-    again = PeerPrivateNames(PeerDatabase(tmp_path / "koi" / "ledger.sqlite3"))
+    state.close()
+    again = PeerPrivateNames(State(tmp_path))
     assert again.names == {"tool"}
     assert again.is_owned_by("tool", A)
     assert again.is_owned_by("tool", B)

@@ -31,7 +31,7 @@ class Heard:
 
 @pytest.fixture
 def catalog(tmp_path: Path) -> Iterator[Catalog]:
-    catalog = Catalog(tmp_path / "catalog.sqlite3")
+    catalog = Catalog(tmp_path / "cache.db")
     yield catalog
     catalog.close()
 

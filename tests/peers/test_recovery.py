@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from dpip.mirror.state import State
 from dpip.peers.news.rids import PypiProject
-from dpip.peers.news.trust import TrustTerms, save_terms
 from dpip.peers.state import (
     PeerDatabase,
-    recover_guardians,
     recover_identity,
     recover_news,
+    recover_peer_names,
     recover_state,
 )
 from koinode import Bundle, Cache, KoiNetNode
@@ -55,18 +55,9 @@ def test_private_names_of_peers_are_restored(tmp_path: Path) -> None:
         ):
             bundle = Bundle.generate(PypiProject(name), {"name": name, "private": private})
             cache.put(bundle, source=source, verified=True)
-    with closing(PeerDatabase(tmp_path / "ledger.sqlite3")) as database:
-        recover_guardians(database, tmp_path)
-        assert database.private_names() == [("secret", GUARDIAN.id)]
-
-
-def test_intact_database_is_unchanged(tmp_path: Path) -> None:
-    test_private_names_of_peers_are_restored(tmp_path)
-    (tmp_path / "ledger.sqlite3").unlink()
-    with closing(PeerDatabase(tmp_path / "ledger.sqlite3")) as database:
-        save_terms(database, TrustTerms(frozenset(), frozenset()))
-        recover_guardians(database, tmp_path)
-        assert database.private_names() == []
+    with closing(State(tmp_path)) as state:
+        recover_peer_names(state, tmp_path)
+        assert state.peer_names() == [("secret", GUARDIAN.id)]
 
 
 @pytest.mark.parametrize("left", [b"", b"{", b'{"rid": 7}', b"\xff"])

@@ -13,6 +13,7 @@ from dpip.errors import DpipError, NotRunning
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import without_credentials
 from dpip.node import control
+from dpip.node.admin.client import Admin
 from dpip.node.tools.pip_config import (
     PipMissing,
     ask_pip,
@@ -43,9 +44,8 @@ def explain_no_solution(explanation: str, seconds: float) -> None:
     """Print why the home's node lacks or withholds what a failed resolve needs."""
     home = settings.load().home
     words = list(dict.fromkeys(re.findall(r"[a-z0-9][a-z0-9-]{0,60}", explanation)))[:100]
-    with contextlib.suppress(NotRunning):
-        found = control.ask_guard(home, control.running(home).url, f"withheld/{','.join(words)}")
-        if notice := found["notice"]:
+    with contextlib.suppress(DpipError):
+        if notice := control.admin(home).get("withheld", names=",".join(words)):
             sys.stderr.write(f"dpip: {notice['message']}; {notice['hint']}\n")
         else:
             explain_failure((), seconds)
@@ -56,7 +56,8 @@ def _reasons(command: Sequence[str], seconds: float) -> Iterator[str]:
     home = settings.load().home
     try:
         node = control.running(home)
-        if refusal := control.refusal(home, node.url, seconds):
+        recent = Admin(home, node).get("refusal", seconds=f"{seconds:.3f}")
+        if refusal := recent["refusal"]:
             if refusal["error"] != "project-not-found" or refusal["hint"]:
                 yield "; ".join(filter(None, (refusal["message"], refusal["hint"])))
             elif index := _other_index(refusal["project"], command):
@@ -64,7 +65,7 @@ def _reasons(command: Sequence[str], seconds: float) -> Iterator[str]:
                 yield f"{name} is only on another index; to use it: `dpip route set {name} {index}`"
         if control.health(node.url).get("offline"):
             yield "the node works offline: it has only what is stored"
-        if refusal is None:
+        if not recent["requests"]:
             # The problems of the node do not explain a command that has not used it.
             return
         for problem in control.readiness(home, node.url, timeout=2.0).get("problems", ()):

@@ -434,16 +434,15 @@ def running_node() -> str | None:
 def watched_files() -> list[str]:
     """Return the files that the default index depends on: settings and databases of the home.
 
-    They include the write-ahead logs of the databases.
+    They include the write-ahead log of the catalog.
     """
     from dpip import settings
     from dpip.node.tools import pip_config
 
     home = settings.load().home
     pip_files = pip_config.configuration(None, os.environ)
-    databases = (Home.catalog, Home.private, Home.peer_database, Home.rulings)
-    names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, *databases]
-    names += [Path(f"{name}-wal") for name in databases]
+    names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, Home.state]
+    names += [Home.catalog, Path(f"{Home.catalog}-wal")]
     return [*(str(home / name) for name in names), *map(str, pip_files)]
 
 

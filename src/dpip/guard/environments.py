@@ -1,4 +1,4 @@
-"""What commands that run through the node leave in `guard/`: their environments and lock files.
+"""The environments and lock files of commands that run through the node.
 
 This is imported before each install, so it uses only the standard library.
 """
@@ -8,11 +8,10 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import time
 from hashlib import blake2b
 from itertools import pairwise
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING
 
 from dpip.home import Home
 from dpip.simple.names import normalize
@@ -20,8 +19,6 @@ from dpip.simple.names import normalize
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-LOCK_AGE = 3600.0
-"""Seconds after which the hashes of a command no longer count, and their file is deleted."""
 MAX_LOCK = 16 * 2**20
 MAX_LOCKS = 64
 _SITES = (
@@ -105,52 +102,3 @@ def hashes_in_locks(command: Sequence[str]) -> set[str]:
                 found.update(re.findall(r"sha256:([0-9a-f]{64})", text))
                 paths += [path.parent / name for name in _INCLUDE.findall(text)]
     return found
-
-
-@contextlib.contextmanager
-def announce_hashes(home: Path, hashes: Iterable[str]) -> Iterator[None]:
-    """Make hashes part of `locked_hashes` while the context is open."""
-    path = Home(home).guard / f"locked-{os.getpid()}"
-    with contextlib.ExitStack() as stack:
-        with contextlib.suppress(OSError):
-            path.parent.mkdir(exist_ok=True)
-            file = stack.enter_context(path.open("wb", buffering=0))
-            # The lock also ends if this process is killed.
-            _lock(file)
-            file.write("\n".join(hashes).encode())
-        try:
-            yield
-        finally:
-            with contextlib.suppress(OSError):
-                path.unlink()
-
-
-def locked_hashes(home: Path) -> frozenset[str]:
-    """Return the hashes in the lock files of the commands that are running."""
-    found: set[str] = set()
-    for path in Home(home).guard.glob("locked-*"):
-        with contextlib.suppress(OSError):
-            if path.stat().st_mtime < time.time() - LOCK_AGE:
-                path.unlink()
-            elif _is_held(path):
-                found.update(path.read_text("ascii", "replace").split())
-    return frozenset(found)
-
-
-def _lock(file: IO[bytes]) -> None:
-    with contextlib.suppress(ImportError, OSError):
-        import fcntl
-
-        fcntl.flock(file, fcntl.LOCK_EX)
-
-
-def _is_held(path: Path) -> bool:
-    """Return whether a file is locked; True if the system does not support locks."""
-    with path.open("rb") as file:
-        try:
-            import fcntl
-
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except (ImportError, OSError):
-            return True
-    return False

@@ -17,7 +17,6 @@ import msgspec
 from dpip.errors import DpipError
 from dpip.guard import alarms
 from dpip.guard.advisories import Advisories
-from dpip.guard.environments import locked_hashes
 from dpip.guard.rules import (
     Action,
     Cooldown,
@@ -34,8 +33,7 @@ from dpip.guard.rules import (
 from dpip.guard.store import RulingLog
 from dpip.mirror.catalog.arrivals import FIRST_STORED, arrivals_of, stored_arrivals
 from dpip.mirror.catalog.tombstones import QUARANTINED, Reason, tombstones_of
-from dpip.mirror.pages.sources import PRIVATE
-from dpip.peers.access import NETWORK
+from dpip.mirror.pages.sources import NETWORK, PRIVATE
 from dpip.peers.news.trust import key_hash
 from dpip.settings import parse_duration
 from dpip.simple.filenames import project_from_filename
@@ -46,6 +44,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.state import State
     from dpip.settings import Settings
     from dpip.simple.repository import StoredPage
 
@@ -60,11 +59,11 @@ MAX_REMEMBERED = 20_000
 class GuardPolicy:
     """The rules of a home, in memory. `version` grows whenever `reload` finds a change."""
 
-    def __init__(self, settings: Settings, *, repair: bool = False) -> None:
+    def __init__(self, settings: Settings, state: State) -> None:
         self._settings = settings
         self._issuers = {"", *map(key_hash, settings.trusted_nodes)}
         self._reloading = threading.Lock()
-        self.log = RulingLog(settings.home, repair=repair)
+        self.log = RulingLog(state)
         self.advisories = Advisories(settings.home, settings.osv_feeds)
         self.cooldown = Cooldown(parse_duration(settings.cooldown), settings.cooldown_exceptions)
         self.rulings: list[Ruling] = []
@@ -87,11 +86,9 @@ class GuardPolicy:
         return bool(self.cooldown.seconds or self._settings.osv_feeds or self.blocks)
 
     def reload(self) -> None:
-        """Apply changes on disk. Thread-safe."""
+        """Apply new rulings, feeds and `locked` hashes. Thread-safe."""
         with self._reloading:
             self.advisories.reload()
-            if self.cooldown.seconds:
-                self.locked = locked_hashes(self._settings.home)
             position = self.log.position()
             state = (position, self.advisories.version, self.locked)
             if state == self._state:
@@ -109,8 +106,7 @@ class GuardPolicy:
                 await asyncio.wait_for(self.feeds_tried.wait(), FIRST_LOAD)
 
     def close(self) -> None:
-        """Close the databases."""
-        self.log.close()
+        """Close the copies of the OSV feeds."""
         self.advisories.close()
 
     def _use(self, rulings: list[Ruling]) -> None:

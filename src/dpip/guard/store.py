@@ -1,7 +1,8 @@
-"""The guard's databases in `guard/` of a home. Each is created by its first write.
+"""What the guard stores: rulings in `state.db`, and its history in a database of its own.
 
-`rulings.sqlite3` is a log that only grows: the latest entry about a subject counts.
-`history.sqlite3` has what the node observed. It changes all the time, and may be lost.
+The rulings are a log that only grows: the latest entry about a subject counts. The history has what
+the node observed. It changes all the time and may be lost, but it cannot be fetched again either,
+so it is not discarded with `cache.db`.
 """
 
 from __future__ import annotations
@@ -9,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 import threading
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -23,11 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
-_RULINGS = """
-CREATE TABLE IF NOT EXISTS rulings (
-  topic TEXT NOT NULL, at REAL NOT NULL, body BLOB NOT NULL, PRIMARY KEY (topic, at)
-);
-"""
+    from dpip.mirror.state import State
+
 _HISTORY = """
 CREATE TABLE IF NOT EXISTS requests (name TEXT PRIMARY KEY, count INTEGER NOT NULL) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS requests_by_count ON requests (count);
@@ -40,57 +37,22 @@ CREATE TABLE IF NOT EXISTS alarms (
 );
 CREATE INDEX IF NOT EXISTS alarms_by_time ON alarms (since);
 """
+_FORMAT = DatabaseFormat(1, lambda *_: _HISTORY, ("requests", "downloads", "alarms"))
 MAX_DOWNLOADS = 1_000_000
 MAX_ALARMS = 1000
 
 
-class _Database:
-    """A connection that threads share."""
+class RulingLog:
+    """All rulings of the owner and of trusted nodes. Methods raise the errors of `State`."""
 
-    def __init__(self, path: Path, format_: DatabaseFormat, *, repair: bool, sync: str) -> None:
-        self._path = path
-        self._open = partial(open_database, path, format_, repair=repair, synchronous=sync)
-        self._connection: sqlite3.Connection | None = None
-        self._lock = threading.Lock()
-
-    def close(self) -> None:
-        """Close the database."""
-        with self._lock:
-            if self._connection is not None:
-                self._connection.close()
-
-    def _read(self, query: str, *values: Any) -> list[Any]:
-        if self._connection is None and not self._path.exists():
-            return []
-        with self._transaction("DEFERRED") as connection:
-            return connection.execute(query, values).fetchall()
-
-    @contextlib.contextmanager
-    def _transaction(self, mode: str = "IMMEDIATE") -> Iterator[sqlite3.Connection]:
-        with self._lock:
-            if self._connection is None:
-                prepare(self._path.parent.parent)
-                self._connection, _ = self._open()
-            try:
-                with self._connection as connection:
-                    connection.execute(f"BEGIN {mode}")
-                    yield connection
-            except sqlite3.Error as error:
-                raise handle_sqlite_error(error, self._path) from None
-
-
-class RulingLog(_Database):
-    """All rulings of the owner and of trusted nodes. Only the node may `repair` the file."""
-
-    def __init__(self, home: Path, *, repair: bool = False) -> None:
-        format_ = DatabaseFormat(1, lambda *_: _RULINGS, ("rulings",))
-        super().__init__(Home(home).rulings, format_, repair=repair, sync="FULL")
+    def __init__(self, state: State) -> None:
+        self._state = state
 
     def add(self, ruling: Ruling) -> None:
         """Store a ruling durably. The owner's newest one wins, even if the clock was set back."""
         kind = "allow" if ruling.action is Action.ALLOW else "block"
         topic = f"{ruling.issuer.rpartition('+')[2]} {kind} {ruling.private} {ruling.subject.key}"
-        with self._transaction() as connection:
+        with self._state.transaction() as connection:
             query = "SELECT ifnull(max(at), 0) FROM rulings WHERE topic=?"
             (last,) = connection.execute(query, (topic,)).fetchone()
             if not ruling.issuer and ruling.at <= last:
@@ -100,7 +62,7 @@ class RulingLog(_Database):
 
     def position(self) -> int:
         """Return a number that grows with each entry."""
-        return sum(row[0] or 0 for row in self._read("SELECT max(rowid) FROM rulings"))
+        return sum(row[0] or 0 for row in self._state.read("SELECT max(rowid) FROM rulings"))
 
     def entries(self, after: int = 0) -> list[Ruling]:
         """Return the entries after a position, oldest first."""
@@ -111,15 +73,26 @@ class RulingLog(_Database):
         return self._rulings("SELECT body, max(at) FROM rulings GROUP BY topic")
 
     def _rulings(self, query: str, *values: Any) -> list[Ruling]:
-        return [msgspec.json.decode(row[0], type=Ruling) for row in self._read(query, *values)]
+        rows = self._state.read(query, *values)
+        return [msgspec.json.decode(row[0], type=Ruling) for row in rows]
 
 
-class GuardHistory(_Database):
-    """How often pages were requested, which clients downloaded a file, and the alarms."""
+class GuardHistory:
+    """How often pages were requested, which clients downloaded a file, and the alarms.
+
+    Thread-safe. The file is created by the first write.
+    """
 
     def __init__(self, home: Path) -> None:
-        format_ = DatabaseFormat(1, lambda *_: _HISTORY, ("requests", "downloads", "alarms"))
-        super().__init__(Home(home).download_history, format_, repair=True, sync="NORMAL")
+        self._home, self._path = home, Home(home).download_history
+        self._connection: sqlite3.Connection | None = None
+        self._lock = threading.Lock()
+
+    def close(self) -> None:
+        """Close the database."""
+        with self._lock:
+            if self._connection is not None:
+                self._connection.close()
 
     def add(self, requests: Mapping[str, int], downloads: Mapping[tuple[str, str], float]) -> None:
         """Add requests by project, and the times of downloads by (file key, client)."""
@@ -167,3 +140,22 @@ class GuardHistory(_Database):
         query = "SELECT body FROM alarms WHERE since>? ORDER BY since DESC LIMIT ?"
         rows = self._read(query, since, MAX_ALARMS)
         return [msgspec.json.decode(body, type=Notice) for (body,) in rows]
+
+    def _read(self, query: str, *values: Any) -> list[Any]:
+        if self._connection is None and not self._path.exists():
+            return []
+        with self._transaction("DEFERRED") as connection:
+            return connection.execute(query, values).fetchall()
+
+    @contextlib.contextmanager
+    def _transaction(self, mode: str = "IMMEDIATE") -> Iterator[sqlite3.Connection]:
+        with self._lock:
+            if self._connection is None:
+                prepare(self._home)
+                self._connection, _ = open_database(self._path, _FORMAT, synchronous="NORMAL")
+            try:
+                with self._connection as connection:
+                    connection.execute(f"BEGIN {mode}")
+                    yield connection
+            except sqlite3.Error as error:
+                raise handle_sqlite_error(error, self._path) from None

@@ -31,18 +31,24 @@ class DatabaseFormat:
 
     `upgrade` returns the SQL statements that convert a file of an earlier version. Version 0 is a
     new file, or one from before the format had versions. `tables` are rescued when the file is
-    damaged.
+    damaged. Without `has_log`, the file has a rollback journal in place of a write-ahead log.
     """
 
     version: int
     upgrade: Callable[[sqlite3.Connection, int], str]
     tables: tuple[str, ...] = ()
+    has_log: bool = True
+
+    @property
+    def journal_mode(self) -> str:
+        """The value of SQLite's `PRAGMA journal_mode`."""
+        return "WAL" if self.has_log else "DELETE"
 
 
 def connect(
     path: Path, format_: DatabaseFormat, *, synchronous: str = "FULL"
 ) -> sqlite3.Connection:
-    """Open or create a database in WAL mode. Raises NewerFormat and sqlite3.Error.
+    """Open or create a database. Raises NewerFormat and sqlite3.Error.
 
     Reads only a few pages, whatever the file's size, so damage elsewhere is found later.
     """
@@ -52,7 +58,7 @@ def connect(
         path, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False
     )
     try:
-        database.execute("PRAGMA journal_mode=WAL")
+        database.execute(f"PRAGMA journal_mode={format_.journal_mode}")
         database.execute(f"PRAGMA synchronous={synchronous}")
         if _version(database) != format_.version:
             _upgrade(database, path, format_)
@@ -82,7 +88,7 @@ def connect_or_replace(
                 raise
     renamed = rename_damaged(path)
     database = connect(path, format_, synchronous=synchronous)
-    _salvage(renamed, database, format_.tables)
+    salvage(renamed, database, format_.tables)
     mark.unlink(missing_ok=True)
     return database, renamed
 
@@ -144,7 +150,7 @@ def _create(path: Path, format_: DatabaseFormat) -> None:
     try:
         with contextlib.closing(sqlite3.connect(scratch, isolation_level=None)) as database:
             database.execute("PRAGMA synchronous=OFF")
-            database.execute("PRAGMA journal_mode=WAL")
+            database.execute(f"PRAGMA journal_mode={format_.journal_mode}")
             _upgrade(database, path, format_)
         with scratch.open("rb") as file:
             os.fsync(file.fileno())
@@ -190,7 +196,7 @@ def _statements(script: str) -> Iterator[str]:
             statement = ""
 
 
-def _salvage(damaged: Path, into: sqlite3.Connection, tables: tuple[str, ...]) -> None:
+def salvage(damaged: Path, into: sqlite3.Connection, tables: tuple[str, ...]) -> None:
     """Copy all readable rows; each table ends at its first unreadable page."""
     with contextlib.closing(sqlite3.connect(damaged)) as source:
         for table in tables:

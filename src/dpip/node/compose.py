@@ -18,9 +18,11 @@ from dpip.mirror.sync.queue import SyncQueue
 from dpip.node import ipfs_content
 from dpip.node.access.access_control import AccessControl
 from dpip.node.access.fleet_access import FleetAccess
-from dpip.node.access.owner import OpenPage, Owner, is_owner
+from dpip.node.access.owner import OpenPage, Owner, is_admin, is_owner
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.visitors import identify
+from dpip.node.admin.application import AdminApplication
+from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_changes
 from dpip.node.background.fleet import Fleet
 from dpip.node.endpoints.extra_indexes import ExtraIndexes
 from dpip.node.endpoints.package_routes import packages
@@ -35,13 +37,13 @@ from dpip.node.monitoring.status import Readiness, Status
 from dpip.node.monitoring.supervisor import Supervisor
 from dpip.node.network_settings import peer_config
 from dpip.node.peer_savings import SavedTotals, build_peer_downloader
-from dpip.node.stores import open_home, save_index_url
+from dpip.node.stores import Stores, save_index_url
 from dpip.node.web.site import WEB_PATHS, WebSite
 from dpip.peers.access import PeerPrivateNames, PeerPrivatePages, RequestSignatures
 from dpip.peers.downloads.choose_peers import PeerGraph
 from dpip.peers.downloads.peer_blocks import CompressedBlocks
 from dpip.peers.koi_node import KoiNode
-from dpip.peers.state import PeerDatabase, recover_guardians
+from dpip.peers.state import PeerDatabase
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -51,7 +53,6 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.catalog import FileRecord
     from dpip.node.background.kubo import KuboConnection
     from dpip.node.http.mounts import Application
-    from dpip.node.stores import Stores
     from dpip.peers.downloads.peer_downloads import PeerDownloader
     from dpip.peers.downloads.scores import PeerActivity
     from dpip.settings import Settings
@@ -101,14 +102,15 @@ class _MonitoringParts:
 
 
 def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
-    """Build the node of a home. Raises UsageError and the errors of `open_home`."""
-    core = _build_core(settings, open_home(settings.home, archives))
+    """Build the node of a home. Raises UsageError and the errors of `Stores`."""
+    core = _build_core(settings, Stores(settings.home, archives))
     downloads = _build_downloads(core)
     monitoring = _build_monitoring(core, downloads.fleet)
     extra_indexes = ExtraIndexes(settings, core.index.routes, core.is_owner, core.guarding.guards)
     mounts: dict[str, Application] = {
         "koi-net": core.koi_node,
         "fleet": downloads.fleet,
+        "admin": _admin(core, downloads, monitoring),
         **_package_mounts(core, downloads, extra_indexes),
         **_ipfs_mounts(core),
         **_monitoring_mounts(core, downloads, monitoring),
@@ -146,9 +148,8 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         settings.peer_networks,
         allowed_keys=lambda name: access.allowed_nodes(name),  # noqa: PLW0108
     )
-    database = PeerDatabase(Home(settings.home).peer_database, repair=True)
-    recover_guardians(database, Home(settings.home).koi)
-    private_names = PeerPrivateNames(database)
+    database = PeerDatabase(Home(settings.home).peer_database)
+    private_names = PeerPrivateNames(stored.state)
     peer_pages = PeerPrivatePages(lambda: koi_node.cache, private_names)
     remote_blocks = kubo.remote_blocks if kubo else None
     index = Index(
@@ -159,7 +160,7 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         remote_blocks,
         dial=graph.dial,
     )
-    network = peer_config(settings, index, database, private_names)
+    network = peer_config(settings, index, stored.state, private_names)
     signatures = RequestSignatures(lambda: koi_node.node, time.time)
     owner = Owner(settings.home)
     access = PackageAccess(
@@ -294,9 +295,32 @@ def _package_mounts(
         "upstream": extra_indexes.before(mounts["upstream"]),
         "extra": extra_indexes,
         "flush": partial(extra_indexes.flush, core.stored.catalog),
-        "guard": GuardApplication(core.guarding, core.access, downloads.provenances, core.is_owner),
+        "guard": GuardApplication(core.guarding, core.access),
         "osv": LazyApplication(core.guarding.audit),
     }
+
+
+def _admin(
+    core: _CoreParts, downloads: _DownloadParts, monitoring: _MonitoringParts
+) -> Application:
+    """Build the admin API, for the owner's commands."""
+    guarding = core.guarding
+    refusals = Refusals(
+        monitoring.stats.recent,
+        core.index,
+        untrusted_peer=core.koi_node.untrusted_peer,
+        withheld=guarding.withheld,
+    )
+    questions = {
+        "refusal": refusals.latest,
+        **GuardQuestions(guarding, core.access, downloads.provenances).questions,
+    }
+    changes = {
+        "set_locked_hashes": guarding.set_locked_hashes,
+        **StateOperations(core.stored, core.index, guarding).changes,
+        **peer_changes(core.koi_node),
+    }
+    return AdminApplication(questions, changes, partial(is_admin, core.owner))
 
 
 def _ipfs_mounts(core: _CoreParts) -> dict[str, Application]:
@@ -367,13 +391,6 @@ def _monitoring_mounts(
             supervisor=monitoring.supervisor,
             guarding=core.guarding,
             readiness=monitoring.readiness,
-        ),
-        "refusals": Refusals(
-            monitoring.stats.recent,
-            core.index,
-            is_owner=core.is_owner,
-            untrusted_peer=core.koi_node.untrusted_peer,
-            withheld=core.guarding.withheld,
         ),
         "open": OpenPage(core.owner),
         **dict.fromkeys(WEB_PATHS, monitoring.web),

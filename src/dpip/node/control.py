@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import http.client
 import json
 import os
 import signal
@@ -10,6 +11,7 @@ import sys
 import tempfile
 import time
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
 from dpip.errors import (
     AlreadyRunning,
@@ -21,6 +23,8 @@ from dpip.errors import (
     UsageError,
 )
 from dpip.home import Home
+from dpip.node.access.owner import Owner
+from dpip.node.admin.client import Admin
 from dpip.node.process import RunningNode, read_record, start_time
 
 if TYPE_CHECKING:
@@ -58,6 +62,11 @@ def running(home: Path) -> RunningNode:
     if found is None:
         raise NotRunning(f"no node runs on {home}")
     return found
+
+
+def admin(home: Path) -> Admin:
+    """Return the admin API of the running node of a home. Raises NotRunning."""
+    return Admin(home, running(home))
 
 
 def ensure_running(settings: Settings) -> RunningNode:
@@ -158,15 +167,6 @@ def readiness(home: Path, url: str, timeout: float = 20.0) -> dict[str, Any]:
     return found if "status" in found else {}
 
 
-def refusal(home: Path, url: str, seconds: float) -> dict[str, str] | None:
-    """Return why requests for packages failed in the last seconds; {} if none did.
-
-    Keys are `project`, `error`, `message` and `hint`. None if there were no requests.
-    """
-    found = _get(url, f"/refusals?seconds={seconds:.3f}", 10.0, _as_owner(home))
-    return None if found.get("requests") == 0 else found.get("refusal") or {}
-
-
 def indexes(home: Path, url: str) -> dict[str, Any]:
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
     found = _get(url, "/upstream/", 30.0, _as_owner(home))
@@ -176,29 +176,13 @@ def indexes(home: Path, url: str) -> dict[str, Any]:
     return found
 
 
-def ask_guard(home: Path, url: str, question: str) -> dict[str, Any]:
-    """Return the JSON of `/guard/<question>`. Raises NotRunning."""
-    from urllib.parse import quote
-
-    found = _get(url, f"/guard/{quote(os.fsencode(question))}", 60.0, _as_owner(home))
-    if "error" in found:
-        hint = found.get("hint") or "if it is of an earlier version, run `dpip node stop`"
-        raise NotRunning(f"the node cannot answer: {found.get('message')}", hint=hint)
-    return found
-
-
 def _as_owner(home: Path) -> dict[str, str]:
-    from dpip.node.access.owner import Owner
-
     return {"Authorization": f"Bearer {Owner(home).token()}"}
 
 
 def _get(
     url: str, path: str, timeout: float, headers: Mapping[str, str] | None = None
 ) -> dict[str, Any]:
-    import http.client
-    from urllib.parse import urlsplit
-
     parts = urlsplit(url)
     connection = http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout)
     try:

@@ -1,4 +1,4 @@
-"""The guard in a running node: its background tasks, and `/guard/` for commands and peers."""
+"""The guard in a running node: its background tasks, and `/guard/` for peers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice, product
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
@@ -30,6 +29,7 @@ from dpip.ipfs.connections import ConnectionPool, HttpRequest
 from dpip.ipfs.errors import IpfsError
 from dpip.node.access.visitors import WITHHELD
 from dpip.node.http.mounts import send_text
+from dpip.node.process import start_time
 from dpip.peers.news.trust import key_hash
 from dpip.resolve.fetch.cache_directory import state
 from dpip.simple.model import is_valid_name
@@ -61,6 +61,8 @@ MAX_DELAY = 10
 POPULAR_INTERVAL = 300.0
 RECHECK_AGE = 300.0
 """Minimum age in seconds of a page that is requested again because one of its files was served."""
+LOCK_AGE = 3600.0
+"""Seconds after which the lock files of a command no longer count."""
 PEER_TIMEOUT = 10.0
 MAX_ANSWER = 4 * 2**20
 
@@ -126,10 +128,12 @@ class Guarding:
         self._peers = peers
         self._node = node
         self._reviewing, self._reloading = asyncio.Lock(), asyncio.Lock()
+        self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
+        """By process ID and start time of a command: since when it has locked which hashes."""
         self._downloaded: set[str] = set()
         self.touched: set[str] = set()
         """Projects with new attestations, whose alarms have to be updated."""
-        self.policy = GuardPolicy(settings, repair=True)
+        self.policy = GuardPolicy(settings, stored.state)
         self.guard = Guard(
             self.policy,
             stored.catalog,
@@ -167,9 +171,19 @@ class Guarding:
         self.watch.history.close()
         self.policy.close()
 
+    async def set_locked_hashes(self, pid: int, hashes: list[str]) -> None:
+        """Exempt the files in the lock files of a command from the cooldown while it runs."""
+        self._locked[pid, start_time(pid)] = time.monotonic(), frozenset(hashes)
+        await self.reload()
+
     async def reload(self) -> None:
-        """Apply what commands have changed, and publish new blocks."""
+        """Apply changed rules, forget commands that have ended, and publish new blocks."""
         async with self._reloading:
+            for (pid, started), (since, hashes) in list(self._locked.items()):
+                is_running = started is not None and start_time(pid) == started
+                if not (hashes and is_running and time.monotonic() < since + LOCK_AGE):
+                    del self._locked[pid, started]
+            self.policy.locked = frozenset().union(*(each for _, each in self._locked.values()))
             await asyncio.to_thread(self.policy.reload)
             if self.policy.rulings and (node := self._node()) is not None:
                 await asyncio.to_thread(self.news.publish, node)
@@ -214,6 +228,33 @@ class Guarding:
             for holding in answer
         ]
         return {"copies": copies, "answered": len(answers) - len(silent), "unanswered": silent}
+
+    async def status(self) -> dict[str, Any]:
+        """Return the cooldown in seconds, the number of blocks, and the alarms."""
+        with contextlib.suppress(DpipError):
+            await self.review()
+        alarms, policy = await asyncio.to_thread(self.watch.alarms), self.policy
+        return {"cooldown": policy.cooldown.seconds, "blocks": len(policy.blocks), "alarms": alarms}
+
+    async def explain(self, subject: Subject, provenances: ProvenanceStore) -> dict[str, Any]:
+        """Return the decisions, alarms and advisories about a subject, after asking its index."""
+        name = subject.name
+        await self.policy.wait_for_feeds()
+        with contextlib.suppress(DpipError):
+            may_ask = name and not await asyncio.to_thread(self.guards.is_only_on_extra_index, name)
+            page = await self._index.pages.confirmed(name) if may_ask else None
+            attested = [file for file in by_age(listed_files(page)) if file.provenance]
+            releases = list({version_of(name, file.filename): file for file in attested}.items())
+            while releases and not subject.covers(releases[-1][0]):
+                releases.pop()
+            # To compare the publisher with that of the release before.
+            for _, file in releases[-2:]:
+                await provenances.get(file.key, file.filename)
+                self.touched.add(name)
+        await self.ask_popular()
+        with contextlib.suppress(DpipError):
+            await self.review()
+        return await asyncio.to_thread(self.watch.explain, subject)
 
     def withheld(self, names: Iterable[str]) -> Notice | None:
         """Return why releases are withheld, for the first of these projects that has any."""
@@ -305,34 +346,25 @@ class Guarding:
 
 
 class GuardApplication:
-    """`/guard/<question>/<argument>`. Peers may ask `has` and `popular`, the owner the others."""
+    """`/guard/popular` and `/guard/has/<subject>`: the questions of peers."""
 
-    def __init__(
-        self,
-        guarding: Guarding,
-        access: PackageAccess,
-        provenances: ProvenanceStore,
-        is_owner: Callable[[Scope], bool],
-    ) -> None:
+    def __init__(self, guarding: Guarding, access: PackageAccess) -> None:
         self._guarding = guarding
         self._access = access
-        self._provenances = provenances
-        self._is_owner = is_owner
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
         del receive
         question, _, argument = scope["path"].removeprefix("/guard/").partition("/")
-        answer = self._for_owner if self._is_owner(scope) else self._for_peer
         try:
-            found = await answer(scope, question, argument)
+            found = await self._answer(scope, question, argument)
         except UsageError as error:
             raise BadRequest(error.message) from None
         if found is None:
-            raise FileNotFound("only the owner of the node and trusted nodes can read this")
+            raise FileNotFound("only trusted nodes can read this")
         await send_text(send, 200, msgspec.json.encode(found), b"application/json")
 
-    async def _for_peer(self, scope: Scope, question: str, argument: str) -> Any:
+    async def _answer(self, scope: Scope, question: str, argument: str) -> Any:
         guarding, access = self._guarding, self._access
         if question == "popular" and access.is_peer(scope):
             await guarding.review()
@@ -344,66 +376,3 @@ class GuardApplication:
                 return []
             return await guarding.holdings(subject)
         return None
-
-    async def _for_owner(self, scope: Scope, question: str, argument: str) -> Any:
-        guarding, found = self._guarding, None
-        match question:
-            case "reload":
-                await guarding.reload()
-                found = dict[str, Any]()
-            case "status":
-                found = await self._status()
-            case "explain":
-                found = await self._explain(Subject.parse(argument))
-            case "who-has":
-                subject = Subject.parse(argument)
-                # The question reveals the name.
-                is_private = await asyncio.to_thread(guarding.is_private, subject)
-                keys = self._access.private_nodes if is_private else None
-                found = await guarding.who_has(subject, keys)
-            case "private":
-                subject = Subject.parse(argument)
-                found = {"private": await asyncio.to_thread(guarding.is_private, subject)}
-            case "withheld":
-                found = {"notice": await asyncio.to_thread(guarding.withheld, argument.split(","))}
-            case "warnings" if argument.isdecimal():
-                since, own = time.monotonic() - int(argument) / 1000, scope["client"][0]
-                served = guarding.guard.warnings
-                warnings = [notice for at, to, notice in served if at >= since and to == own]
-                found = {"warnings": warnings, "has_rules": guarding.policy.has_rules}
-            case "blocked-in":
-                found = {
-                    "notices": await asyncio.to_thread(guarding.watch.blocked_in, Path(argument))
-                }
-        return found
-
-    async def _status(self) -> dict[str, Any]:
-        guarding = self._guarding
-        await self._review()
-        alarms = await asyncio.to_thread(guarding.watch.alarms)
-        policy = guarding.policy
-        return {"cooldown": policy.cooldown.seconds, "blocks": len(policy.blocks), "alarms": alarms}
-
-    async def _explain(self, subject: Subject) -> dict[str, Any]:
-        guarding, name = self._guarding, subject.name
-        await guarding.policy.wait_for_feeds()
-        with contextlib.suppress(DpipError):
-            may_ask = name and not await asyncio.to_thread(
-                guarding.guards.is_only_on_extra_index, name
-            )
-            page = await self._access.index.pages.confirmed(name) if may_ask else None
-            attested = [file for file in by_age(listed_files(page)) if file.provenance]
-            releases = list({version_of(name, file.filename): file for file in attested}.items())
-            while releases and not subject.covers(releases[-1][0]):
-                releases.pop()
-            # To compare the publisher with that of the release before.
-            for _, file in releases[-2:]:
-                await self._provenances.get(file.key, file.filename)
-                guarding.touched.add(name)
-        await guarding.ask_popular()
-        await self._review()
-        return await asyncio.to_thread(guarding.watch.explain, subject)
-
-    async def _review(self) -> None:
-        with contextlib.suppress(DpipError):
-            await self._guarding.review()

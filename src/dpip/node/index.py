@@ -23,13 +23,11 @@ from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
 from dpip.mirror.pages.private import PrivatePages
-from dpip.mirror.pages.sources import PRIVATE, FilesByProject, PageSources
-from dpip.mirror.pages.uploads import add_private_routes
+from dpip.mirror.pages.sources import NETWORK, PRIVATE, FilesByProject, PageSources
 from dpip.node.followed_indexes import IndexSetting, open_followed_indexes
 from dpip.node.mirroring.filtered_upstream import FilteredUpstream
 from dpip.node.routes import RoutingTable
 from dpip.node.upstream import ConfiguredUpstream
-from dpip.peers.access import NETWORK, add_peer_routes
 from dpip.simple.render import render
 from dpip.simple.routing import DEFAULT_SOURCE, RoutedPages
 
@@ -53,7 +51,7 @@ log = logging.getLogger(__name__)
 FIRST_PAUSE = 1.0
 """Seconds between a failure of an index and the next request. Installers retry five times."""
 PRIVATE_AGE = 1.0
-"""Seconds until changes of private packages by other processes or peers are visible."""
+"""Seconds until changes of the private packages of peers are visible."""
 LOCAL = FreshnessPolicy(
     max_age=PRIVATE_AGE, max_absent_age=0, first_delay=0.1, max_delay=PRIVATE_AGE
 )
@@ -107,7 +105,7 @@ class Index:
         self._default, files = self._with_followed()
         self.files = FilesByProject(files, self._index_of)
         self.sources = PageSources({}, self._pages)
-        self.routes = RoutingTable(stored.catalog, self._reroute)
+        self.routes = RoutingTable(stored.state, self._reroute)
         self.pages = RoutedPages(self.routes, self.sources.pages)
 
     def _recovered(self) -> None:
@@ -130,15 +128,13 @@ class Index:
             self._network_check = asyncio.create_task(check())
 
     def _reroute(self, rows: Mapping[str, str]) -> Routes:
-        """Apply a routing table, with the private names that it does not contain."""
-        table = add_private_routes(rows, self._stored.private.projects())
-        self.sources.set_routes(add_peer_routes(table, self._peer_pages.names))
+        """Apply a routing table."""
+        self.sources.set_routes(rows)
         self.private_files.add_routes(self.sources.routes)
         return self.sources.routes
 
     def refresh(self) -> None:
-        """Apply changes by `dpip route` and `dpip index`. Cheap enough for each request."""
-        self.routes.refresh()
+        """Apply changes by `dpip index`. Cheap enough for each request."""
         try:
             followed = self._index_setting.read_if_changed()
             if followed is not None and followed != self.following.settings.index:
@@ -205,7 +201,6 @@ class Index:
             await other.aclose()
         for following in (*self._followed_before, self.following):
             await following.aclose()
-        self.routes.close()
 
     def _with_followed(self) -> tuple[PageFetcher, FileFetcher]:
         return self.following.before(self.filtered, self.upstream, self._stored.catalog)

@@ -11,13 +11,11 @@ from typing import TYPE_CHECKING
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.check.rebuild import compute_missing_cids
 from dpip.mirror.files.content_store import ipfs_errors
-from dpip.mirror.pages.sources import PRIVATE
 from dpip.node import ipfs_content
 from dpip.node.background.republish import RENEWAL_INTERVAL, renew
 from dpip.node.background.store_maintenance import MAINTENANCE_INTERVAL, StoreMaintenance
 from dpip.node.followed_indexes import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.node.http import server
-from dpip.node.index import PRIVATE_AGE
 from dpip.node.monitoring.history import SAMPLE_INTERVAL
 from dpip.node.monitoring.status import CHECK_INTERVAL
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -50,12 +48,10 @@ SAVE_INTERVAL = 3.0
 
 @dataclass(slots=True)
 class DiskVersions:
-    """Versions of the databases up to which changes by other processes were applied."""
+    """The version of the catalog up to which changes by other processes were applied."""
 
     change: int = 0
     """The last change of the catalog."""
-    private: int = 0
-    """The version of the private packages."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +101,6 @@ class Node:
         self.guarding.start(self.supervisor)
         start("catalog repair", lambda: compute_missing_cids(stored.catalog, stored.contents.files))
         start("changes of other processes", self._reload_changes, every=RELOAD_INTERVAL)
-        start("private packages", self._reload_private, every=PRIVATE_AGE)
         maintenance = StoreMaintenance(self.settings, lambda: totals(stored.catalog)["archives"])
         start(
             "store maintenance",
@@ -174,16 +169,6 @@ class Node:
         self._forget_changed_pages()
         with ipfs_errors():
             await asyncio.to_thread(self.index.private_files.scan_blocks)
-
-    async def _reload_private(self) -> None:
-        """Apply changes of private packages by other processes, such as yanks, and tell peers."""
-        private = self.stored.private
-        version = await asyncio.to_thread(private.data_version)
-        if version == self.versions.private:
-            return
-        for name in await asyncio.to_thread(private.projects):
-            await self.index.sources.pages[PRIVATE].refresh(name)
-        self.versions.private = version
 
     def _forget_changed_pages(self) -> None:
         """Remove changed pages from memory."""

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from dpip.errors import UsageError
 from dpip.home import Home
 from dpip.ipfs.disk.archive_store import is_sha256
+from dpip.mirror.pages.sources import NETWORK
 from dpip.node import ipfs_content
-from dpip.peers.access import NETWORK
 from dpip.peers.commands import contact_url
 from dpip.peers.koi_node import PeerConfig
 from dpip.peers.news.index_heads import IndexHeads
@@ -24,21 +24,21 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from dpip.ipfs.cid import CID
+    from dpip.mirror.state import State
     from dpip.node.index import Index
     from dpip.peers.access import PeerPrivateNames
-    from dpip.peers.state import PeerDatabase
     from dpip.settings import Settings
 
 
 def peer_config(
-    settings: Settings, index: Index, database: PeerDatabase, private_names: PeerPrivateNames
+    settings: Settings, index: Index, state: State, private_names: PeerPrivateNames
 ) -> PeerConfig:
     """Return the peer configuration. Projects with other sources are not shared with peers.
 
     Raises UsageError for an invalid setting.
     """
     _check(settings)
-    blocked = BlockedNodes(database)
+    blocked = BlockedNodes(state)
 
     def is_private(name: str) -> bool:
         return index.routes().source_of(name) not in {DEFAULT_SOURCE, NETWORK}
@@ -69,7 +69,7 @@ def peer_config(
         unsigned=settings.allow_unsigned,
         excluded_routes=frozenset(excluded),
         private_names=private_names,
-        on_route_change=index.routes.changed,
+        on_route_change=index.routes.reload,
     )
 
 

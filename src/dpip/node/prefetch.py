@@ -27,6 +27,7 @@ from dpip.http.errors import HttpFailure
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import without_credentials
 from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import extra_index_folder, ipfs_errors, opened
 from dpip.node import control
 from dpip.node.access.owner import Owner
@@ -223,7 +224,10 @@ def _stored_packages(home: Path, extra: Iterable[str]) -> Iterator[StoredPackage
         indexes = {}
         for index, folder in folders.items():
             archives = stack.enter_context(opened(folder))
-            catalog = stack.enter_context(closing(Catalog(Home(folder).catalog)))
+            if folder == home:
+                catalog = stack.enter_context(Databases(home)).catalog
+            else:
+                catalog = stack.enter_context(closing(Catalog(Home(folder).catalog)))
             indexes[index] = StoredIndex(index, catalog, archives)
         yield StoredPackages(indexes)
 
@@ -530,7 +534,7 @@ def prefetch(
 
 def check(tasks: Sequence[InstallTask], home: Path) -> list[list[str]]:
     """Return for each project what it lacks to be installed offline."""
-    if not Home(home).catalog.exists():
+    if not Home(home).has_state():
         return [["nothing is stored yet"] for _ in tasks]
     extra = _extra_indexes(tasks, lambda url: extra_index_folder(home, url).exists())
     with _stored_packages(home, extra) as stored:

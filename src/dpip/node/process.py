@@ -7,10 +7,12 @@ the lock decides whether a node runs.
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import stat
 import subprocess
+import time
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -38,7 +40,11 @@ def home_lock(home: Path) -> Iterator[None]:
     """Lock a home for one node. Raises AlreadyRunning and HomeNotWritable."""
     try:
         prepare(home)
-        release = _lock(Home(home).node_lock)
+        try:
+            release = _lock(Home(home).node_lock)
+        except TimeoutError:
+            time.sleep(0.05)  # `is_locked` holds the lock for a moment
+            release = _lock(Home(home).node_lock)
     except TimeoutError:
         found = read_record(home)
         where = f" at {found.url} (process {found.pid})" if found else ""
@@ -49,6 +55,17 @@ def home_lock(home: Path) -> Iterator[None]:
         yield
     finally:
         release()
+
+
+def is_locked(home: Path) -> bool:
+    """Return whether a node has locked a home, even one that this process cannot see."""
+    path = Home(home).node_lock
+    try:
+        if path.exists():
+            _lock(path)()
+    except OSError as error:
+        return isinstance(error, TimeoutError)
+    return False
 
 
 def _lock(path: Path) -> Callable[[], None]:
@@ -76,7 +93,7 @@ def _lock(path: Path) -> Callable[[], None]:
 def node_record(home: Path, url: str) -> Iterator[None]:
     """Write `node.json`, and delete it at the end."""
     path = Home(home).node_record
-    record = RunningNode(os.getpid(), start_time(os.getpid()) or "", url)
+    record = RunningNode(*this_process(), url)
     temporary = path.with_suffix(".tmp")
     try:
         temporary.write_text(json.dumps(asdict(record)) + "\n")
@@ -138,6 +155,12 @@ def is_own_directory(folder: Path) -> bool:
     except OSError:
         return False
     return stat.S_ISDIR(found.st_mode) and found.st_uid == os.getuid() and not found.st_mode & 0o077
+
+
+@functools.cache
+def this_process() -> tuple[int, str]:
+    """Return the ID and the start time of this process."""
+    return os.getpid(), start_time(os.getpid()) or ""
 
 
 def start_time(pid: int) -> str | None:

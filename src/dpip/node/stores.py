@@ -7,7 +7,7 @@ import os
 import shutil
 import time
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,26 +16,22 @@ from dpip.home import Home, belongs_to_process, disk_errors
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.store import INDEX
-from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.catalog.totals import totals
-from dpip.mirror.check.rebuild import rebuild_catalog, relist_uploads
+from dpip.mirror.check.rebuild import rebuild_catalog
+from dpip.mirror.databases import Databases
 from dpip.mirror.files import disk_reserve
 from dpip.mirror.files.content_store import (
-    ipfs_errors,
     open_archives,
     open_blocks,
 )
-from dpip.mirror.pages.private import PrivatePackages
-from dpip.mirror.pages.routes import restore_routes
-from dpip.mirror.pages.sources import PRIVATE
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node.process import home_lock, is_own_directory, is_read_only, read_record, temporary_home
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
-    from dpip.ipfs.disk.store import DiskBlockstore
+    from dpip.ipfs.disk.archive_store import ArchiveStore
+    from dpip.mirror.catalog.catalog import Catalog
     from dpip.settings import Settings
 
 
@@ -46,48 +42,28 @@ REINDEXED_AT_START = 2**30
 """Maximum size of packs for which a lost index is rebuilt at the start; more takes minutes."""
 
 
-@dataclass(frozen=True, slots=True)
-class Stores:
-    """The open stores of a home."""
+class Stores(Databases):
+    """The databases and the archives of a home, for its node. A lost catalog is rebuilt.
 
-    catalog: Catalog
-    private: PrivatePackages
-    blocks: DiskBlockstore
-    contents: Archives
-    """All archives; complete files are in `contents.files`."""
-    leaves: ArchiveBlockstore
-    """All blocks, including those inside complete archives."""
-
-    def close(self) -> None:
-        """Commit and close everything."""
-        self.catalog.close()
-        self.private.close()
-        self.blocks.close()
-
-
-def open_home(home: Path, archives: ArchiveStore | None = None) -> Stores:
-    """Open the stores of a home. Data that one database has lost is restored from the others.
-
-    `archives` is used in place of the home's own whole archives.
-    Raises HomeNotWritable, DiskFull, DatabaseTooNew and StoreDamaged.
+    `archives` is used in place of the home's own whole archives. Raises the errors of `Databases`,
+    and StoreDamaged.
     """
-    was_full = disk_reserve.release(home)
-    was_empty = not _has_bytes(Home(home).private)
-    archives = open_archives(home) if archives is None else archives
-    catalog = Catalog(Home(home).catalog)
-    private = PrivatePackages(Home(home).private, repair=True)
-    blocks, remade = open_blocks(home, most=REINDEXED_AT_START)
-    contents = Archives(blocks, archives)
-    stored = Stores(catalog, private, blocks, contents, ArchiveBlockstore(contents))
-    if remade:
-        log.warning(
-            "%s could not be read and was rebuilt", Home(home).blocks / INDEX, extra=DAMAGED
-        )
-    _restore_catalog(home, stored)
-    _restore_private(home, stored, was_empty=was_empty)
-    restore_routes(catalog, private)
-    disk_reserve.refill(home, was_full=was_full)
-    return stored
+
+    def __init__(self, home: Path, archives: ArchiveStore | None = None) -> None:
+        was_full = disk_reserve.release(home)
+        super().__init__(home)
+        archives = open_archives(home) if archives is None else archives
+        self.blocks, remade = open_blocks(home, most=REINDEXED_AT_START)
+        self._opened.callback(self.blocks.close)
+        self.contents = Archives(self.blocks, archives)
+        """All archives; complete files are in `contents.files`."""
+        self.leaves = ArchiveBlockstore(self.contents)
+        """All blocks, including those inside complete archives."""
+        if remade:
+            text = "%s could not be read and was rebuilt"
+            log.warning(text, self.home.blocks / INDEX, extra=DAMAGED)
+        _restore_catalog(home, self)
+        disk_reserve.refill(home, was_full=was_full)
 
 
 def _restore_catalog(home: Path, stored: Stores) -> None:
@@ -106,32 +82,6 @@ def _restore_catalog(home: Path, stored: Stores) -> None:
     log.warning("%s lacked %d stored archives", Home(home).catalog, found, extra=DAMAGED)
 
 
-def _restore_private(home: Path, stored: Stores, *, was_empty: bool) -> None:
-    """Restore uploads that only the catalog lists, because `private.sqlite3` was lost."""
-    catalog, private = stored.catalog, stored.private
-    names = {name for name, source in catalog.routes().items() if source == PRIVATE}
-    if was_empty or private.set_aside is not None:
-        rows = catalog.read("SELECT name FROM projects WHERE source=?", PRIVATE)
-        names.update(name for (name,) in rows)
-        for name in names:
-            private.put_route(name, PRIVATE)
-    lost = [name for name in sorted(names) if not private.has_project(name)]
-
-    def find(sha256: str, filename: str) -> StoredArchive:
-        with ipfs_errors():
-            return stored.contents.files.find(sha256, filename) or stored.contents.open(sha256)
-
-    found = relist_uploads(private, catalog, lost, find)
-    if found or private.set_aside is not None or (was_empty and names):
-        log.warning(
-            "%s was lost or damaged: %d uploaded files were restored; create new upload tokens"
-            " with `dpip private token add`",
-            Home(home).private,
-            found,
-            extra=DAMAGED,
-        )
-
-
 def save_index_url(settings: Settings, catalog: Catalog) -> None:
     """Save the upstream that a node was started with, for other commands."""
     marks, url = SyncQueue(catalog), settings.index_url or ""
@@ -142,10 +92,6 @@ def save_index_url(settings: Settings, catalog: Catalog) -> None:
 def saved_index_url(settings: Settings, catalog: Catalog) -> str | None:
     """Return the configured upstream, or the one that the home's node was started with."""
     return settings.index_url or SyncQueue(catalog).get_mark(INDEX_URL) or None
-
-
-def _has_bytes(path: Path) -> bool:
-    return path.exists() and path.stat().st_size > 0
 
 
 # A read-only home: the node runs on a copy of its databases, with links to its archives.

@@ -17,15 +17,14 @@ from dpip.peers.news.records import page_of
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.model import ProjectEntry
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.simple.server.asgi import header
 from koinode.protocol.consts import PREFIX
 from koinode.signing import key_id, verifies
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+    from collections.abc import AsyncIterator, Callable
 
-    from dpip.peers.state import PeerDatabase
+    from dpip.mirror.state import State
     from dpip.simple.server.asgi import Scope
     from koinode import Cache, KoiNetNode, NodeInterface
 
@@ -33,11 +32,11 @@ if TYPE_CHECKING:
 class PeerPrivateNames:
     """Names that are private to other nodes, with the keys of their owners. Thread-safe."""
 
-    def __init__(self, database: PeerDatabase) -> None:
-        self._database = database
+    def __init__(self, state: State) -> None:
+        self._state = state
         self._owners: dict[str, frozenset[str]] = {}
-        for name, guardian in database.private_names():
-            self._owners[name] = self._owners.get(name, frozenset()) | {guardian}
+        for name, owner in state.peer_names():
+            self._owners[name] = self._owners.get(name, frozenset()) | {owner}
 
     @property
     def names(self) -> frozenset[str]:
@@ -60,25 +59,10 @@ class PeerPrivateNames:
         """Store that a name is private to a listed node; return whether that is new."""
         if self.is_owned_by(name, node):
             return False
-        self._database.add_private_name(name, node.id)
+        self._state.add_peer_name(name, node.id)
         new = name not in self._owners
         self._owners[name] = self._owners.get(name, frozenset()) | {node.id}
         return new
-
-
-NETWORK = "network"
-"""Name of the source of these packages in the routing table."""
-
-
-def add_peer_routes(table: Mapping[str, str], private_names: Iterable[str]) -> dict[str, str]:
-    """Return a routing table with routes for these names, unless it routes them already."""
-    routes = Routes.from_patterns(table)
-    new = [
-        name
-        for name in private_names
-        if name not in table and routes.source_of(name) == DEFAULT_SOURCE
-    ]
-    return {**table, **dict.fromkeys(new, NETWORK)}
 
 
 class PeerPrivatePages:

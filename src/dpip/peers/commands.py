@@ -1,13 +1,8 @@
-"""Commands of the command line to a running node, queued in the peer database.
-
-The KOI-net endpoints are public, so they cannot be used for this. Whoever can write to the home may
-send commands.
-"""
+"""What `dpip peers add`, `remove` and `forget` do in a running node."""
 
 from __future__ import annotations
 
-import asyncio
-import logging
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
@@ -17,49 +12,40 @@ from koinode.network.contact import Contact
 from koinode.protocol.consts import PREFIX
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from dpip.peers.news.trust import BlockedNodes
-    from dpip.peers.state import PeerDatabase
     from koinode import NodeInterface
 
-log = logging.getLogger(__name__)
-POLL_INTERVAL = 1.0
+POLL_INTERVAL = 0.25
 REPLY_TIMEOUT = 5.0
 """Seconds to wait for a new peer to introduce itself."""
 
 
-class CommandFailed(DpipError):
-    """The node could not execute a command."""
+class PeerCommandFailed(DpipError):
+    """The node could not add or remove a peer, or forget an object."""
 
-    slug = "order-failed"
+    slug = "peer-command-failed"
 
 
-class CommandRunner:
-    """Executes queued commands until cancelled."""
+@contextmanager
+def _koi_errors() -> Iterator[None]:
+    try:
+        yield
+    except (KoiError, LookupError, ValueError) as error:
+        raise PeerCommandFailed(str(error)) from None
 
-    def __init__(self, database: PeerDatabase, node: NodeInterface, blocked: BlockedNodes) -> None:
-        self._database = database
+
+class PeerCommands:
+    """Each command blocks, returns the RID that it was about, and raises PeerCommandFailed."""
+
+    def __init__(self, node: NodeInterface, blocked: BlockedNodes) -> None:
         self._node = node
         self._blocked = blocked
 
-    async def run(self) -> None:
-        """Execute new commands. Older ones are deleted at the start: nobody waits for them."""
-        self._database.clear_commands()
-        while True:
-            await asyncio.sleep(POLL_INTERVAL)
-            for number, what, argument in await asyncio.to_thread(self._database.pending_commands):
-                outcome = await asyncio.to_thread(self._execute, what, argument)
-                await asyncio.to_thread(self._database.finish_command, number, outcome)
-
-    def _execute(self, what: str, argument: str) -> str:
-        """Execute a command; return its result, prefixed with `ok ` or `no `."""
-        try:
-            return "ok " + {"add": self._add, "drop": self._block, "forget": self._forget}[what](
-                argument
-            )
-        except (KoiError, LookupError, ValueError) as error:
-            return f"no {error}"
-
-    def _add(self, text: str) -> str:
+    @_koi_errors()
+    def add(self, text: str) -> str:
+        """Connect to a peer at URL or RID@URL."""
         contact = Contact.parse(contact_url(text))
         runner, network = self._node.network.runner, self._node.network
 
@@ -80,7 +66,9 @@ class CommandRunner:
             raise UnreachablePeer(f"{contact.url} has not responded to the introduction")
         return str(found)
 
-    def _block(self, text: str) -> str:
+    @_koi_errors()
+    def remove(self, text: str) -> str:
+        """Disconnect from a peer, and ignore it until it is added again."""
         node = self._find(text)
         self._blocked.add(node)
         for edge in self._node.graph.edges_of(node):
@@ -96,7 +84,9 @@ class CommandRunner:
                 return rid
         raise LookupError(f"unknown node: {text[:200]!r}")
 
-    def _forget(self, text: str) -> str:
+    @_koi_errors()
+    def forget(self, text: str) -> str:
+        """Delete an object here and from all peers."""
         rid = RID.from_string(text)
         if rid == self._node.identity.rid or not self._node.cache.exists(rid):
             raise LookupError(f"unknown object: {text[:200]!r}")

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, cast
 
 from dpip.errors import DpipError
-from dpip.peers.commands import CommandRunner, contact_url
+from dpip.peers.commands import PeerCommands, contact_url
 from dpip.peers.news.handlers import NewsHandlers
 from dpip.peers.news.importer import NewsImporter
 from dpip.peers.news.publisher import IDLE_INTERVAL, NewsPublisher
@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     Work = Callable[[], Awaitable[object]]
 
 log = logging.getLogger(__name__)
+JOIN_TIMEOUT = 15.0
 HEAD_INTERVAL = 0.25
 """Seconds between checks for new IPNS records of published and subscribed indexes."""
 
@@ -101,7 +102,7 @@ class KoiNode:
     ) -> None:
         self._verdicts = verdicts
         self._config = config
-        self._contacted = asyncio.Event()
+        self._contacted, self._joined = asyncio.Event(), asyncio.Event()
         self._database = database
         self._catalog = catalog
         self._pages = pages
@@ -167,19 +168,27 @@ class KoiNode:
         self.node, self.cache = node, cast("Cache", node.cache)
         self._untrusted = importer.untrusted
         self._app = app(node, lifespan=False)
-        commands = CommandRunner(self._database, node, self._config.blocked)
+        self._joined.set()
         try:
             yield {
                 "peers: incoming news": importer.run,
                 "peers: outgoing news": lambda: publisher.run(
                     self._should_publish, self._contacted
                 ),
-                "peers: commands": commands.run,
                 "peers: index heads": lambda: self._publish_heads(node),
             }
         finally:
+            self._joined.clear()
             self.cache = None
             await asyncio.shield(asyncio.to_thread(self._stop))
+
+    async def commands(self) -> PeerCommands:
+        """Return the owner's commands once the node has joined. Raises NodeStarting."""
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._joined.wait(), JOIN_TIMEOUT)
+        if self.node is None or not self._joined.is_set():
+            raise NodeStarting("the node is not in the network", hint="see `dpip status`")
+        return PeerCommands(self.node, self._config.blocked)
 
     def close(self) -> None:
         """Close the peer database, after `join` has ended."""

@@ -1,4 +1,4 @@
-"""Database of the peer network: import and publication progress, private names, commands.
+"""Database of the peer network: the progress of importing and publishing news.
 
 A project is marked as pending before its news leaves the queue of the KOI node, and unmarked after
 the catalog has the page. So an interrupted import is repeated.
@@ -13,11 +13,9 @@ import threading
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
-from dpip.home import Home
 from dpip.ipfs.database import DatabaseFormat, is_damage, rename_damaged
 from dpip.mirror.catalog.database import handle_sqlite_error, open_database
 from dpip.peers.news.rids import project_of
-from dpip.peers.news.trust import KEY
 from koinode import RID, KoiError, KoiNetNode
 from koinode.cache import FILE_NAME
 from koinode.signing import PrivateKey
@@ -25,38 +23,28 @@ from koinode.signing import PrivateKey
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from dpip.mirror.state import State
     from koinode import Cache
 
 
 _DDL = """
 CREATE TABLE IF NOT EXISTS pending (name TEXT PRIMARY KEY, stamp INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS applied (name TEXT PRIMARY KEY, etag TEXT NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS guarded (
-  name TEXT NOT NULL, guardian TEXT NOT NULL, PRIMARY KEY (name, guardian)
-) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS dropped (node TEXT PRIMARY KEY) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS orders (
-  id INTEGER PRIMARY KEY AUTOINCREMENT, what TEXT NOT NULL, argument TEXT NOT NULL, outcome TEXT
-);
 CREATE TABLE IF NOT EXISTS meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
+DROP TABLE IF EXISTS guarded; DROP TABLE IF EXISTS dropped; DROP TABLE IF EXISTS orders;
 """
-FORMAT = DatabaseFormat(1, lambda _, __: _DDL, ("pending", "applied", "guarded", "dropped", "meta"))
+FORMAT = DatabaseFormat(2, lambda _, __: _DDL, ("pending", "applied", "meta"))
+"""Version 1 had more tables, which `dpip.mirror.upgrade` has copied before this one is opened."""
 _CURSOR = "cursor"
 
 
 class PeerDatabase:
-    """The open database. Thread-safe.
+    """The open database, which only the node uses; a damaged one is replaced. Thread-safe."""
 
-    Only pass `repair=True` when a node starts; `set_aside` is the new path of a damaged database
-    that was replaced.
-    """
-
-    def __init__(self, path: Path, *, repair: bool = False) -> None:
+    def __init__(self, path: Path) -> None:
         self._path = path
         self._lock = threading.Lock()
-        self._connection, self.set_aside = open_database(
-            path, FORMAT, repair=repair, synchronous="NORMAL"
-        )
+        self._connection, _ = open_database(path, FORMAT, synchronous="NORMAL")
 
     def close(self) -> None:
         """Close the database."""
@@ -105,48 +93,6 @@ class PeerDatabase:
         """Store the ETag of a page imported from a peer, so that it is not published as our own."""
         self._run("REPLACE INTO applied VALUES (?,?)", name, etag)
 
-    def private_names(self) -> list[tuple[str, str]]:
-        """Return (name, key hash of the owner) of the names that are private to other nodes."""
-        return self._all("SELECT name, guardian FROM guarded")
-
-    def add_private_name(self, name: str, guardian: str) -> None:
-        """Store that a name is private to a node."""
-        self._run("INSERT OR IGNORE INTO guarded VALUES (?,?)", name, guardian)
-
-    def blocked_nodes(self) -> list[str]:
-        """Return the IDs of blocked nodes."""
-        return [node for (node,) in self._all("SELECT node FROM dropped")]
-
-    def block(self, node: str) -> None:
-        """Block a node."""
-        self._run("INSERT OR IGNORE INTO dropped VALUES (?)", node)
-
-    def unblock(self, node: str) -> None:
-        """Unblock a node."""
-        self._run("DELETE FROM dropped WHERE node=?", node)
-
-    def add_command(self, what: str, argument: str) -> int:
-        """Queue a command for the running node; return its number."""
-        self._run("INSERT INTO orders (what, argument) VALUES (?,?)", what, argument)
-        return int(self._one("SELECT max(id) FROM orders")[0])
-
-    def pending_commands(self) -> list[tuple[int, str, str]]:
-        """Return (number, command, argument) of commands that were not executed yet."""
-        return self._all("SELECT id, what, argument FROM orders WHERE outcome IS NULL ORDER BY id")
-
-    def finish_command(self, number: int, outcome: str) -> None:
-        """Store the result of a command."""
-        self._run("UPDATE orders SET outcome=? WHERE id=?", outcome, number)
-
-    def command_result(self, number: int) -> str | None:
-        """Return the result of a command, or None if it is pending."""
-        row = self._one("SELECT outcome FROM orders WHERE id=?", number)
-        return row[0] if row else ""
-
-    def clear_commands(self) -> None:
-        """Delete all commands."""
-        self._run("DELETE FROM orders")
-
     def _one(self, query: str, *values: Any) -> Any:
         rows = self._all(query, *values)
         return rows[0] if rows else None
@@ -191,25 +137,18 @@ def recover_state(directory: Path) -> None:
         )
 
 
-def recover_guardians(database: PeerDatabase, directory: Path) -> None:
-    """Restore the names that are private to other nodes, if the peer database was lost."""
+def recover_peer_names(state: State, directory: Path) -> None:
+    """Restore the names that are private to other nodes from their news in a KOI directory."""
     path = directory.resolve() / FILE_NAME
-    if database.set_aside is None and (database.get_value(KEY) or not path.exists()):
-        return
-    log.warning(
-        "%s was lost or damaged: nodes that were removed may be peers again",
-        directory / Home.peer_database.name,
-        extra={"fault": "damaged-state"},
-    )
     try:
         with closing(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True)) as connection:
             rows = connection.execute(_PRIVATE).fetchall()
     except sqlite3.Error:
         return
     for rid, source in rows:
-        name, guardian = project_of(RID.from_string(rid)), RID.from_string(source)
-        if name is not None and isinstance(guardian, KoiNetNode):
-            database.add_private_name(name, guardian.id)
+        name, owner = project_of(RID.from_string(rid)), RID.from_string(source)
+        if name is not None and isinstance(owner, KoiNetNode):
+            state.add_peer_name(name, owner.id)
 
 
 def recover_news(database: PeerDatabase, cache: Cache, epoch: int) -> None:

@@ -290,7 +290,7 @@ def test_peers_learn_no_names(run: Run) -> None:
             main(["route", "set", "secret", local.index.url, "--home", str(node.settings.home)])
             == 0
         )
-        node.index.routes.changed()
+        node.index.routes.reload()
         await local.get(f"{url}/simple/secret/")
         file = f"{url}/files/{secret.sha256}/{secret.filename}"
         assert await local.get(f"{file}.metadata") == secret.metadata
@@ -329,7 +329,7 @@ def test_private_and_blocked_files_are_not_shared(run: Run, command: str) -> Non
         assert await local.get(url + SIBLINGS, **PROOF) == DEMO.sha256[:16].encode()
         node = local.nodes[url]
         assert main([*command.split(), "--home", str(node.settings.home)]) == 0
-        node.index.routes.changed()
+        node.index.routes.reload()
         node.guarding.policy.reload()
         assert await local.get(url + SIBLINGS, **PROOF) == 404
         assert await local.get(url + PIECES, **PROOF) == 404

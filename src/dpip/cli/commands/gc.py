@@ -7,16 +7,15 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
-from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
-    from pathlib import Path
 
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import StoredArchive
     from dpip.ipfs.disk.archives import Archives
+    from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.files.content_store import Limit
 
 
@@ -62,6 +61,7 @@ def _collect(args: argparse.Namespace) -> int:
     from dpip.ipfs.disk import size_limit
     from dpip.ipfs.disk.collect import GRACE, collect
     from dpip.ipfs.disk.compact import compact
+    from dpip.mirror.databases import Databases
     from dpip.mirror.files.content_store import (
         delete_partial_downloads,
         limit_of,
@@ -71,8 +71,9 @@ def _collect(args: argparse.Namespace) -> int:
 
     config = settings.load()
     grace = GRACE if args.grace is None else args.grace
-    with opened(config.home) as archives, limit_of(config.home, config.store_size) as limit:
-        released = _released(config.home, archives, limit, deleted=args.deleted, grace=grace)
+    with Databases(config.home) as databases, opened(config.home) as archives:
+        limit = limit_of(databases, config.store_size)
+        released = _released(databases.catalog, archives, limit, deleted=args.deleted, grace=grace)
         if args.cache:
             released |= _fetched(archives, limit)
         done = collect(
@@ -130,21 +131,16 @@ def _new(archives: Archives, limit: Limit, grace: float) -> Iterator[StoredArchi
 
 
 def _released(
-    home: Path, archives: Archives, limit: Limit, *, deleted: bool, grace: float
+    catalog: Catalog, archives: Archives, limit: Limit, *, deleted: bool, grace: float
 ) -> set[tuple[CID, str]]:
     """Return the automatic pins of archives that a mirror filters out or upstream deleted."""
     import time
-    from contextlib import closing
 
     from dpip.ipfs.disk.archives import PIN
-    from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.catalog.tombstones import Reason, removed_hashes
 
-    if not Home(home).catalog.exists():
-        return set()
     reasons = {Reason.FILTERED, *([Reason.DELETED, Reason.REPLACED] if deleted else [])}
-    with closing(Catalog(Home(home).catalog)) as catalog:
-        hashes = removed_hashes(catalog, reasons, time.time() - grace) - limit.private
+    hashes = removed_hashes(catalog, reasons, time.time() - grace) - limit.private
     found = filter(None, map(archives.find, hashes))
     return {(archive.root, PIN) for archive in found}
 

@@ -1,7 +1,6 @@
 """`dpip block`, `unblock`, `allow`, `rules`, `who-has`, `explain` and `osv`.
 
-Rules are written to the home, so they need no node. A running node has applied them when the
-command returns.
+Rules need no node. A running node has applied them when the command returns.
 """
 
 from __future__ import annotations
@@ -20,9 +19,13 @@ import msgspec
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import print_result
-from dpip.errors import NotRunning, UsageError
+from dpip.errors import UsageError
 from dpip.guard.rules import MAX_REASON, Action, Ruling, Subject, issuer_name, moment, printable
+from dpip.guard.store import RulingLog
+from dpip.mirror.databases import Databases
 from dpip.node import control
+from dpip.node.admin import changes
+from dpip.node.admin.client import Admin
 
 if TYPE_CHECKING:
     import argparse
@@ -79,8 +82,6 @@ Result = tuple[Any, list[str]]
 
 
 def _rule(args: argparse.Namespace, loaded: settings.Settings) -> Result:
-    from dpip.guard.store import RulingLog
-
     action, subject, now = Action(args.command), Subject.parse(args.subject), time.time()
     if action is not Action.UNBLOCK:
         _check_spelling(args.subject.strip(), subject)
@@ -93,32 +94,33 @@ def _rule(args: argparse.Namespace, loaded: settings.Settings) -> Result:
             raise UsageError("name one release: NAME==VERSION", hint=hint)
         until = now + settings.parse_duration(args.duration)
     ruling = Ruling(action, subject, why, _user(), now, until)
-    with closing(RulingLog(loaded.home)) as log:
-        if action is Action.UNBLOCK and not any(
-            (each.action, each.issuer, each.subject.key) == (Action.BLOCK, "", subject.key)
-            for each in log.latest()
-        ):
-            hint = "see `dpip rules`; a block can only be lifted where it was made"
-            raise UsageError(f"this home has not blocked {subject}", hint=hint)
-        log.add(ruling)
-        blocks = [each for each in log.latest() if each.action is Action.BLOCK]
+    if action is Action.UNBLOCK and not any(
+        (each.issuer, each.subject.key) == ("", subject.key) for each in _blocks(loaded.home)
+    ):
+        hint = "see `dpip rules`; a block can only be lifted where it was made"
+        raise UsageError(f"this home has not blocked {subject}", hint=hint)
+    changes.change(loaded.home, changes.add_ruling, ruling=msgspec.to_builtins(ruling))
     lines = [f"{action}ed {subject}" + (f" until {moment(until)}" if until else "")]
-    url = _reload(loaded)
     if action is not Action.ALLOW:
-        if url is None:
+        if (admin := Admin.find(loaded.home)) is None:
             lines.append("No node is running: peers get this after `dpip node start`.")
-        elif control.ask_guard(loaded.home, url, f"private/{subject}")["private"]:
+        elif admin.get("is_private", subject=subject):
             lines.append("It does not come from upstream here, so only private_nodes get this.")
     if action is Action.BLOCK:
         lines.append(f"Installed copies are not removed. Find them with `dpip who-has {subject}`.")
     else:
         lines += [
             f"{each.subject} is still blocked by {issuer_name(each)}: {each.why}"
-            for each in blocks
+            for each in _blocks(loaded.home)
             if (each.subject.name, each.subject.sha256) == (subject.name, subject.sha256)
             and each.subject.covers(subject.version or each.subject.version)
         ]
     return ruling, lines
+
+
+def _blocks(home: Path) -> list[Ruling]:
+    with Databases(home) as databases:
+        return [each for each in RulingLog(databases.state).latest() if each.action is Action.BLOCK]
 
 
 def _check_spelling(text: str, subject: Subject) -> None:
@@ -139,7 +141,7 @@ def _check_spelling(text: str, subject: Subject) -> None:
 def _rules(args: argparse.Namespace, loaded: settings.Settings) -> Result:
     from dpip.guard.policy import GuardPolicy, describe
 
-    with closing(GuardPolicy(loaded)) as policy:
+    with Databases(loaded.home) as opened, closing(GuardPolicy(loaded, opened.state)) as policy:
         allowed = [each for each in policy.rulings if (each.until or 0) > time.time()]
         found = policy.log.entries() if args.log else [*policy.blocks, *allowed]
     lines = [f"{moment(each.at)}  {describe(each)}" for each in found]
@@ -151,10 +153,10 @@ def _who_has(args: argparse.Namespace, loaded: settings.Settings) -> Result:
     from dpip.resolve.pack.launcher import cache
 
     subject = Subject.parse(args.subject)
-    url = control.ensure_running(loaded).url
+    admin = Admin(loaded.home, control.ensure_running(loaded))
     packed = Path(cache()).glob("packs/*")
     remember_environments(loaded.home, [*used_environments((), os.environ), *packed])
-    found = control.ask_guard(loaded.home, url, f"who-has/{subject}")
+    found = admin.get("who_has", subject=subject)
     words = {"stored": "stored as", "installed": "installed in", "downloaded": "downloaded by"}
     nodes: dict[str, list[str]] = {}
     for copy in found["copies"]:
@@ -172,7 +174,7 @@ def _explain(args: argparse.Namespace, loaded: settings.Settings) -> Result:
     from dpip.simple.repository import FileNotFound
 
     subject = Subject.parse(args.subject)
-    found = control.ask_guard(loaded.home, control.ensure_running(loaded).url, f"explain/{subject}")
+    found = Admin(loaded.home, control.ensure_running(loaded)).get("explain", subject=subject)
     groups: dict[tuple[str, str, str], list[str]] = {}
     for file in found["files"]:
         group = groups.setdefault((file["decision"], file["reason"], file["hint"]), [])
@@ -217,7 +219,8 @@ def _update(args: argparse.Namespace, loaded: settings.Settings) -> Result:
                 continue
             found.append({"feed": shown, "records": state.records, "invalid": state.invalid})
             lines.append(f"{shown}: {state.records:,} records, {state.invalid:,} invalid")
-    _reload(loaded)
+    if (admin := Admin.find(loaded.home)) is not None:
+        admin.post("reload")
     if errors:
         raise NoOsvData("; ".join(errors), hint="check osv_feeds; an earlier copy stays in use")
     return found, lines
@@ -241,16 +244,6 @@ def _export(args: argparse.Namespace, loaded: settings.Settings) -> Result:
     output.write(target, file.getvalue())
     usage = f"OSV_SCANNER_LOCAL_DB_CACHE_DIRECTORY={args.directory} osv-scanner --offline ."
     return {"path": str(target)}, [f"Wrote {target}. To use it:", f"  {usage}"]
-
-
-def _reload(loaded: settings.Settings) -> str | None:
-    """Make the node apply a change; return its URL, or None if it is not running."""
-    try:
-        url = control.running(loaded.home).url
-    except NotRunning:
-        return None
-    control.ask_guard(loaded.home, url, "reload")
-    return url
 
 
 def _user() -> str:

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json, size
 from dpip.errors import UsageError
-from dpip.home import Home
 
 if TYPE_CHECKING:
     import argparse
@@ -251,18 +250,16 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
 
 
 def _status(config: Settings, *, as_json: bool) -> int:
-    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.databases import Databases
     from dpip.mirror.sync import queue
     from dpip.node.mirroring import mirror
 
     mirror.read(config.home)
-    catalog = Catalog(Home(config.home).catalog)
-    try:
+    with Databases(config.home) as databases:
+        catalog = databases.catalog
         covered = queue.coverage(catalog)
         failing = queue.failing(catalog, SHOWN)
         missing = queue.missing(catalog, SHOWN)
-    finally:
-        catalog.close()
     answer = _answer(covered) | {
         "failing_projects": [
             {"name": one.name, "failures": one.failures, "problem": one.problem} for one in failing
@@ -299,17 +296,18 @@ def _verify(config: Settings, args: argparse.Namespace) -> int:
     import time
 
     from dpip.cli.output import Progress
-    from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.catalog.totals import totals
     from dpip.mirror.check.verify import Depth, Verifier
+    from dpip.mirror.databases import Databases
     from dpip.mirror.files.content_store import opened
 
     if args.sample is not None and not 0 < args.sample <= 100:
         raise UsageError("--sample must be greater than 0 and at most 100")
     depth = Depth.QUICK if args.quick else Depth.SAMPLED if args.sample else Depth.FULL
     progress = Progress("verifying")
-    catalog = Catalog(Home(config.home).catalog)
+    databases = Databases(config.home)
     try:
+        catalog = databases.catalog
         total = totals(catalog)["archives"]
         with opened(config.home) as contents:
             verifier = Verifier(catalog, contents, time.monotonic)
@@ -324,7 +322,7 @@ def _verify(config: Settings, args: argparse.Namespace) -> int:
                 verifier.discard(done.wrong, time.time())
     finally:
         progress.clear()
-        catalog.close()
+        databases.close()
     counted = f"{done.checked} archives checked, {done.rebuilt} rebuilt"
     speed = f"{done.size / 1e6:,.1f} MB at {done.speed:.0f} MB/s"
     lines = [f"{depth}: {counted}, {speed}, {len(done.wrong)} wrong"]

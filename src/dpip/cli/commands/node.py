@@ -1,10 +1,11 @@
-"""`dpip node`: start and stop the node, back up and restore its home."""
+"""`dpip node`: start and stop the node, back up, restore and recover its home."""
 
 from __future__ import annotations
 
 import gc
 import json
 import sys
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -33,8 +34,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     restore = commands.add_parser("restore", help="Restore a backup into an empty home")
     for command in (backup, restore):
         command.add_argument("file", type=Path, metavar="FILE")
-    add_home(run, start, stop, backup, restore)
-    add_json(run, start, stop, backup, restore)
+    recover = commands.add_parser(
+        "recover", help="Replace a lost or damaged state.db with what is left of it"
+    )
+    add_home(run, start, stop, backup, restore, recover)
+    add_json(run, start, stop, backup, restore, recover)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -57,7 +61,26 @@ def run(args: argparse.Namespace) -> int:
         return _start(config, flags, as_json=args.json)
     if args.action in {"backup", "restore"}:
         return _copy(config, args)
+    if args.action == "recover":
+        return _recover(config.home, as_json=args.json)
     return _stop(config, args.json)
+
+
+def _recover(home: Path, *, as_json: bool) -> int:
+    from dpip.node.recovery import recover
+
+    if (found := recover(home)) is None:
+        _print_result({"recovered": None}, "nothing to recover", as_json=as_json)
+        return 0
+    counts = asdict(found)
+    text = "recovered " + ", ".join(f"{name}: {count}" for name, count in counts.items())
+    _print_result({"recovered": counts}, text, as_json=as_json)
+    sys.stderr.write(
+        "warning: routes, blocks, tokens and removals of peers may be missing, and a name without"
+        " its route is asked for upstream. Before you start the node, check `dpip route list`,"
+        " `dpip rules` and `dpip private token list`.\n"
+    )
+    return 0
 
 
 def _copy(config: settings.Settings, args: argparse.Namespace) -> int:

@@ -14,6 +14,7 @@ from dpip import settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.errors import NotRunning
 from dpip.home import Home
+from dpip.node import control
 
 if TYPE_CHECKING:
     import argparse
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
     from dpip.peers.status import KoiState
     from dpip.settings import Settings
 
-TIMEOUT = 15.0
 POLL_INTERVAL = 0.2
 _ALIASES = {"peers": "list", "drop": "remove"}
 """Commands of `dpip koi` under their first names."""
@@ -63,40 +63,21 @@ def run(args: argparse.Namespace) -> int:
 
     config = settings.load()
     action = _ALIASES.get(args.action, args.action or "list")
-    if action in _ORDERS:
-        order, done = _ORDERS[action]
-        rid = _order(config, order, args.argument)
+    if action in _CHANGES:
+        operation, done = _CHANGES[action]
+        rid = control.admin(config.home).post(operation, argument=args.argument)
         print_result({done: rid}, f"{done} {rid}", as_json=args.json)
         return 0
     _READING[action](config, KoiState(Home(config.home).koi), args)
     return 0
 
 
-_ORDERS = {"add": ("add", "added"), "remove": ("drop", "dropped"), "forget": ("forget", "forgot")}
-"""Command to (the order that the node gets, the key of its result in JSON)."""
-
-
-def _order(config: Settings, what: str, argument: str) -> str:
-    """Have the running node do something. Raises NotRunning and OrderFailed."""
-    from dpip.node.control import running
-    from dpip.peers.commands import CommandFailed
-    from dpip.peers.state import PeerDatabase
-
-    running(config.home)
-    ledger = PeerDatabase(Home(config.home).peer_database)
-    try:
-        number = ledger.add_command(what, argument)
-        deadline = time.monotonic() + TIMEOUT
-        while (outcome := ledger.command_result(number)) is None and time.monotonic() < deadline:
-            time.sleep(POLL_INTERVAL / 4)
-    finally:
-        ledger.close()
-    if outcome is None:
-        raise CommandFailed("the node did not answer in time", hint="see node.log in the home")
-    status, _, text = outcome.partition(" ")
-    if status != "ok":
-        raise CommandFailed(text or "the node was stopped")
-    return text
+_CHANGES = {
+    "add": ("add_peer", "added"),
+    "remove": ("remove_peer", "dropped"),
+    "forget": ("forget_object", "forgot"),
+}
+"""Command to (operation of the admin API, the key of its result in JSON)."""
 
 
 def _status(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
@@ -143,8 +124,6 @@ def _list(config: Settings, inspection: KoiState, args: argparse.Namespace) -> N
 
 def _fleet_members(config: Settings) -> list[dict[str, Any]]:
     """Return the members of the running node's fleet, with the keys of other peers too."""
-    from dpip.node import control
-
     try:
         health = control.health(control.running(config.home).url, config.home)
     except NotRunning:

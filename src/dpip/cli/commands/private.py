@@ -5,7 +5,7 @@
     dpip private list
     dpip private yank FILE --reason "…" | unyank FILE | delete FILE
 
-A running node applies changes within two seconds.
+A running node has applied a change when the command returns.
 """
 
 from __future__ import annotations
@@ -13,15 +13,18 @@ from __future__ import annotations
 import json
 import re
 import sys
+from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
-from dpip.home import Home, prepare
+from dpip.mirror.databases import Databases
+from dpip.node.admin import changes
 
 if TYPE_CHECKING:
     import argparse
+    from pathlib import Path
 
     from dpip.mirror.pages.private import PrivatePackages
 
@@ -74,44 +77,47 @@ def period(text: str) -> timedelta:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises NoSuchToken and NoSuchFile."""
-    from dpip.mirror.pages.private import PrivatePackages
-
     home = settings.load().home
-    prepare(home)
-    private = PrivatePackages(Home(home).private)
-    try:
-        if args.action == "token":
-            _token(private, args)
-        elif args.action == "list":
-            _list(private, as_json=args.json)
-        elif args.action == "delete":
-            private.delete(args.filename)
-        else:
-            private.yank(args.filename, args.reason if args.action == "yank" else None)
-    finally:
-        private.close()
+    action = f"token {args.token_action}" if args.action == "token" else args.action
+    if action in {"list", "token list"}:
+        with Databases(home) as databases:
+            (_list if action == "list" else _list_tokens)(databases.private, as_json=args.json)
+    elif action == "token add":
+        _add_token(home, args)
+    elif action == "token rm":
+        changes.change(home, changes.remove_token, token_id=args.id)
+    elif action == "delete":
+        changes.change(home, changes.delete_upload, filename=args.filename)
+    else:
+        reason = args.reason if action == "yank" else None
+        changes.change(home, changes.yank_upload, filename=args.filename, reason=reason)
     return 0
 
 
-def _token(private: PrivatePackages, args: argparse.Namespace) -> None:
-    if args.token_action == "rm":
-        private.drop_token(args.id)
-        return
-    if args.token_action == "list":
-        rows = [_row(token) for token in private.tokens()]
-        lines = [
-            f"{row['id']}  {row['name']}  {_scope(row['projects'])}"
-            + (f"  until {row['expires']}" if row["expires"] else "")
-            for row in rows
-        ]
-        _print(rows, lines, as_json=args.json)
-        return
+def _add_token(home: Path, args: argparse.Namespace) -> None:
     now = datetime.now(UTC)
-    expires = None if args.expires is None else f"{now + args.expires:{_TIME}}"
-    token, secret = private.add_token(args.name, args.project, f"{now:{_TIME}}", expires)
-    _print({**_row(token), "secret": secret}, [secret], as_json=args.json)
+    token = changes.change(
+        home,
+        changes.add_token,
+        name=args.name,
+        projects=args.project,
+        now=f"{now:{_TIME}}",
+        expires=None if args.expires is None else f"{now + args.expires:{_TIME}}",
+    )
+    _print(token, [token["secret"]], as_json=args.json)
     if not args.json:
-        sys.stderr.write(f"token {token.id}: user name __token__, this password; shown only once\n")
+        usage = "user name __token__, this password; shown only once"
+        sys.stderr.write(f"token {token['id']}: {usage}\n")
+
+
+def _list_tokens(private: PrivatePackages, *, as_json: bool) -> None:
+    tokens = private.tokens()
+    lines = [
+        f"{token.id}  {token.name}  {_scope(token.projects)}"
+        + (f"  until {token.expires}" if token.expires else "")
+        for token in tokens
+    ]
+    _print(list(map(asdict, tokens)), lines, as_json=as_json)
 
 
 def _list(private: PrivatePackages, *, as_json: bool) -> None:
@@ -127,16 +133,6 @@ def _list(private: PrivatePackages, *, as_json: bool) -> None:
         f"{row['filename']}  {row['size']}  {row['sha256']}{_mark(row['yanked'])}" for row in rows
     ]
     _print(rows, lines, as_json=as_json)
-
-
-def _row(token: Any) -> dict[str, Any]:
-    return {
-        "id": token.id,
-        "name": token.name,
-        "projects": token.projects,
-        "created": token.created,
-        "expires": token.expires,
-    }
 
 
 def _scope(projects: tuple[str, ...] | None) -> str:

@@ -1,6 +1,6 @@
 """`dpip route`: the index that a project comes from.
 
-A running node applies changes from its next request on.
+A running node has applied a change when the command returns.
 """
 
 from __future__ import annotations
@@ -11,7 +11,10 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
-from dpip.home import Home
+from dpip.http.urls import without_credentials
+from dpip.mirror.databases import Databases
+from dpip.mirror.pages.sources import PRIVATE
+from dpip.node.admin import changes
 
 if TYPE_CHECKING:
     import argparse
@@ -34,25 +37,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises UsageError."""
-    from contextlib import closing
-
-    from dpip.http.urls import without_credentials
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.pages.private import PrivatePackages
-    from dpip.mirror.pages.routes import remove_route, set_route
-    from dpip.mirror.pages.sources import normalize_route
-
     home = settings.load().home
-    with (
-        closing(Catalog(Home(home).catalog)) as catalog,
-        closing(PrivatePackages(Home(home).private)) as private,
-    ):
-        if args.action == "set":
-            set_route(catalog, private, *normalize_route(args.pattern, args.source))
-        elif args.action == "rm":
-            remove_route(catalog, private, normalize_route(args.pattern, "upstream")[0])
-        else:
-            table = {k: without_credentials(v) for k, v in catalog.routes().items()}
-            lines = [f"{pattern}  {source}\n" for pattern, source in table.items()]
-            sys.stdout.write(json.dumps(table) + "\n" if args.json else "".join(lines))
+    if args.action == "set":
+        changes.change(home, changes.set_route, pattern=args.pattern, source=args.source)
+    elif args.action == "rm":
+        changes.change(home, changes.remove_route, pattern=args.pattern)
+    else:
+        with Databases(home) as databases:
+            routes = databases.state.routes() | dict.fromkeys(databases.private.projects(), PRIVATE)
+        table = {pattern: without_credentials(routes[pattern]) for pattern in sorted(routes)}
+        lines = [f"{pattern}  {source}\n" for pattern, source in table.items()]
+        sys.stdout.write(json.dumps(table) + "\n" if args.json else "".join(lines))
     return 0

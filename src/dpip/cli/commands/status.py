@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
-from dpip.errors import NotRunning
+from dpip.errors import DpipError
 
 if TYPE_CHECKING:
     import argparse
@@ -32,8 +32,8 @@ def run(args: argparse.Namespace) -> int:
     health = control.health(node.url, home)
     facts = {"url": node.url, "pid": node.pid, "home": str(home), **health}
     facts |= control.readiness(home, node.url)
-    with contextlib.suppress(NotRunning):
-        facts |= control.ask_guard(home, node.url, "status")
+    with contextlib.suppress(DpipError):
+        facts |= control.admin(home).get("guard_status")
     sys.stdout.write((json.dumps(facts) if args.json else _described(facts)) + "\n")
     return 0
 

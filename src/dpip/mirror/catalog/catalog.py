@@ -506,28 +506,10 @@ class Catalog:
 
         return self._writer.submit(write)
 
-    # Routes
-
-    def routes(self) -> dict[str, str]:
-        """Return the routing table: project name or `prefix*` to source."""
-        return dict(self._all("SELECT pattern, source FROM routes ORDER BY pattern"))
-
-    def put_route(self, pattern: str, source: str) -> Future[None]:
-        """Set the source of a project name or `prefix*`."""
-        return self._execute("REPLACE INTO routes VALUES (?,?)", (pattern, source))
-
-    def drop_route(self, pattern: str) -> Future[None]:
-        """Remove a row of the routing table."""
-        return self._execute("DELETE FROM routes WHERE pattern=?", (pattern,))
-
     @property
     def path(self) -> Path:
         """Path of the database."""
         return self._path
-
-    def connect(self) -> sqlite3.Connection:
-        """Return a new read-only connection, which the caller closes."""
-        return self._readers.connect()
 
     # Tables of other modules
 

@@ -7,18 +7,19 @@ All data can be restored: pages from upstream, archives from their directory. Se
 from __future__ import annotations
 
 import secrets
-import sqlite3
-from contextlib import closing, suppress
-from pathlib import Path
+from typing import TYPE_CHECKING
 
-from dpip.home import Home
 from dpip.ipfs.database import DatabaseFormat, columns
 from dpip.mirror.catalog import totals
 from dpip.mirror.catalog.database import open_database
 
-VERSION = 9
+if TYPE_CHECKING:
+    import sqlite3
+    from pathlib import Path
+
+VERSION = 10
 TABLES = (
-    "projects", "pages", "files", "archives", "metadata", "changes", "routes",
+    "projects", "pages", "files", "archives", "metadata", "changes",
     "tombstones", "followed", "marks", "provenance", "arrivals", "journal",
 )  # fmt: skip
 
@@ -54,7 +55,6 @@ CREATE TABLE IF NOT EXISTS provenance (
 CREATE TABLE IF NOT EXISTS changes (
   seq INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL UNIQUE
 );
-CREATE TABLE IF NOT EXISTS routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS tombstones (
   project TEXT NOT NULL, filename TEXT NOT NULL, key TEXT NOT NULL, reason TEXT NOT NULL,
   detail TEXT NOT NULL, since REAL NOT NULL, PRIMARY KEY (project, filename)
@@ -91,29 +91,11 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
 
 
 def _upgrade(connection: sqlite3.Connection, version: int) -> str:
-    """Return the SQL that upgrades a catalog. All versions so far only added tables and columns."""
-    made = f"{_DDL} {_added(connection)} {totals.DDL}"
+    """Return the SQL that upgrades a catalog."""
+    made = f"{_DDL} {_added(connection)} {totals.DDL} DROP TABLE IF EXISTS routes;"
     if version == 0:
-        ((_, _, file),) = connection.execute("PRAGMA database_list").fetchall()
         made += f"PRAGMA application_id={secrets.randbelow(2**31)};"
-        made += _routes(Path(file).with_name(Home.private.name))
     return made
-
-
-def _routes(private: Path) -> str:
-    """Return SQL that copies the routes from the private database.
-
-    A lost catalog may be recreated while a node is running: private names must be known from the
-    start.
-    """
-    rows: list[tuple[str, str]] = []
-    if private.exists():
-        with (
-            suppress(sqlite3.Error),
-            closing(sqlite3.connect(f"{private.as_uri()}?mode=ro", uri=True)) as database,
-        ):
-            rows = database.execute("SELECT quote(pattern), quote(source) FROM routes").fetchall()
-    return "".join(f"INSERT INTO routes VALUES ({name},{source});" for name, source in rows)
 
 
 def _added(connection: sqlite3.Connection) -> str:

@@ -24,7 +24,7 @@ from dpip.mirror.catalog.database import from_sqlite
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-DATABASES = (".sqlite", ".sqlite3")
+DATABASES = (".db", ".sqlite", ".sqlite3")
 LEFT_OUT = (Home.partial_downloads, Home.reserve)
 TRIES = 5
 

@@ -55,7 +55,7 @@ def relist_uploads(
     names: Iterable[str],
     stored: Callable[[str, str], StoredArchive],
 ) -> int:
-    """Restore the database of private packages from the catalog; return the number of files.
+    """List uploads again from the catalog; return the number of files.
 
     `stored` returns a file by SHA-256 and name.
     """

@@ -13,7 +13,7 @@ import os
 import time
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING
@@ -35,7 +35,6 @@ from dpip.ipfs.errors import (
     Unwritable,
 )
 from dpip.mirror.catalog.database import DatabaseTooNew
-from dpip.mirror.pages.sources import PRIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -45,7 +44,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.archive.encoders import Search
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.ipfs.disk.archives import Archive
-    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.databases import Databases
 
 PARTIAL_AGE = 2 * 86400.0
 """Seconds for which an interrupted download is kept."""
@@ -268,40 +267,13 @@ class Limit:
     """Takes an archive out of the catalog."""
 
 
-@contextmanager
-def limit_of(home: Path, size: int) -> Iterator[Limit]:
-    """Yield the size limit of a home."""
-    from dpip.mirror.catalog.catalog import Catalog
+def limit_of(databases: Databases, size: int) -> Limit:
+    """Return the size limit of a home."""
 
-    path = Home(home).catalog
-    with closing(Catalog(path)) if path.exists() else nullcontext() as catalog:
-        private = frozenset(_private_hashes(home, catalog))
+    def forget(sha256: str) -> None:
+        databases.catalog.drop_archive(sha256).result()
 
-        def forget(sha256: str) -> None:
-            if catalog is not None:
-                catalog.drop_archive(sha256).result()
-
-        yield Limit(size, private, forget)
-
-
-def _private_hashes(home: Path, catalog: Catalog | None) -> set[str]:
-    """Return the hashes of the private files of a home, also if `private.sqlite3` lost them."""
-    from dpip.mirror.pages.private import PrivatePackages
-
-    path = Home(home).private
-    if not path.exists() or path.stat().st_size == 0:
-        return _uploads(catalog)
-    with closing(PrivatePackages(path)) as private:
-        routes = {} if catalog is None else catalog.routes()
-        names = [name for name, source in routes.items() if source == PRIVATE and "*" not in name]
-        if all(map(private.has_project, names)):
-            return private.listed_hashes()
-        return private.listed_hashes() | (_uploads(catalog) - private.all_hashes())
-
-
-def _uploads(catalog: Catalog | None) -> set[str]:
-    query = "SELECT sha256 FROM archives WHERE origin='upload'"
-    return set() if catalog is None else {sha256 for (sha256,) in catalog.read(query)}
+    return Limit(size, frozenset(databases.private.listed_hashes()), forget)
 
 
 def _add_new(

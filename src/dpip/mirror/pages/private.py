@@ -1,27 +1,20 @@
 """Private packages: uploaded files and upload tokens.
 
-Unlike the catalog, this data cannot be restored, so it has a database of its own that is synced to
-disk at every commit. Once a project was uploaded, its name is private, and upstream is never asked
-for it. Tokens are stored as SHA-256 hashes; as they are long and random, they need no slow hash
-function.
+They are in `state.db`. Once a project was uploaded, its name is private, and upstream is never
+asked for it. Tokens are stored as SHA-256 hashes; as they are long and random, they need no slow
+hash function.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import hashlib
 import json
 import secrets
-import sqlite3
-import threading
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
-from dpip.home import protect
-from dpip.ipfs.database import DatabaseFormat, columns
-from dpip.mirror.catalog.database import handle_sqlite_error, open_database
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.filenames import release_key
 from dpip.simple.model import File, Project, ProjectEntry
@@ -30,37 +23,14 @@ from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server.upload import FileExists, TokenPermissions
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
-    from pathlib import Path
+    from collections.abc import AsyncIterator, Iterable, Sequence
 
+    from dpip.mirror.state import State
     from dpip.simple.archive_metadata import Distribution
     from dpip.simple.server.upload import Upload
 
 TOKEN_PREFIX = "dpip-"
 """Lets secret scanners recognize tokens."""
-_DDL = """
-CREATE TABLE IF NOT EXISTS tokens (
-  id TEXT PRIMARY KEY, name TEXT NOT NULL, digest TEXT NOT NULL UNIQUE, projects TEXT,
-  created TEXT NOT NULL, expires TEXT
-) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS files (
-  filename TEXT PRIMARY KEY, project TEXT NOT NULL, version TEXT NOT NULL,
-  sha256 TEXT NOT NULL, size INTEGER NOT NULL, requires_python TEXT, metadata BLOB NOT NULL,
-  is_wheel INTEGER NOT NULL, uploaded TEXT NOT NULL, owner TEXT NOT NULL, yanked TEXT,
-  attestations TEXT, deleted INTEGER NOT NULL DEFAULT 0
-) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS files_by_project ON files (project, filename);
-CREATE TABLE IF NOT EXISTS routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROWID;
-"""
-
-
-def _upgrade(database: sqlite3.Connection, _: int) -> str:
-    found = columns(database, "tokens")
-    lacks = found and "expires" not in found
-    return _DDL + ("ALTER TABLE tokens ADD COLUMN expires TEXT;" if lacks else "")
-
-
-FORMAT = DatabaseFormat(2, _upgrade, ("tokens", "files", "routes"))
 
 
 class NoSuchToken(DpipError):
@@ -88,23 +58,13 @@ class Token:
 
 
 class PrivatePackages:
-    """The private packages and tokens of a home. Thread-safe; close it after use.
+    """The private packages and tokens of a home. Thread-safe.
 
-    Times are ISO 8601 in UTC. Only pass `repair=True` when a node starts; `set_aside` is the new
-    path of a damaged database that was replaced. Raises the errors of `open_database`.
+    Times are ISO 8601 in UTC. Methods raise the errors of `State`.
     """
 
-    def __init__(self, path: Path, *, repair: bool = False) -> None:
-        self._lock = threading.Lock()
-        if path.exists():
-            protect(path)
-        self._path = path
-        self._database, self.set_aside = open_database(path, FORMAT, repair=repair)
-
-    def close(self) -> None:
-        """Close the database."""
-        with self._lock:
-            self._database.close()
+    def __init__(self, state: State) -> None:
+        self._state = state
 
     # Tokens
 
@@ -115,22 +75,14 @@ class PrivatePackages:
         secret = TOKEN_PREFIX + secrets.token_urlsafe(32)
         covered = None if projects is None else tuple(sorted(map(normalize, projects)))
         token = Token(secrets.token_hex(4), name, covered, now, expires)
-        self._run(
-            "INSERT INTO tokens VALUES (?,?,?,?,?,?)",
-            (
-                token.id,
-                name,
-                _digest(secret),
-                None if covered is None else json.dumps(covered),
-                now,
-                expires,
-            ),
-        )
+        listed = None if covered is None else json.dumps(covered)
+        row = (token.id, name, _digest(secret), listed, now, expires)
+        self._state.write("INSERT INTO tokens VALUES (?,?,?,?,?,?)", *row)
         return token, secret
 
     def tokens(self) -> list[Token]:
         """Return all tokens, oldest first."""
-        rows = self._rows(
+        rows = self._state.read(
             "SELECT id, name, projects, created, expires FROM tokens ORDER BY created, id"
         )
         return [
@@ -140,7 +92,7 @@ class PrivatePackages:
 
     def drop_token(self, token_id: str) -> None:
         """Revoke a token. Raises NoSuchToken."""
-        if not self._run("DELETE FROM tokens WHERE id=?", (token_id,)):
+        if not self._state.write("DELETE FROM tokens WHERE id=?", token_id):
             raise NoSuchToken(f"no token with ID {token_id!r}")
 
     def grant(self, secret: str) -> TokenPermissions | None:
@@ -148,7 +100,7 @@ class PrivatePackages:
 
         The lookup is by hash, so its time reveals nothing about similar secrets.
         """
-        rows = self._rows(
+        rows = self._state.read(
             "SELECT name, projects FROM tokens WHERE digest=?"
             " AND (expires IS NULL OR expires > strftime('%Y-%m-%dT%H:%M:%SZ', 'now'))",
             _digest(secret),
@@ -157,20 +109,6 @@ class PrivatePackages:
             return None
         name, projects = rows[0]
         return TokenPermissions(name, None if projects is None else frozenset(json.loads(projects)))
-
-    # A copy of the catalog's routes, see `routes.py`
-
-    def routes(self) -> dict[str, str]:
-        """Return the routing table: project name or `prefix*` to source."""
-        return dict(self._rows("SELECT pattern, source FROM routes"))
-
-    def put_route(self, pattern: str, source: str) -> None:
-        """Set the source of a project name or `prefix*`."""
-        self._run("REPLACE INTO routes VALUES (?,?)", (pattern, source))
-
-    def drop_route(self, pattern: str) -> None:
-        """Remove a row of the routing table."""
-        self._run("DELETE FROM routes WHERE pattern=?", (pattern,))
 
     # Files
 
@@ -182,9 +120,9 @@ class PrivatePackages:
         """
         made = upload.distribution
         filename, identity = made.filename, release_key(made.filename)
-        with self._using() as database:
+        with self._state.transaction() as database:
             rows = database.execute(
-                "SELECT sha256, filename, deleted FROM files WHERE project=?", (made.name,)
+                "SELECT sha256, filename, deleted FROM uploads WHERE project=?", (made.name,)
             ).fetchall()
             released = {row[0]: row[1:] for row in rows if release_key(row[1]) == identity}
             if released:
@@ -195,7 +133,7 @@ class PrivatePackages:
                 if not deleted:
                     return False
             database.execute(
-                "REPLACE INTO files VALUES (?,?,?,?,?,?,?,?,?,?,NULL,?,0)",
+                "REPLACE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,NULL,?,0)",
                 (
                     filename, made.name, made.version, upload.sha256, upload.size,
                     made.requires_python, made.metadata, made.is_wheel, now, upload.owner,
@@ -205,31 +143,35 @@ class PrivatePackages:
         return True
 
     def restore_file(self, file: File, made: Distribution) -> None:
-        """List a file again from its page after this database was lost; without its uploader."""
-        self._run(
-            "INSERT OR IGNORE INTO files VALUES (?,?,?,?,?,?,?,?,?,'',?,NULL,0)",
-            (
-                made.filename, made.name, made.version, file.sha256, file.size,
-                made.requires_python, made.metadata, made.is_wheel, file.upload_time, file.yanked,
-            ),
+        """List a file again from its page after `state.db` was lost; without its uploader."""
+        self._state.write(
+            "INSERT OR IGNORE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,'',?,NULL,0)",
+            made.filename, made.name, made.version, file.sha256, file.size,
+            made.requires_python, made.metadata, made.is_wheel, file.upload_time, file.yanked,
         )  # fmt: skip
+
+    def routes(self) -> dict[str, str]:
+        """Return the routes that the owner has set, which may forbid an upload."""
+        return self._state.routes()
 
     def has_project(self, project: str) -> bool:
         """Return whether files were ever uploaded for a normalized project name."""
-        return bool(self._rows("SELECT 1 FROM files WHERE project=? LIMIT 1", project))
+        return bool(self._state.read("SELECT 1 FROM uploads WHERE project=? LIMIT 1", project))
 
     def projects(self) -> list[str]:
         """Return all private project names, sorted."""
-        return [n for (n,) in self._rows("SELECT DISTINCT project FROM files ORDER BY project")]
+        return [
+            n for (n,) in self._state.read("SELECT DISTINCT project FROM uploads ORDER BY project")
+        ]
 
     def project(self, name: str) -> Project | None:
         """Return a private project's page, or None if nothing was ever uploaded."""
         if not self.has_project(name):
             return None
-        rows = self._rows(
+        rows = self._state.read(
             "SELECT filename, version, sha256, size, requires_python, metadata, is_wheel, uploaded,"
-            " yanked, attestations FROM files WHERE project=? AND NOT deleted ORDER BY uploaded,"
-            " filename",
+            " yanked, attestations FROM uploads WHERE project=? AND NOT deleted"
+            " ORDER BY uploaded, filename",
             name,
         )
         versions = tuple(dict.fromkeys(str(row[1]) for row in rows))
@@ -237,61 +179,46 @@ class PrivatePackages:
 
     def metadata(self, sha256: str) -> bytes | None:
         """Return the core metadata of an uploaded file as bytes."""
-        rows = self._rows("SELECT metadata FROM files WHERE sha256=? AND NOT deleted", sha256)
+        rows = self._state.read(
+            "SELECT metadata FROM uploads WHERE sha256=? AND NOT deleted", sha256
+        )
         return bytes(rows[0][0]) if rows else None
 
     def attestations(self, filename: str) -> str | None:
         """Return the attestations (PEP 740) that were uploaded with a file."""
-        rows = self._rows("SELECT attestations FROM files WHERE filename=?", filename)
+        rows = self._state.read("SELECT attestations FROM uploads WHERE filename=?", filename)
         return rows[0][0] if rows else None
-
-    def data_version(self) -> int:
-        """Return a number that changes whenever another process writes to the database."""
-        return int(self._rows("PRAGMA data_version")[0][0])
 
     def listed_hashes(self) -> set[str]:
         """Return the SHA-256 of all private files that are not deleted."""
-        return {sha256 for (sha256,) in self._rows("SELECT sha256 FROM files WHERE NOT deleted")}
+        return {
+            sha256 for (sha256,) in self._state.read("SELECT sha256 FROM uploads WHERE NOT deleted")
+        }
 
     def all_hashes(self) -> set[str]:
         """Return the SHA-256 of all files ever uploaded, including deleted ones."""
-        return {sha256 for (sha256,) in self._rows("SELECT sha256 FROM files")}
+        return {sha256 for (sha256,) in self._state.read("SELECT sha256 FROM uploads")}
 
     def has_file(self, sha256: str) -> bool:
         """Return whether a file with this SHA-256 was ever uploaded."""
-        return bool(self._rows("SELECT 1 FROM files WHERE sha256=? LIMIT 1", sha256))
+        return bool(self._state.read("SELECT 1 FROM uploads WHERE sha256=? LIMIT 1", sha256))
 
     def yank(self, filename: str, reason: str | None) -> str:
         """Yank a file, or undo that if `reason` is None (PEP 592); return its project."""
-        return self._change("UPDATE files SET yanked=? WHERE filename=? AND NOT deleted", filename,
-                            reason)  # fmt: skip
+        statement = "UPDATE uploads SET yanked=? WHERE filename=? AND NOT deleted"
+        return self._change(statement, filename, reason)
 
     def delete(self, filename: str) -> str:
         """Remove a file from the index permanently; return its project."""
-        return self._change("UPDATE files SET deleted=1 WHERE filename=? AND NOT deleted", filename)
+        return self._change(
+            "UPDATE uploads SET deleted=1 WHERE filename=? AND NOT deleted", filename
+        )
 
     def _change(self, statement: str, filename: str, *values: str | None) -> str:
-        rows = self._rows("SELECT project FROM files WHERE filename=?", filename)
-        if not rows or not self._run(statement, (*values, filename)):
+        rows = self._state.read("SELECT project FROM uploads WHERE filename=?", filename)
+        if not rows or not self._state.write(statement, *values, filename):
             raise NoSuchFile(f"private file {filename!r} not found")
         return str(rows[0][0])
-
-    @contextlib.contextmanager
-    def _using(self) -> Iterator[sqlite3.Connection]:
-        """Lock the connection, and map SQLite errors."""
-        with self._lock:
-            try:
-                yield self._database
-            except sqlite3.Error as error:
-                raise handle_sqlite_error(error, self._path) from None
-
-    def _run(self, statement: str, values: Sequence[Any]) -> int:
-        with self._using() as database:
-            return database.execute(statement, values).rowcount
-
-    def _rows(self, query: str, *values: str) -> list[tuple[Any, ...]]:
-        with self._using() as database:
-            return database.execute(query, values).fetchall()
 
 
 class PrivatePages:

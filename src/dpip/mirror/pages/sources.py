@@ -13,7 +13,7 @@ from dpip.simple.names import normalize
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
     from contextlib import AbstractAsyncContextManager
 
     from dpip.mirror.pages.pages import Pages
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 
 PRIVATE = "private"
+NETWORK = "network"
+"""The source of the names that are private to peers."""
 
 
 class PageSources:
@@ -65,6 +67,17 @@ def normalize_route(pattern: str, source: str) -> tuple[str, str]:
         stem = normalize(pattern.rstrip("*-_."))
         return (f"{stem}-*" if stem else "*"), source
     return normalize(pattern), source
+
+
+def add_peer_routes(table: Mapping[str, str], private_names: Iterable[str]) -> dict[str, str]:
+    """Return a routing table with routes for these names, unless it routes them already."""
+    routes = Routes.from_patterns(table)
+    new = [
+        name
+        for name in private_names
+        if name not in table and routes.source_of(name) == DEFAULT_SOURCE
+    ]
+    return {**table, **dict.fromkeys(new, NETWORK)}
 
 
 class FilesByUrl:

@@ -1,8 +1,8 @@
 """Accept uploads: store the archive, then the private record, then the page.
 
 If the process is killed in between, at most an unlisted archive remains. A name with a private
-record is always private (`add_private_routes`), so no crash can open a private name to the upstream
-index. Its route is stored as well, in case the record is lost.
+record is always private (`State.routing_table`), so no crash can open a private name to the
+upstream index.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.simple.server.upload import FileExists, UploadForbidden
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable
     from pathlib import Path
 
     from dpip.ipfs.disk.archive_store import ArchiveStore
@@ -31,11 +31,6 @@ if TYPE_CHECKING:
     from dpip.simple.server.upload import Upload
 
 READ_SIZE = 2**20
-
-
-def add_private_routes(table: Mapping[str, str], private: Iterable[str]) -> dict[str, str]:
-    """Return the routing table with a private route for every uploaded project."""
-    return {**table, **dict.fromkeys(private, PRIVATE)}
 
 
 class PrivateUploads:
@@ -73,7 +68,7 @@ class PrivateUploads:
 
         Only local data is checked: a request to upstream would reveal the name.
         """
-        routes = Routes.from_patterns(self._catalog.routes())
+        routes = Routes.from_patterns(self._private.routes())
         source, is_ours = routes.source_of(name), self._private.has_project(name)
         if source == PRIVATE:
             return
@@ -101,7 +96,6 @@ class PrivateUploads:
                 self._catalog.drop_archive(upload.sha256).result()
                 self._archives.delete(upload.sha256)
             raise
-        self._catalog.put_route(upload.distribution.name, PRIVATE).result()
         return new
 
     def _store(self, upload: Upload, now: float) -> bool:

@@ -88,12 +88,10 @@ class FleetAccess:
 
     async def shares_page(self, project: str) -> bool:
         """Return whether peers may have upstream's page of a project."""
-        self._index.routes.refresh()
         return not self._index.is_private(project)
 
     async def shares_file(self, key: str, filename: str) -> bool:
         """Return whether peers may have a file."""
-        self._index.routes.refresh()
         try:
             record = self._stored.catalog.file(key, filename)
             if record is None or not self.may_ask_for(record):

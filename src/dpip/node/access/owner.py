@@ -8,6 +8,9 @@ Whoever can read `owner.key` in the home is the owner. The key itself is never s
 
 They allow reading only, because they leak more easily than a key: browsers send a cookie to every
 port of a host, and other users can see a link in the browser's command line.
+
+The admin API, which changes things, takes a fourth one. It goes from a command straight to the
+node, never to a tool or a browser, and is valid for that one process of the node.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from urllib.parse import urlsplit
 
 from dpip.home import Home
 from dpip.node.access.access_control import is_reader_address
+from dpip.node.process import this_process
 from dpip.simple.server.asgi import header, send_whole
 
 if TYPE_CHECKING:
@@ -43,7 +47,7 @@ _KEY_SIZE = 32
 
 
 class Owner:
-    """Makes and checks the credentials for reading as the owner of a home."""
+    """Makes and checks the credentials of the owner of a home."""
 
     def __init__(self, home: Path, clock: Callable[[], float] = time.time) -> None:
         """Read the home's key, or create one."""
@@ -64,6 +68,10 @@ class Owner:
     def is_token(self, secret: str) -> bool:
         """Return whether a secret is that token."""
         return hmac.compare_digest(secret.encode(), self.token().encode())
+
+    def admin_token(self, pid: int, started: str) -> str:
+        """Return the token for the admin API of the node with this process ID and start time."""
+        return "dpip-admin-" + self._sign(f"admin.{pid}.{started}")
 
     def ticket(self) -> str:
         """Return a new ticket."""
@@ -194,6 +202,12 @@ def is_owner(owner: Owner, scope: Scope) -> bool:
 
     secret = token_from_header(header(scope, b"authorization") or "")
     return (secret is not None and owner.is_token(secret)) or has_session(owner, scope)
+
+
+def is_admin(owner: Owner, scope: Scope) -> bool:
+    """Return whether a request has the admin token for this process."""
+    expected = f"Bearer {owner.admin_token(*this_process())}"
+    return hmac.compare_digest((header(scope, b"authorization") or "").encode(), expected.encode())
 
 
 _TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))

@@ -20,13 +20,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.home import Home
+from dpip.mirror.databases import Databases
+from dpip.mirror.files.restricted_files import PrivateFiles
+from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from dpip.ipfs.disk.archives import Archive, Archives
-    from dpip.mirror.files.restricted_files import PrivateFiles
     from dpip.settings import Settings
 
 
@@ -54,14 +55,14 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     try:
         config = settings.load({"home": home})
         with (
+            Databases(home) as databases,
             opened(home) as archives,
-            _archive_callback(config, archives) as on_added,
-            limit_of(home, store_size) as limit,
+            _archive_callback(config, databases, archives) as on_added,
         ):
             done = maintain(
                 archives,
                 hot_size,
-                limit=limit,
+                limit=limit_of(databases, store_size),
                 split=split,
                 stop=lambda: bool(stopping),
                 on_added=on_added,
@@ -77,37 +78,29 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
 
 
 @contextlib.contextmanager
-def _archive_callback(config: Settings, archives: Archives) -> Iterator[Callable[[Archive], None]]:
+def _archive_callback(
+    config: Settings, databases: Databases, archives: Archives
+) -> Iterator[Callable[[Archive], None]]:
     """Yield the function that is called for each new archive: it queues it for the IPFS daemon."""
     from dpip.node.background import kubo
 
     if not kubo.is_chosen(config):
         yield lambda _: None
         return
-    with kubo.jobs(config) as queue, _private_files(config.home, archives) as private_files:
+    private_files = _private_files(databases, archives)
+    with kubo.jobs(config) as queue:
         yield lambda archive: kubo.queue_archive(queue, archive, private_files)
 
 
-@contextlib.contextmanager
-def _private_files(home: Path, archives: Archives) -> Iterator[PrivateFiles]:
-    """Yield the private files of a home."""
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.files.restricted_files import PrivateFiles
-    from dpip.mirror.pages.private import PrivatePackages
-    from dpip.node.routes import routes_of
-    from dpip.simple.routing import DEFAULT_SOURCE
-
-    with (
-        contextlib.closing(Catalog(Home(home).catalog)) as catalog,
-        contextlib.closing(PrivatePackages(Home(home).private)) as private,
-    ):
-        routes = routes_of(home, catalog)
-        private_files = PrivateFiles(
-            catalog, archives, lambda name: routes.source_of(name) != DEFAULT_SOURCE
-        )
-        private_files.add(private.all_hashes())
-        private_files.add_routes(routes)
-        yield private_files
+def _private_files(databases: Databases, archives: Archives) -> PrivateFiles:
+    """Return the private files of a home."""
+    routes = databases.routes()
+    private_files = PrivateFiles(
+        databases.catalog, archives, lambda name: routes.source_of(name) != DEFAULT_SOURCE
+    )
+    private_files.add(databases.private.all_hashes())
+    private_files.add_routes(routes)
+    return private_files
 
 
 if __name__ == "__main__":

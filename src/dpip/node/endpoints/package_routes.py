@@ -169,7 +169,7 @@ def _uploads(settings: Settings, stored: Stores, index: Index) -> Application:
         archives=stored.contents.files,
         catalog=stored.catalog,
         pages=pages,
-        on_route_change=index.routes.changed,
+        on_route_change=index.routes.reload,
         private_files=index.private_files,
     )
     return UploadServer(

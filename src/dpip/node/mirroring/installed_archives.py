@@ -13,7 +13,6 @@ import hashlib
 import json
 import os
 import time
-from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,13 +23,13 @@ from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
 
 from dpip.errors import DpipError
-from dpip.home import Home, disk_errors
+from dpip.home import disk_errors
 from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
+from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import ipfs_errors
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
 from dpip.node.mirroring.filtered_upstream import FilteredUpstream
-from dpip.node.routes import routes_of
 from dpip.node.tools.pip_config import PipMissing, environment_python, run_pip
 from dpip.node.tools.target_environment import pip_command
 from dpip.node.upstream import ConfiguredUpstream
@@ -103,8 +102,8 @@ def learn_pages(settings: Settings, names: Iterable[str]) -> None:
 async def _learn_pages(settings: Settings, names: Iterable[str]) -> None:
     upstream = ConfiguredUpstream(settings)
     async with contextlib.aclosing(upstream):
-        with closing(Catalog(Home(settings.home).catalog)) as catalog:
-            routes = routes_of(settings.home, catalog)
+        with Databases(settings.home) as databases:
+            catalog, routes = databases.catalog, databases.routes()
             source = FilteredUpstream(upstream, settings.home, catalog)
             pages = Pages(
                 upstream=source,
@@ -127,7 +126,8 @@ def archives_of(
 ) -> InstalledArchives:
     """Find the archives of releases, and import those that only pip's cache has."""
     found = InstalledArchives()
-    with closing(Catalog(Home(home).catalog)) as catalog:
+    with Databases(home) as databases:
+        catalog = databases.catalog
         listed = {release: _listed(catalog, release) for release in wanted}
         missing = [
             file
@@ -148,7 +148,8 @@ def archives_of(
 
 def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
     """Return the roots of the stored archives that a file name or a requirement matches."""
-    with closing(Catalog(Home(home).catalog)) as catalog:
+    with Databases(home) as databases:
+        catalog = databases.catalog
         if release := release_of(text):
             named = catalog.files_named(release[0], text, listed=False)
             return list(_roots(contents, named, None).values())

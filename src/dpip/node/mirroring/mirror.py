@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import toml_files
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
 from dpip.home import Home, prepare
-from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror.databases import Databases
 from dpip.mirror.files import content_store
 from dpip.mirror.files.content_store import open_archives
 from dpip.mirror.files.downloads import Downloader
@@ -26,7 +26,6 @@ from dpip.mirror.rules.filters import MirrorScope, decode_closure, encode_closur
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.mirror.sync.sync import Sync, SyncLimits
-from dpip.node.routes import routes_of
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
 from dpip.peers.downloads.scores import Savings
@@ -212,11 +211,15 @@ async def opened(
     configured = read(settings.home)
     upstream = ConfiguredUpstream(settings)
     async with contextlib.AsyncExitStack() as until_done:
-        catalog = until_done.enter_context(contextlib.closing(Catalog(Home(settings.home).catalog)))
+        databases = until_done.enter_context(Databases(settings.home))
+        catalog, routes = databases.catalog, databases.routes()
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
         peers = await until_done.enter_async_context(_open_peers(settings, savings or Savings()))
-        is_own = _own_names(settings.home, catalog)
+
+        def is_own(name: str) -> bool:
+            return routes.source_of(name) == DEFAULT_SOURCE
+
         downloader = Downloader(
             upstream=upstream,
             archives=archives,
@@ -302,7 +305,8 @@ async def sync(
 def unknown_projects(home: Path) -> list[str]:
     """Return the names in `allow` that upstream did not have at the last sync: often typos."""
     names = sorted(read(home).selection.filters.names.allow)
-    with contextlib.closing(Catalog(Home(home).catalog)) as catalog:
+    with Databases(home) as databases:
+        catalog = databases.catalog
         return [name for name in names if (page := catalog.page_record(name)) and page.absent]
 
 
@@ -329,9 +333,3 @@ async def _with_closure(
         return scope_of(configured, worklist), [f"dependencies: {error.message}"]
     await asyncio.wrap_future(worklist.set_mark(CLOSURE, encode_closure(closure)))
     return _scope(configured, closure), problems
-
-
-def _own_names(home: Path, catalog: Catalog) -> Callable[[str], bool]:
-    """Return a function that returns whether a project's source is upstream."""
-    routes = routes_of(home, catalog)
-    return lambda name: routes.source_of(name) == DEFAULT_SOURCE

@@ -9,10 +9,9 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError, UsageError
-from dpip.home import Home
 from dpip.ipfs.errors import NotFound
-from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.check.differences import Difference
+from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import ipfs_errors, opened
 from dpip.mirror.published.indexes import Subscription, publish_changes
 from dpip.mirror.published.publish import LIFETIME
@@ -20,7 +19,6 @@ from dpip.mirror.published.subscribed import NoHead, PublishedIndex
 from dpip.node import ipfs_content
 from dpip.node.background import kubo, refresh_heads
 from dpip.node.followed_indexes import open_followed_indexes
-from dpip.node.routes import routes_of
 from dpip.node.stores import saved_index_url
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.simple.names import normalize
@@ -41,13 +39,10 @@ WORKERS = 6
 
 def publish(settings: Settings, key: PrivateKey, *, only_changed: bool = False) -> Publication:
     """Publish the stored packages. With `only_changed`, an unchanged index keeps its head."""
-    with (
-        opened(settings.home) as archives,
-        contextlib.closing(Catalog(Home(settings.home).catalog)) as catalog,
-    ):
+    with Databases(settings.home) as databases, opened(settings.home) as archives:
         done = publish_changes(
             home=settings.home,
-            catalog=catalog,
+            catalog=databases.catalog,
             archives=archives,
             records=ipfs_content.records(settings),
             key=key,
@@ -157,8 +152,8 @@ async def compare(
         raise UsageError("an index cannot be compared with upstream offline")
     async with contextlib.AsyncExitStack() as stack:
         index = await _open_newest(settings, Subscription.parse(text), stack)
-        with contextlib.closing(Catalog(Home(settings.home).catalog)) as catalog:
-            routes, url = routes_of(settings.home, catalog), saved_index_url(settings, catalog)
+        with Databases(settings.home) as databases:
+            routes, url = databases.routes(), saved_index_url(settings, databases.catalog)
         upstream = ConfiguredUpstream(replace(settings, index_url=url))
         stack.push_async_callback(upstream.aclose)
         names = names or await index.directories()

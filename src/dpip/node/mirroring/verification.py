@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import logging
 import os
-from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,15 +23,14 @@ from dpip.mirror.check.differences import (
 )
 from dpip.mirror.check.rebuild import unlisted_archives
 from dpip.mirror.check.verify import hash_rebuilt
+from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import opened
 from dpip.mirror.files.provenance import ProvenanceStore
-from dpip.mirror.pages.private import PrivatePackages
 from dpip.mirror.rules.filtered_source import FilteredPages
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_sidecars
 from dpip.mirror.rules.reapply import stored_project
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node.mirroring import mirror
-from dpip.node.routes import routes_of
 from dpip.node.stores import saved_index_url
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.simple import provenance
@@ -169,13 +167,14 @@ async def verify(
     stored file must have attestations by one of them.
     """
     verifier = attestation_verifier(settings.trusted_root) if with_provenance else None
-    catalog = Catalog(Home(settings.home).catalog)
+    databases = Databases(settings.home)
+    catalog = databases.catalog
     settings = replace(settings, index_url=saved_index_url(settings, catalog))
     upstream = ConfiguredUpstream(settings)
     try:
         with opened(settings.home) as contents:
             work = _Work(
-                settings, catalog, upstream, contents, verifier=verifier, publishers=publishers
+                settings, databases, upstream, contents, verifier=verifier, publishers=publishers
             )
             if names:
                 report = Report(total=len(names))
@@ -188,12 +187,12 @@ async def verify(
                 journal.end()
             report = _begun(journal, catalog)
             await work.all(_stored(catalog, report.last), report, journal, progress)
-            report.differences += unlisted_archives(catalog, _private(settings.home))
+            report.differences += unlisted_archives(catalog, databases.private.listed_hashes())
             journal.end()
             return report
     finally:
         await upstream.aclose()
-        catalog.close()
+        databases.close()
 
 
 def attestation_verifier(trusted_root: str) -> Verifier:
@@ -229,11 +228,6 @@ def attestation_verifier(trusted_root: str) -> Verifier:
         ) from None
 
 
-def _private(home: Path) -> set[str]:
-    with closing(PrivatePackages(Home(home).private)) as packages:
-        return packages.listed_hashes()
-
-
 def _begun(journal: VerifyJournal, catalog: Catalog) -> Report:
     report = Report(total=totals(catalog)["pages"])
     before = journal.resume()
@@ -247,19 +241,19 @@ class _Work:
     def __init__(
         self,
         settings: Settings,
-        catalog: Catalog,
+        databases: Databases,
         upstream: ConfiguredUpstream,
         contents: Contents,
         *,
         verifier: Verifier | None,
         publishers: Sequence[str],
     ) -> None:
-        self._catalog = catalog
+        self._catalog = catalog = databases.catalog
         self._contents = contents
         self._provenances = ProvenanceStore(catalog, upstream, offline=settings.offline)
         self._pages: PageFetcher = upstream
         self._offline = settings.offline
-        self._routes = routes_of(settings.home, catalog)
+        self._routes = databases.routes()
         self._whole = Home(settings.home).mirror_config.is_file()
         self._verifier = verifier
         self._publishers = publishers

@@ -1,4 +1,4 @@
-"""Why a package tool failed: `/refusals`, which `dpip` reads after a failed command.
+"""Why a package tool failed: what `dpip` asks its node after a failed command.
 
 Installers say "no matching distribution" whatever the reason is. So the node remembers its last
 requests for packages, and finds out the reason when the owner asks for it.
@@ -14,24 +14,21 @@ import contextlib
 import re
 import time
 from collections import Counter, deque
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
-from urllib.parse import parse_qs
 
 from dpip.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
-from dpip.node.http.mounts import send_json
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
-from dpip.simple.server.asgi import send_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from dpip.guard.rules import Notice
     from dpip.node.index import Index
-    from dpip.simple.server.asgi import Receive, Scope, Send
+    from dpip.simple.server.asgi import Scope
 
 PATHS = ("/simple/", "/files/", "/upstream/", "/packages/", "/pypi/")
 """Beginnings of the paths of pages and files."""
@@ -128,7 +125,7 @@ def unsuitable(requests: Iterable[PackageRequest]) -> list[str]:
 
 
 class Refusals:
-    """The application at `/refusals?seconds=N`: why the caller's last requests failed.
+    """Finds out why a client's last requests failed.
 
     `untrusted_peer` returns the peer that has reported a project, if it is not trusted. `withheld`
     returns why the guard leaves files out of one of some pages.
@@ -139,30 +136,18 @@ class Refusals:
         recent: RecentRequests,
         index: Index,
         *,
-        is_owner: Callable[[Scope], bool],
         untrusted_peer: Callable[[str], str | None],
         withheld: Callable[[list[str]], Notice | None] = lambda _: None,
     ) -> None:
         self._withheld = withheld
         self._recent = recent
         self._index = index
-        self._is_owner = is_owner
         self._untrusted_peer = untrusted_peer
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer with the most likely reason or null, and the number of requests."""
-        del receive
-        if not self._is_owner(scope):
-            await send_error(send, FileNotFound("only the owner of the node can read this"))
-            return
-        try:
-            seconds = float(parse_qs(scope["query_string"].decode("latin-1"))["seconds"][0])
-        except (LookupError, ValueError):
-            seconds = 60.0
-        requests = self._recent.since(time.perf_counter() - seconds, _client(scope))
-        found = await self._reason(requests)
-        refusal = None if found is None else asdict(found)
-        await send_json(send, 200, {"refusal": refusal, "requests": len(requests)})
+    async def latest(self, seconds: str, client: str) -> dict[str, object]:
+        """Return the most likely `refusal` or None, and the number of `requests` in that time."""
+        requests = self._recent.since(time.perf_counter() - float(seconds), client)
+        return {"refusal": await self._reason(requests), "requests": len(requests)}
 
     async def _reason(self, requests: list[PackageRequest]) -> Refusal | None:
         refusals = refused(requests)

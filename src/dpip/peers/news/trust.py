@@ -21,6 +21,7 @@ from koinode.processor.policy import Facts, SourcePolicy
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
 
+    from dpip.mirror.state import State
     from dpip.peers.news.quota import UnlistedNodeQuota
     from dpip.peers.state import PeerDatabase
     from koinode import RID
@@ -154,11 +155,11 @@ class TrustPolicy:
 
 
 class BlockedNodes:
-    """Nodes blocked by the operator, stored in the peer database. Thread-safe."""
+    """Nodes that the owner has removed. Thread-safe."""
 
-    def __init__(self, database: PeerDatabase) -> None:
-        self._database = database
-        self._nodes = frozenset(database.blocked_nodes())
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._nodes = frozenset(state.blocked_nodes())
 
     def __contains__(self, node: object) -> bool:
         """Return whether a node is blocked, by its key."""
@@ -166,12 +167,12 @@ class BlockedNodes:
 
     def add(self, node: KoiNetNode) -> None:
         """Block a node durably."""
-        self._database.block(node.id)
+        self._state.block_node(node.id)
         self._nodes |= {node.id}
 
     def remove(self, node: KoiNetNode) -> None:
         """Unblock a node."""
-        self._database.unblock(node.id)
+        self._state.unblock_node(node.id)
         self._nodes -= {node.id}
 
 

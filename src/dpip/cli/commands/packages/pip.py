@@ -23,6 +23,7 @@ from dpip.node.tools.safe_path import with_safe_path
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
+    from dpip.node.process import RunningNode
     from dpip.node.tools.proxy import NodeAccess
     from dpip.settings import Settings
 
@@ -145,7 +146,8 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
     loaded = settings.load()
     try:
         _check_proxy_option(command)
-        url = control.ensure_running(loaded).url
+        running = control.ensure_running(loaded)
+        url = running.url
         found = control.indexes(loaded.home, url)
     except DpipError as error:
         from dpip.mirror.published.indexes import ONLY
@@ -186,7 +188,7 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
             has_routes=found["has_routes"],
             extra=extra,
         ) as environ,
-        _guarded(command, loaded, url),
+        _guarded(command, loaded, running),
     ):
         tool = Path(command[0]).stem
         upstream = found["urls"][0]
@@ -236,36 +238,38 @@ def _clean_uv_cache(program: str, home: Path) -> None:
 
 
 @contextlib.contextmanager
-def _guarded(command: Sequence[str], loaded: Settings, url: str) -> Iterator[None]:
+def _guarded(command: Sequence[str], loaded: Settings, node: RunningNode) -> Iterator[None]:
     """Let a command have its locked files in spite of a cooldown, and print the node's warnings.
 
     Raises PackageBlocked if the command has installed a blocked release without the node.
     """
     from dpip.guard import environments
-    from dpip.node.control import ask_guard
+    from dpip.node.admin.client import Admin
 
     home, began = loaded.home, time.monotonic()
     since, blocked = time.time(), None
-    with contextlib.ExitStack() as stack:
-        if hashes := loaded.cooldown and environments.hashes_in_locks(command):
-            stack.enter_context(environments.announce_hashes(home, hashes))
-            ask_guard(home, url, "reload")
+    admin = Admin(home, node)
+    if hashes := loaded.cooldown and environments.hashes_in_locks(command):
+        admin.post("set_locked_hashes", pid=os.getpid(), hashes=list(hashes))
+    try:
         yield
+    finally:
+        if hashes:
+            with contextlib.suppress(DpipError):
+                admin.post("set_locked_hashes", pid=os.getpid(), hashes=[])
     used = environments.used_environments(command, os.environ)
     folders = environments.remember_environments(home, used)
     with contextlib.suppress(DpipError):
-        found = ask_guard(home, url, f"warnings/{(time.monotonic() - began) * 1000:.0f}")
+        found = admin.get("warnings", seconds=f"{time.monotonic() - began:.3f}")
         for message in dict.fromkeys(warning["message"] for warning in found["warnings"]):
             sys.stderr.write(f"dpip: warning: a locked file was served, but {message}\n")
         # Tools also install from their own caches, without asking the node.
         for folder in sorted(folders) if found["has_rules"] else ():
-            for notice in ask_guard(home, url, f"blocked-in/{folder}")["notices"]:
+            for notice in admin.get("blocked_in", folder=folder):
                 sys.stderr.write(f"dpip: warning: installed in {folder}: {notice['message']}\n")
                 is_new = notice["project"] in environments.installed_since(folder, since)
                 if is_new and not notice["filename"]:
                     blocked = notice["project"]
-        if hashes:
-            ask_guard(home, url, "reload")
     if blocked:
         from dpip.guard.rules import PackageBlocked
 

@@ -1,0 +1,111 @@
+"""`/admin/`: HTTP for the operations of the admin API. `client.py` describes the protocol."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import json
+from collections.abc import AsyncGenerator
+from typing import TYPE_CHECKING, Any
+from urllib.parse import parse_qsl
+
+import msgspec
+
+from dpip.errors import DpipError, UsageError
+from dpip.node.http.mounts import send_text
+from dpip.simple.repository import FileNotFound
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from dpip.simple.server.asgi import Receive, Scope, Send
+
+    Operations = Mapping[str, Callable[..., Any]]
+    """Coroutine functions by name, or asynchronous generators for operations that take long."""
+
+
+class AdminApplication:
+    """Runs `questions` for GET and `changes` for POST, if `is_admin` accepts the request.
+
+    An operation gets the address of the caller if it has the parameter `client`.
+    """
+
+    def __init__(
+        self, questions: Operations, changes: Operations, is_admin: Callable[[Scope], bool]
+    ) -> None:
+        self._operations = {"GET": questions, "POST": changes}
+        self._is_admin = is_admin
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        if not self._is_admin(scope):
+            raise FileNotFound("only commands of the node's owner can use this")
+        name = scope["path"].removeprefix("/admin/")
+        if (operation := self._operations.get(scope["method"], {}).get(name)) is None:
+            raise FileNotFound(f"there is no operation {scope['method']} {name[:200]!r}")
+        try:
+            running = operation(**await _arguments(operation, scope, receive))
+            if isinstance(running, AsyncGenerator):
+                await _stream(running, receive, send)
+                return
+            status, answer = 200, await running
+        except DpipError as error:
+            status, answer = 400, _described(error)
+        await send_text(send, status, _line(answer), b"application/json")
+
+
+async def _arguments(operation: Callable[..., Any], scope: Scope, receive: Receive) -> Any:
+    """Return the arguments in a request. Raises UsageError if the operation has others."""
+    body, more = bytearray(), scope["method"] == "POST"
+    while more:
+        message = await receive()
+        body += message.get("body", b"")
+        more = message.get("more_body", False)
+    query = scope["query_string"].decode("latin-1")
+    signature = inspect.signature(operation)
+    try:
+        found = dict(parse_qsl(query, keep_blank_values=True, errors="surrogateescape"))
+        found |= json.loads(body or "{}")
+        if "client" in signature.parameters:
+            found["client"] = str((scope.get("client") or ("",))[0])
+        signature.bind(**found)
+    except (TypeError, ValueError) as error:
+        raise UsageError(f"invalid arguments for {scope['path']}: {error}") from None
+    return found
+
+
+async def _stream(reports: AsyncGenerator[Any], receive: Receive, send: Send) -> None:
+    """Send each report as a line, until the last one or until the client has gone."""
+
+    async def forward() -> None:
+        headers = [(b"content-type", b"application/jsonl"), (b"cache-control", b"no-store")]
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
+        last = b""
+        try:
+            async with contextlib.aclosing(reports):
+                async for one in reports:
+                    await send(
+                        {"type": "http.response.body", "body": _line(one), "more_body": True}
+                    )
+        except DpipError as error:
+            last = _line(_described(error))
+        await send({"type": "http.response.body", "body": last})
+
+    sending, gone = asyncio.create_task(forward()), asyncio.ensure_future(receive())
+    try:
+        await asyncio.wait((sending, gone), return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        gone.cancel()
+        sending.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await sending
+
+
+def _described(error: DpipError) -> dict[str, Any]:
+    return {**error.as_dict(), "exit_code": error.exit_code}
+
+
+def _line(value: object) -> bytes:
+    # msgspec cannot encode the surrogates in paths that are not UTF-8.
+    return json.dumps(msgspec.to_builtins(value)).encode() + b"\n"

@@ -1,0 +1,124 @@
+"""The operations of the admin API in a running node: what commands can ask and change."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from functools import partial, update_wrapper
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip.guard.rules import Subject
+from dpip.mirror.pages.sources import PRIVATE
+from dpip.node.admin.changes import CHANGES, PAGE_CHANGES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.guard.rules import Notice
+    from dpip.mirror.databases import Databases
+    from dpip.mirror.files.provenance import ProvenanceStore
+    from dpip.node.access.private_packages import PackageAccess
+    from dpip.node.admin.application import Operations
+    from dpip.node.guarding import Guarding
+    from dpip.node.index import Index
+    from dpip.peers.koi_node import KoiNode
+
+
+class StateOperations:
+    """Makes the changes of `changes.py`, and applies each before it is answered."""
+
+    def __init__(self, databases: Databases, index: Index, guarding: Guarding) -> None:
+        self._databases = databases
+        self._index = index
+        self._guarding = guarding
+
+    @property
+    def changes(self) -> Operations:
+        """The operations by name."""
+        return {"reload": self.reload} | {one.__name__: self._applied(one) for one in CHANGES}
+
+    async def reload(self) -> None:
+        """Read the routes and the guard's rules again."""
+        await asyncio.to_thread(self._index.routes.reload)
+        await self._guarding.reload()
+        self._index.routes()  # raises if they could not be read
+
+    def _applied(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        change = partial(function, self._databases)
+
+        async def operation(**arguments: Any) -> Any:
+            result = await asyncio.to_thread(change, **arguments)
+            await self.reload()
+            if function in PAGE_CHANGES:
+                await self._index.sources.pages[PRIVATE].refresh(result)
+            return result
+
+        return update_wrapper(operation, change)  # for the signature
+
+
+class GuardQuestions:
+    """What commands ask the guard. A subject is text, as in `dpip block`."""
+
+    def __init__(
+        self, guarding: Guarding, access: PackageAccess, provenances: ProvenanceStore
+    ) -> None:
+        self._guarding = guarding
+        self._access = access
+        self._provenances = provenances
+
+    @property
+    def questions(self) -> Operations:
+        """The operations by name."""
+        return {
+            "guard_status": self._guarding.status,
+            "explain": self.explain,
+            "who_has": self.who_has,
+            "is_private": self.is_private,
+            "withheld": self.withheld,
+            "warnings": self.warnings,
+            "blocked_in": self.blocked_in,
+        }
+
+    async def explain(self, subject: str) -> dict[str, Any]:
+        """Return the decisions, alarms and advisories about a subject."""
+        return await self._guarding.explain(Subject.parse(subject), self._provenances)
+
+    async def who_has(self, subject: str) -> dict[str, Any]:
+        """Return the copies of a subject here and at peers."""
+        # The question reveals the name.
+        keys = self._access.private_nodes if await self.is_private(subject) else None
+        return await self._guarding.who_has(Subject.parse(subject), keys)
+
+    async def is_private(self, subject: str) -> bool:
+        """Return whether a subject does not come from upstream."""
+        return await asyncio.to_thread(self._guarding.is_private, Subject.parse(subject))
+
+    async def withheld(self, names: str) -> Notice | None:
+        """Return why releases of one of some projects, separated by commas, are withheld."""
+        return await asyncio.to_thread(self._guarding.withheld, names.split(","))
+
+    async def warnings(self, seconds: str, client: str) -> dict[str, Any]:
+        """Return the warnings about files that the caller got in the last seconds."""
+        since, served = time.monotonic() - float(seconds), self._guarding.guard.warnings
+        found = [notice for at, to, notice in served if at >= since and to == client]
+        return {"warnings": found, "has_rules": self._guarding.policy.has_rules}
+
+    async def blocked_in(self, folder: str) -> list[Notice]:
+        """Return the blocks of what is installed in an environment."""
+        return await asyncio.to_thread(self._guarding.watch.blocked_in, Path(folder))
+
+
+def peer_changes(koi_node: KoiNode) -> Operations:
+    """Return the operations of `dpip peers`. Each returns the RID that it was about."""
+
+    async def add_peer(argument: str) -> str:
+        return await asyncio.to_thread((await koi_node.commands()).add, argument)
+
+    async def remove_peer(argument: str) -> str:
+        return await asyncio.to_thread((await koi_node.commands()).remove, argument)
+
+    async def forget_object(argument: str) -> str:
+        return await asyncio.to_thread((await koi_node.commands()).forget, argument)
+
+    return {one.__name__: one for one in (add_peer, remove_peer, forget_object)}

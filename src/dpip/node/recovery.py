@@ -1,0 +1,87 @@
+"""`dpip node recover`: make a new `state.db` from what is left after it was lost or damaged.
+
+Left are the readable rows of the damaged file, the pages of uploaded and routed projects in the
+catalog, and the news of peers. None of them is complete, so this is never done unasked.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from dpip.home import Home, disk_errors
+from dpip.ipfs.database import rename_damaged, salvage
+from dpip.mirror.check.rebuild import relist_uploads
+from dpip.mirror.databases import Databases
+from dpip.mirror.files.content_store import ipfs_errors, opened
+from dpip.mirror.pages.sources import NETWORK, PRIVATE
+from dpip.mirror.state import TABLES, State, StateLost
+from dpip.node.process import home_lock
+from dpip.peers.state import recover_peer_names
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from dpip.ipfs.disk.archive_store import StoredArchive
+
+
+@dataclass(frozen=True, slots=True)
+class Recovered:
+    """What the new `state.db` has: numbers of uploaded files, tokens, routes and rulings."""
+
+    uploads: int
+    tokens: int
+    routes: int
+    rulings: int
+
+
+def recover(home: Path) -> Recovered | None:
+    """Replace a lost or damaged `state.db`; return None, and change nothing, if it is intact.
+
+    The damaged file is renamed. Raises AlreadyRunning, HomeNotWritable and DiskFull.
+    """
+    paths = Home(home)
+    with home_lock(home), disk_errors(home):
+        if _is_intact(home):
+            return None
+        paths.recovery_mark.touch()
+        damaged = rename_damaged(paths.state)
+        with Databases(home, recovering=True) as databases:
+            state = databases.state
+            if damaged.exists():
+                with state.connection() as connection:
+                    salvage(damaged, connection, TABLES)
+            recover_peer_names(state, paths.koi)
+            _recover_from_catalog(databases)
+            tables = ("uploads", "tokens", "routes", "rulings")
+            counts = [state.read(f"SELECT count(*) FROM {table}")[0][0] for table in tables]
+        paths.recovery_mark.unlink()
+    return Recovered(*counts)
+
+
+def _is_intact(home: Path) -> bool:
+    try:
+        with closing(State(home)) as state:
+            return state.read("PRAGMA integrity_check(1)") == [("ok",)]
+    except StateLost:
+        return False
+
+
+def _recover_from_catalog(databases: Databases) -> None:
+    """Route each project to the source of its stored page, and list uploaded files again."""
+    catalog, routes = databases.catalog, databases.routes()
+    query = "SELECT name, source FROM projects WHERE source NOT IN (?,?)"
+    sources = dict(catalog.read(query, DEFAULT_SOURCE, NETWORK))
+    for name, source in sources.items():
+        if routes.source_of(name) == DEFAULT_SOURCE:
+            databases.state.set_route(name, source)
+    with opened(databases.home.root) as contents:
+
+        def find(sha256: str, filename: str) -> StoredArchive:
+            with ipfs_errors():
+                return contents.files.find(sha256, filename) or contents.open(sha256)
+
+        uploaded = [name for name, source in sources.items() if source == PRIVATE]
+        relist_uploads(databases.private, catalog, uploaded, find)

@@ -1,0 +1,115 @@
+"""The admin API: who may use it, and that a change is in force when its command returns."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPConnection
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from tests.contract.make_home import upload
+from tests.node.nodes import NodeProcess, node
+from tests.peers.processes import filenames, page
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.cli.main import main
+from dpip.errors import DpipError, NotRunning
+from dpip.node import control
+from dpip.node.access.owner import Owner
+from dpip.node.admin import changes, client
+from dpip.node.process import home_lock
+from dpip.node.routes import routes_at
+
+pytestmark = pytest.mark.process
+
+DEMO = wheel("demo", "1.0")
+
+
+@pytest.fixture
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as opened:
+        opened.add("demo", DEMO)
+        yield opened
+
+
+@pytest.fixture
+def running(tmp_path: Path, index: FixtureIndex) -> Iterator[NodeProcess]:
+    with node(tmp_path / "home", "--index-url", index.url) as started:
+        yield started
+
+
+def command(running: NodeProcess, *words: str) -> int:
+    return main([*words, "--home", str(running.home)])
+
+
+def status(running: NodeProcess, method: str, path: str, headers: dict[str, str]) -> int:
+    body = json.dumps({"pattern": "demo", "source": "private"}) if method == "POST" else None
+    with closing(HTTPConnection(urlsplit(running.url).netloc, timeout=20)) as connection:
+        connection.request(method, path, body, headers)
+        return connection.getresponse().status
+
+
+def test_only_the_admin_token_of_this_process_is_accepted(running: NodeProcess) -> None:
+    owner, process = Owner(running.home), control.running(running.home)
+    session = owner.redeem(owner.ticket())
+    upload_token = changes.change(
+        running.home, changes.add_token, name="ci", projects=None, now="", expires=None
+    )
+    tokens = (owner.token(), upload_token["secret"], owner.admin_token(process.pid, "earlier"))
+    for headers in (
+        {},
+        {"Cookie": f"dpip-{urlsplit(running.url).port}={session}"},
+        *({"Authorization": f"Bearer {token}"} for token in tokens),
+    ):
+        assert status(running, "POST", "/admin/set_route", headers) == 404
+        assert status(running, "GET", "/admin/guard_status", headers) == 404
+    admin = {"Authorization": f"Bearer {owner.admin_token(process.pid, process.started)}"}
+    assert status(running, "GET", "/admin/set_route?pattern=demo&source=private", admin) == 404
+    assert filenames(running.url, "demo")
+    assert status(running, "POST", "/admin/set_route", admin) == 200
+    assert page(running.url, "demo") is None
+
+
+def test_changes_are_in_force_when_the_command_returns(
+    running: NodeProcess, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for change, undo in (
+        (("route", "set", "demo", "private"), ("route", "rm", "demo")),
+        (("block", "demo", "--why", "bad"), ("unblock", "demo")),
+    ):
+        assert command(running, *change) == 0
+        assert not filenames(running.url, "demo")
+        assert command(running, *undo) == 0
+        assert filenames(running.url, "demo") == [DEMO.filename]
+    capsys.readouterr()
+    assert command(running, "private", "token", "add", "ci") == 0
+    ours = wheel("ours", "1.0")
+    upload(running.url, capsys.readouterr().out.strip(), ours)
+    assert filenames(running.url, "ours") == [ours.filename]
+    assert command(running, "private", "delete", ours.filename) == 0
+    assert not filenames(running.url, "ours")
+
+
+def test_errors_are_the_same_with_and_without_a_node(running: NodeProcess, tmp_path: Path) -> None:
+    def failure(home: Path) -> tuple[object, ...]:
+        with pytest.raises(DpipError) as raised:
+            changes.change(home, changes.set_route, pattern="demo", source="nowhere")
+        return raised.value.as_dict(), raised.value.exit_code
+
+    assert failure(running.home) == failure(tmp_path / "other")
+    with pytest.raises(DpipError, match="invalid arguments"):
+        control.admin(running.home).post("set_route", name="demo")
+    with pytest.raises(NotRunning, match="no operation"):
+        control.admin(running.home).post("nothing")
+
+
+def test_nothing_is_changed_behind_a_node_that_cannot_be_reached(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client, "SETTLE_TIMEOUT", 0.1)
+    with home_lock(tmp_path), pytest.raises(client.NodeUnreachable):
+        changes.change(tmp_path, changes.set_route, pattern="demo", source="private")
+    assert routes_at(tmp_path).source_of("demo") == "upstream"
