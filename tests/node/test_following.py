@@ -22,7 +22,8 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip import settings
 from dpip.cli.commands.packages.pip import environment_through_node
 from dpip.cli.main import main
-from dpip.errors import UsageError
+from dpip.errors import DpipError, UsageError
+from dpip.node import control
 from dpip.node.mirroring.published_index import IndexComparison
 from dpip.node.tools.proxy import AS_UPSTREAM
 from dpip.simple.model import File
@@ -122,7 +123,8 @@ def test_use_and_drop_apply_to_the_next_request(
             assert offered(page) == [OLD, LISTED]
             assert get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}") == OLD.content
             (home / "config.toml").write_text("index = [")
-            until(lambda: "stay as they are" in (home / "node.log").read_text())
+            with pytest.raises(DpipError, match="cannot read"):
+                control.admin(home).post("reload_settings", name="index")
             assert offered(page) == [OLD, LISTED]
 
 

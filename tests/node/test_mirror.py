@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -28,7 +27,7 @@ BOMB = b"""<?xml version='1.0'?><!DOCTYPE b [<!ENTITY a "aaaaaaaaaa"><!ENTITY b 
 def sync(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:
     config = settings.load({"home": str(home), "index_url": index.url})
     limits = SyncLimits(max_wait=0.0)
-    return asyncio.run(mirror.sync(config, limits=limits, progress=lambda _: None))
+    return mirror.sync(config, limits=limits, progress=lambda _: None)
 
 
 def upstream() -> FixtureIndex:

@@ -23,7 +23,7 @@ def ask(stats: RequestStats, answer: Any, **headers: str) -> list[dict[str, Any]
 
     lines = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
     scope = {"type": "http", "method": "GET", "path": "/simple/demo/", "headers": lines}
-    asyncio.run(RequestMonitor(application, stats, lambda: None)(scope, None, send))  # type: ignore[arg-type]
+    asyncio.run(RequestMonitor(application, stats)(scope, None, send))  # type: ignore[arg-type]
     return sent
 
 

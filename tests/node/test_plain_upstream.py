@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -37,7 +36,7 @@ def plain(*, hashes: bool, etag: bool) -> FixtureIndex:
 def sync(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:
     config = settings.load({"home": str(home), "index_url": index.url})
     limits = SyncLimits(max_wait=0.0)
-    return asyncio.run(mirror.sync(config, limits=limits, progress=lambda _: None))
+    return mirror.sync(config, limits=limits, progress=lambda _: None)
 
 
 @pytest.mark.parametrize("hashes", [True, False], ids=["hashes", "no hashes"])

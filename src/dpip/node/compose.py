@@ -23,13 +23,15 @@ from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.visitors import identify
 from dpip.node.admin.application import AdminApplication
 from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_changes
-from dpip.node.background.fleet import Fleet
+from dpip.node.admin.settings import Launch, LiveSettings
+from dpip.node.background.fleet import LIVE_SETTINGS, Fleet
 from dpip.node.endpoints.extra_indexes import ExtraIndexes
 from dpip.node.endpoints.package_routes import packages
 from dpip.node.guarding import GuardApplication, Guarding, PeerQuestions
 from dpip.node.http.mounts import Dispatcher, LazyApplication
 from dpip.node.index import Index
 from dpip.node.lifecycle import Node
+from dpip.node.mirroring.node_sync import NodeSync
 from dpip.node.monitoring.history import TrafficHistory, sample
 from dpip.node.monitoring.metrics import Metrics, RequestMonitor, RequestStats
 from dpip.node.monitoring.refusals import Refusals
@@ -51,6 +53,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.node.admin.application import Operations
     from dpip.node.background.kubo import KuboConnection
     from dpip.node.http.mounts import Application
     from dpip.peers.downloads.peer_downloads import PeerDownloader
@@ -101,7 +104,9 @@ class _MonitoringParts:
     web: WebSite
 
 
-def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
+def build(
+    settings: Settings, archives: ArchiveStore | None = None, launch: Launch | None = None
+) -> Node:
     """Build the node of a home. Raises UsageError and the errors of `Stores`."""
     core = _build_core(settings, Stores(settings.home, archives))
     downloads = _build_downloads(core)
@@ -110,7 +115,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     mounts: dict[str, Application] = {
         "koi-net": core.koi_node,
         "fleet": downloads.fleet,
-        "admin": _admin(core, downloads, monitoring),
+        "admin": _admin(core, downloads, monitoring, launch or Launch()),
         **_package_mounts(core, downloads, extra_indexes),
         **_ipfs_mounts(core),
         **_monitoring_mounts(core, downloads, monitoring),
@@ -118,9 +123,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     monitoring.stats.routes = frozenset(mounts)
     return Node(
         settings=settings,
-        application=RequestMonitor(
-            AccessControl(Dispatcher(mounts), settings), monitoring.stats, core.index.refresh
-        ),
+        application=RequestMonitor(AccessControl(Dispatcher(mounts), settings), monitoring.stats),
         stored=core.stored,
         index=core.index,
         extra_indexes=extra_indexes,
@@ -301,7 +304,7 @@ def _package_mounts(
 
 
 def _admin(
-    core: _CoreParts, downloads: _DownloadParts, monitoring: _MonitoringParts
+    core: _CoreParts, downloads: _DownloadParts, monitoring: _MonitoringParts, launch: Launch
 ) -> Application:
     """Build the admin API, for the owner's commands."""
     guarding = core.guarding
@@ -311,11 +314,26 @@ def _admin(
         untrusted_peer=core.koi_node.untrusted_peer,
         withheld=guarding.withheld,
     )
-    questions = {
+    live = LiveSettings(
+        core.settings, launch, {("index",): core.index.follow, LIVE_SETTINGS: downloads.fleet.apply}
+    )
+    sync = NodeSync(
+        core.settings,
+        core.stored,
+        core.index,
+        downloader=downloads.downloader,
+        files=downloads.files,
+        savings=core.totals.savings,
+    )
+    questions: Operations = {
+        "launch": live.launch,
+        "upstream": sync.upstream,
         "refusal": refusals.latest,
         **GuardQuestions(guarding, core.access, downloads.provenances).questions,
     }
-    changes = {
+    changes: Operations = {
+        "reload_settings": live.reload_settings,
+        "sync": sync.sync,
         "set_locked_hashes": guarding.set_locked_hashes,
         **StateOperations(core.stored, core.index, guarding).changes,
         **peer_changes(core.koi_node),

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
@@ -26,12 +27,11 @@ from dpip.home import Home
 from dpip.node.access.owner import Owner
 from dpip.node.admin.client import Admin
 from dpip.node.process import RunningNode, read_record, start_time
+from dpip.settings import Settings
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
-
-    from dpip.settings import Settings
 
 _KNOWN: dict[str, type[DpipError]] = {
     kind.slug: kind for kind in (AlreadyRunning, DiskFull, HomeNotWritable, PortTaken, UsageError)
@@ -54,6 +54,14 @@ class StopFailed(DpipError):
 
     slug = "stop-failed"
     exit_code = 8
+
+
+class NotRestartable(DpipError):
+    """The node was not started in the background by dpip, so dpip does not restart it."""
+
+    slug = "not-restartable"
+    exit_code = 8
+    default_hint = "restart it there"
 
 
 def running(home: Path) -> RunningNode:
@@ -109,13 +117,15 @@ def wait_for(home: Path) -> RunningNode | None:
     return None
 
 
-def start(settings: Settings, flags: Sequence[str] = ()) -> RunningNode:
+def start(
+    settings: Settings, flags: Sequence[str] = (), environ: Mapping[str, str] | None = None
+) -> RunningNode:
     """Start a node in the background and return once it answers.
 
-    `flags` are additional arguments of `dpip node run`. Raises the error that the node reported, or
-    StartFailed.
+    `flags` are additional arguments of `dpip node run`; `environ` is the node's environment.
+    Raises the error that the node reported, or StartFailed.
     """
-    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json"]
+    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json", "--background"]
     command += ["--home", str(settings.home), *flags]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(
@@ -124,6 +134,7 @@ def start(settings: Settings, flags: Sequence[str] = ()) -> RunningNode:
             stdout=subprocess.PIPE,
             stderr=errors,
             start_new_session=True,
+            env=environ,
             cwd=settings.home.anchor or None,
         )
         assert child.stdout is not None
@@ -139,6 +150,37 @@ def start(settings: Settings, flags: Sequence[str] = ()) -> RunningNode:
         # Popen would warn about a child that outlives this process.
         child.returncode = 0
     return RunningNode(child.pid, start_time(child.pid) or "", ready.split()[1])
+
+
+def as_arguments(flags: Mapping[str, object]) -> list[str]:
+    """Return the options that were given as arguments for `dpip node run`."""
+    arguments: list[str] = []
+    for name, value in flags.items():
+        flag = "--" + name.replace("_", "-")
+        if name == "home" or value is None:
+            continue
+        if value is True:
+            arguments.append(flag)
+        elif isinstance(value, list):
+            arguments += [word for one in value for word in (flag, str(one))]
+        else:
+            arguments += [flag, str(value)]
+    return arguments
+
+
+def relaunch(home: Path, admin: Admin) -> Callable[[], RunningNode]:
+    """Return a function that starts a node as this one was started, for after it has stopped.
+
+    Raises NotRestartable, and UsageError if the settings are invalid.
+    """
+    if (launch := admin.get("launch")) is None:
+        raise NotRestartable(
+            f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
+        )
+    # Commands that are running know the node by its port.
+    port = {"port": urlsplit(admin.node.url).port} if launch["any_port"] else {}
+    flags = as_arguments(launch["flags"] | port)
+    return partial(start, Settings(home=home), flags, launch["environ"])
 
 
 def stop(home: Path) -> RunningNode:

@@ -11,9 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.home import Home
 from dpip.ipfs.errors import IpfsError
-from dpip.settings import from_file, load
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -39,37 +37,8 @@ REFRESH_INTERVAL = 60.0
 """Seconds between searches for new heads."""
 HEAD_INTERVAL = 0.25
 """Seconds between checks for heads that a refresh or a peer has stored."""
-SETTING_INTERVAL = 0.02
-"""Minimum seconds between checks of the configuration file."""
 CACHE = 16 * 2**20
 """Bytes of remote directory and page blocks that are cached in memory."""
-
-
-class IndexSetting:
-    """Watches the setting `index`, which `dpip index` changes under a running node."""
-
-    def __init__(self, home: Path) -> None:
-        self._path = Home(home).config
-        self._next_check = 0.0
-        self._version: tuple[int, int] | None = None
-        self._was_set = False
-
-    def read_if_changed(self) -> tuple[str, ...] | None:
-        """Return the setting if the file has changed, else None. Raises UsageError."""
-        now = time.monotonic()
-        if now < self._next_check:
-            return None
-        self._next_check = now + SETTING_INTERVAL
-        try:
-            about = self._path.stat()
-        except OSError:
-            return None
-        if self._version == (version := (about.st_ino, about.st_mtime_ns)):
-            return None
-        self._was_set = self._was_set or "index" in from_file(self._path)
-        followed = load({"home": self._path.parent}).index if self._was_set else None
-        self._version = version
-        return followed
 
 
 @dataclass(frozen=True, slots=True)

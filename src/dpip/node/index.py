@@ -10,13 +10,11 @@ file     →  the index that its project is routed to, else a followed index or 
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from dpip.errors import DpipError
 from dpip.http.urls import without_credentials
 from dpip.mirror.files.restricted_files import PrivateFiles
 from dpip.mirror.pages.available import AvailableFiles
@@ -24,7 +22,7 @@ from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
 from dpip.mirror.pages.private import PrivatePages
 from dpip.mirror.pages.sources import NETWORK, PRIVATE, FilesByProject, PageSources
-from dpip.node.followed_indexes import IndexSetting, open_followed_indexes
+from dpip.node.followed_indexes import open_followed_indexes
 from dpip.node.mirroring.filtered_upstream import FilteredUpstream
 from dpip.node.routes import RoutingTable
 from dpip.node.upstream import ConfiguredUpstream
@@ -47,7 +45,6 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
 
-log = logging.getLogger(__name__)
 FIRST_PAUSE = 1.0
 """Seconds between a failure of an index and the next request. Installers retry five times."""
 PRIVATE_AGE = 1.0
@@ -92,7 +89,6 @@ class Index:
             remote_blocks=remote_blocks,
             dial=dial,
         )
-        self._index_setting = IndexSetting(settings.home)
         self.following = self._open_following(settings)
         self._followed_before: list[FollowedIndexes] = []
         """They stay open, because downloads may still use them."""
@@ -133,16 +129,9 @@ class Index:
         self.private_files.add_routes(self.sources.routes)
         return self.sources.routes
 
-    def refresh(self) -> None:
-        """Apply changes by `dpip index`. Cheap enough for each request."""
-        try:
-            followed = self._index_setting.read_if_changed()
-            if followed is not None and followed != self.following.settings.index:
-                self._follow(self._open_following(replace(self._settings, index=followed)))
-        except DpipError as error:
-            log.warning("the followed indexes stay as they are: %s", error.message)
-
-    def _follow(self, following: FollowedIndexes) -> None:
+    def follow(self, settings: Settings) -> None:
+        """Apply a changed setting `index`. Raises UsageError for an invalid one."""
+        following = self._open_following(settings)
         self._followed_before.append(self.following)
         self.following, self._closed_since = following, following.closed_since()
         self._default, self.files.default = self._with_followed()

@@ -159,13 +159,11 @@ class Node:
         await asyncio.to_thread(renew, self.settings, self.stored.blocks, time.time_ns())
 
     async def _reload_changes(self) -> None:
-        """Apply changes by other processes: settings, rules, and pages that a sync updated."""
-        self.index.refresh()
+        """Apply changes by other processes: a mirror's rules, and pages that a sync updated."""
         self._watch_followed_indexes()
         if self.kubo is not None:
             await asyncio.to_thread(self.kubo.follow, self.index.following.settings)
         self.index.reload_rules()
-        self.fleet.reload()
         self._forget_changed_pages()
         with ipfs_errors():
             await asyncio.to_thread(self.index.private_files.scan_blocks)

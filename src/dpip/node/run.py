@@ -19,6 +19,7 @@ from dpip.node.monitoring.logs import logging_to
 from dpip.node.stores import locked_home
 
 if TYPE_CHECKING:
+    from dpip.node.admin.settings import Launch
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -26,7 +27,7 @@ TRIM_INTERVAL = 15.0
 """Seconds after which free memory is returned to the system."""
 
 
-def run(settings: Settings) -> int:
+def run(settings: Settings, launch: Launch) -> int:
     """Run the node of a home until SIGTERM or SIGINT; return the exit code.
 
     Prints one line, `ready URL`, on standard output when it answers. Raises AlreadyRunning,
@@ -40,28 +41,28 @@ def run(settings: Settings) -> int:
             if config.home != settings.home:
                 text = "%s is read-only: the node works on a copy in %s"
                 log.warning(text, settings.home, config.home, extra={"fault": "read-only-home"})
-            _run_loop(config)
+            _run_loop(config, launch)
     finally:
         os.umask(before)
     return 0
 
 
-def _run_loop(settings: Settings) -> None:
+def _run_loop(settings: Settings, launch: Launch) -> None:
     loop_factory = None
     with contextlib.suppress(ImportError):
         import uvloop
 
         loop_factory = uvloop.new_event_loop
     with asyncio.Runner(loop_factory=loop_factory) as runner:
-        runner.run(_serve(settings))
+        runner.run(_serve(settings, launch))
 
 
-async def _serve(settings: Settings) -> None:
+async def _serve(settings: Settings, launch: Launch) -> None:
     from dpip.node.compose import build
     from dpip.node.http.server import serve
 
     trim = use_one_heap()
-    node = build(settings)
+    node = build(settings, launch=launch)
     # Large pages cause full collections, which need not search modules and the node itself.
     gc.freeze()
     gc.enable()

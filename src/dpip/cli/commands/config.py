@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import json
 import re
@@ -13,8 +14,10 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings, toml_files
 from dpip.cli.arguments import add_home, add_json
-from dpip.errors import HomeNotWritable, UsageError
+from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
 from dpip.home import Home, prepare
+from dpip.node import control
+from dpip.node.admin.client import Admin
 from dpip.output import OutputFile
 
 if TYPE_CHECKING:
@@ -52,7 +55,8 @@ def run(args: argparse.Namespace) -> int:
         sys.stdout.write((json.dumps(value) if args.json else _shown(value)) + "\n")
         return 0
     # The settings are not loaded, so that an invalid one can be corrected.
-    change(settings.find_home(), name, args.value if args.action == "set" else None)
+    home = settings.find_home()
+    apply(home, name, change(home, name, args.value if args.action == "set" else None))
     return 0
 
 
@@ -70,21 +74,70 @@ def _list(config: settings.Settings, *, as_json: bool) -> int:
     return 0
 
 
-def change(home: Path, name: str, value: str | None) -> None:
-    """Set a setting in the file, or remove it if `value` is None. Comments are kept."""
+def change(home: Path, name: str, value: str | None) -> bytes:
+    """Set a setting in the file, or remove it if `value` is None; return the previous file.
+
+    Comments are kept. A running node does not notice this without `apply`.
+    """
     if name == "home":
         raise UsageError(
             "home cannot be set in its own configuration file", hint="use DPIP_HOME or --home"
         )
     path = Home(home).config
     document = toml_files.read(path)
+    before = toml_files.encode(document)
     if value is not None:
         document[name] = _plain(settings.coerce(name, value))
     elif name in document:
         del document[name]
     else:
         settings.check_name(name)
-    data = toml_files.encode(document)
+    _write(home, toml_files.encode(document))
+    return before
+
+
+def apply(home: Path, name: str, before: bytes) -> None:
+    """Make the running node use a changed setting, by a restart if need be, or say why not.
+
+    If the node does not start with the change, the file is set back to `before`, and the node is
+    started as it was. Raises the node's error then, and if it cannot read the settings.
+    """
+    try:
+        if (admin := Admin.find(home)) is None:
+            return
+        found = admin.post("reload_settings", name=name)
+    except DpipError as error:
+        error.message = f"{name} is saved, but the running node does not use it: {error.message}"
+        raise
+    if found["overrides"]:
+        sys.stderr.write(
+            f"warning: the running node was started with {found['overrides']}, which overrides"
+            " this; stop it, and start it without that\n"
+        )
+    if not (names := ", ".join(found["need_restart"])):
+        return
+    try:
+        start_again = control.relaunch(home, admin)
+    except control.NotRestartable as error:
+        sys.stderr.write(f"warning: restart the node to apply {names}: {error.message}\n")
+        return
+    control.stop(home)
+    try:
+        node = start_again()
+    except AlreadyRunning:
+        sys.stderr.write(f"stopped the node to apply {names}; another command has started it\n")
+    except DpipError as error:
+        _write(home, before)
+        with contextlib.suppress(DpipError):
+            start_again()
+        error.message = f"{name} is unchanged, as the node does not start with it: {error.message}"
+        raise
+    else:
+        sys.stderr.write(f"restarted the node at {node.url} to apply {names}\n")
+
+
+def _write(home: Path, data: bytes) -> None:
+    path = Home(home).config
     prepare(home)
     try:
         with OutputFile(path, private=True) as file:

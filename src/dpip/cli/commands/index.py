@@ -14,7 +14,6 @@ from __future__ import annotations
 import json
 import os
 import sys
-import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -105,19 +104,17 @@ def _drop(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, lis
 
 
 def _save(config: settings.Settings, followed: list[str]) -> tuple[Any, list[str]]:
-    from dpip.cli.commands.config import change
+    from dpip.cli.commands.config import apply, change
     from dpip.mirror.databases import Databases
-    from dpip.node.followed_indexes import SETTING_INTERVAL
 
     # An empty list is written, too: without the setting, a default index would come back.
-    change(config.home, "index", ",".join(followed))
+    before = change(config.home, "index", ",".join(followed))
     if tuple(followed) != config.index and Home(config.home).has_state():
         with Databases(config.home) as databases:
             databases.catalog.expire_all_pages().result()
     if "DPIP_INDEX" in os.environ:
         sys.stderr.write("warning: this has no effect while DPIP_INDEX is set\n")
-    # From then on, a running node checks the setting before it answers a request.
-    time.sleep(SETTING_INTERVAL)
+    apply(config.home, "index", before)
     return followed, followed
 
 

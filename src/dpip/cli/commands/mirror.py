@@ -138,7 +138,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _init(config: Settings, args: argparse.Namespace) -> int:
-    from dpip.cli.commands.config import change
+    from dpip.cli.commands.config import apply, change
     from dpip.node.mirroring import mirror
 
     table: dict[str, Any] = {
@@ -165,7 +165,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         given["sdists"] = False
     path = mirror.write(config.home, given)
     if args.index_url:
-        change(config.home, "index_url", args.index_url)
+        apply(config.home, "index_url", change(config.home, "index_url", args.index_url))
     if not (args.allow or args.regex or args.requirements):
         sys.stderr.write(
             "warning: this mirrors every project, which is many terabytes for the public index;"
@@ -218,7 +218,6 @@ def _sleep(seconds: float) -> None:
 
 
 def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -> int:
-    import asyncio
 
     from dpip.cli.output import Progress
     from dpip.node.mirroring import mirror
@@ -229,7 +228,7 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
         progress.show(state.planned, state.done)
 
     try:
-        done, covered = asyncio.run(mirror.sync(config, limits=limits, progress=show))
+        done, covered = mirror.sync(config, limits=limits, progress=show)
     finally:
         progress.clear()
     for problem in done.problems:

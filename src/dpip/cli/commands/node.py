@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
+import argparse
 import gc
 import json
 import sys
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from dpip import output, settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands import status
-
-if TYPE_CHECKING:
-    import argparse
 
 _FLAGS = ("home", "host", "port", "index_url", "offline", "name", "first_contact")
 
@@ -24,6 +21,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
     run = commands.add_parser("run", help="Run the node in the foreground")
     start = commands.add_parser("start", help="Start the node in the background")
+    run.add_argument("--background", action="store_true", help=argparse.SUPPRESS)
+    restart = commands.add_parser(
+        "restart", help="Restart the node with the same options, to apply changed settings"
+    )
     stop = commands.add_parser("stop", help="Stop the node")
     status.add_arguments(commands.add_parser("status", help="Show the status of the node"))
     for command in (run, start):
@@ -37,8 +38,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     recover = commands.add_parser(
         "recover", help="Replace a lost or damaged state.db with what is left of it"
     )
-    add_home(run, start, stop, backup, restore, recover)
-    add_json(run, start, stop, backup, restore, recover)
+    add_home(run, start, restart, stop, backup, restore, recover)
+    add_json(run, start, restart, stop, backup, restore, recover)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -51,14 +52,17 @@ def run(args: argparse.Namespace) -> int:
     if args.action == "run":
         # Imports make no garbage. The node enables the collector again when it is built.
         gc.disable()
+        from dpip.node.admin.settings import Launch
         from dpip.node.run import run as run_node
 
         try:
-            return run_node(config)
+            return run_node(config, Launch(flags, args.background))
         finally:
             gc.enable()
     if args.action == "start":
         return _start(config, flags, as_json=args.json)
+    if args.action == "restart":
+        return _restart(config, as_json=args.json)
     if args.action in {"backup", "restore"}:
         return _copy(config, args)
     if args.action == "recover":
@@ -125,7 +129,20 @@ def _start(config: settings.Settings, flags: dict[str, object], *, as_json: bool
     found = read_record(config.home)
     if found is not None:
         raise AlreadyRunning(f"a node already runs at {found.url} (process {found.pid})")
-    node = control.start(config, _as_arguments(flags))
+    node = control.start(config, control.as_arguments(flags))
+    _print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=as_json)
+    return 0
+
+
+def _restart(config: settings.Settings, *, as_json: bool) -> int:
+    from dpip.node import control
+    from dpip.node.admin.client import Admin
+
+    if (admin := Admin.find(config.home)) is None:
+        return _start(config, {}, as_json=as_json)
+    start_again = control.relaunch(config.home, admin)
+    control.stop(config.home)
+    node = start_again()
     _print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=as_json)
     return 0
 
@@ -138,22 +155,6 @@ def _stop(config: settings.Settings, as_json: bool) -> int:
         {"stopped": node.pid}, f"stopped {node.url} (process {node.pid})", as_json=as_json
     )
     return 0
-
-
-def _as_arguments(flags: dict[str, object]) -> list[str]:
-    """Return the options that were given as arguments for `dpip node run`."""
-    arguments: list[str] = []
-    for name, value in flags.items():
-        flag = "--" + name.replace("_", "-")
-        if name == "home" or value is None:
-            continue
-        if value is True:
-            arguments.append(flag)
-        elif isinstance(value, list):
-            arguments += [word for one in value for word in (flag, str(one))]
-        else:
-            arguments += [flag, str(value)]
-    return arguments
 
 
 def _print_result(facts: dict[str, object], text: str, *, as_json: bool) -> None:

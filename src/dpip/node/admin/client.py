@@ -19,7 +19,7 @@ from dpip.node.access.owner import Owner
 from dpip.node.process import is_locked, read_record
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Generator, Iterator
     from pathlib import Path
 
     from dpip.node.process import RunningNode
@@ -73,7 +73,7 @@ class Admin:
         with self._request("POST", name, json.dumps(arguments), TIMEOUT) as response:
             return json.load(response)
 
-    def stream(self, name: str, /, **arguments: object) -> Iterator[Any]:
+    def stream(self, name: str, /, **arguments: object) -> Generator[Any]:
         """Run a long operation and yield its reports. Closing the iterator cancels it."""
         with self._request("POST", name, json.dumps(arguments), None) as response:
             for line in response:

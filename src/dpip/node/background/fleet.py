@@ -13,7 +13,7 @@ import logging
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from dpip.errors import PortTaken, UsageError
+from dpip.errors import PortTaken
 from dpip.home import Home
 from dpip.ipfs.disk.archive_store import is_sha256
 from dpip.mirror.files.peer_race import FleetResult
@@ -21,7 +21,7 @@ from dpip.mirror.files.traffic import MissReason
 from dpip.node.access.fleet_access import FleetAddresses
 from dpip.node.http.limits import Limits
 from dpip.node.http.server import serve
-from dpip.settings import cluster_address, load
+from dpip.settings import cluster_address
 from dpip.simple.repository import FileNotFound
 
 if TYPE_CHECKING:
@@ -66,7 +66,6 @@ class Fleet:
         self._settings = settings
         self._access = access
         self._savings = savings
-        self._config_time = self._read_config_time()
         self._changed = asyncio.Event()
         self._joined = asyncio.Event()
         self._exchange: FleetExchange | None = None
@@ -94,7 +93,6 @@ class Fleet:
         """Get a file from the fleet; see `FleetSource`."""
         if not self._access.may_ask_for(record):
             return FleetResult(MissReason.NOT_SHARED)
-        self.reload()
         exchange = await self.exchange()
         return await exchange.fetch(record, upstream, part) if exchange else FleetResult()
 
@@ -133,23 +131,11 @@ class Fleet:
             raise FileNotFound("this node is in no fleet", hint="set lan or cluster")
         await self._application(scope, receive, send)
 
-    def reload(self) -> None:
-        """Apply changed settings of the fleet."""
-        if self._config_time == (changed := self._read_config_time()):
-            return
-        self._config_time, old = changed, self._settings
-        with contextlib.suppress(UsageError):
-            new = load({"home": old.home})
-            if any(getattr(new, name) != getattr(old, name) for name in LIVE_SETTINGS):
-                self._settings = new
-                self._joined.clear()
-                self._changed.set()
-
-    def _read_config_time(self) -> int:
-        try:
-            return Home(self._settings.home).config.stat().st_mtime_ns
-        except OSError:
-            return 0
+    def apply(self, settings: Settings) -> None:
+        """Join the fleet again, after one of `LIVE_SETTINGS` has changed."""
+        self._settings = settings
+        self._joined.clear()
+        self._changed.set()
 
     @property
     def _is_enabled(self) -> bool:

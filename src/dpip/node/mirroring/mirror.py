@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from dpip import toml_files
-from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
+from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.home import Home, prepare
 from dpip.mirror.databases import Databases
 from dpip.mirror.files import content_store
@@ -24,8 +24,9 @@ from dpip.mirror.files.provenance import ProvenanceStore
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.filters import MirrorScope, decode_closure, encode_closure, fingerprint
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
-from dpip.mirror.sync.queue import SyncQueue
-from dpip.mirror.sync.sync import Sync, SyncLimits
+from dpip.mirror.sync.queue import SyncQueue, coverage
+from dpip.mirror.sync.sync import Sync, SyncLimits, SyncRound
+from dpip.node.admin.client import Admin, NodeUnreachable
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
 from dpip.peers.downloads.scores import Savings
@@ -35,10 +36,11 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
     from pathlib import Path
 
+    from dpip.ipfs.disk.archive_store import ArchiveStore
+    from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.rules.config import MirrorConfig as Selection
-    from dpip.mirror.rules.filters import Closure, FindClosure
+    from dpip.mirror.rules.filters import FindClosure
     from dpip.mirror.sync.queue import Coverage
-    from dpip.mirror.sync.sync import SyncRound
     from dpip.peers.downloads.peer_downloads import PeerDownloader
     from dpip.settings import Settings
 
@@ -135,10 +137,7 @@ def _edited(path: Path, table: dict[str, Any]) -> bytes:
 def scope_of(configured: ConfiguredMirror, worklist: SyncQueue) -> MirrorScope:
     """Return the scope of the mirror, with the last resolved dependencies."""
     found = worklist.get_mark(CLOSURE) if configured.selection.with_dependencies else None
-    return _scope(configured, decode_closure(found) if found else {})
-
-
-def _scope(configured: ConfiguredMirror, closure: Closure) -> MirrorScope:
+    closure = decode_closure(found) if found else {}
     table = {key: value for key, value in configured.table.items() if key != "publish"}
     rules = fingerprint(table, configured.texts, closure)
     return MirrorScope(configured.selection, closure, rules)
@@ -198,24 +197,50 @@ def sync_lock(home: Path) -> Iterator[None]:
         lock.release()
 
 
-@contextlib.asynccontextmanager
-async def opened(
-    settings: Settings,
+def build_sync(
+    scope: MirrorScope,
     *,
+    upstream: ConfiguredUpstream,
+    catalog: Catalog,
+    archives: ArchiveStore,
+    downloader: Downloader,
+    files: Files,
+    is_own: Callable[[str], bool],
+    limits: SyncLimits,
+    progress: Callable[[SyncRound], object] = lambda _: None,
+) -> Sync:
+    """Return a sync that works with these parts, which are a node's or a command's."""
+    return Sync(
+        upstream=upstream,
+        changelog=upstream.changelog if scope.config.changelog else None,
+        scope=scope,
+        rules=scope.fingerprint,
+        is_own=is_own,
+        catalog=catalog,
+        queue=SyncQueue(catalog),
+        archives=archives,
+        downloader=downloader,
+        metadata_filter=MetadataFilter(catalog, read_through(lambda: files)),
+        now=time.time,
+        limits=limits,
+        progress=progress,
+    )
+
+
+async def _sync_here(
+    settings: Settings,
+    databases: Databases,
+    scope: MirrorScope,
     limits: SyncLimits,
     progress: Callable[[SyncRound], object],
-    find_closure: FindClosure | None = None,
-    savings: Savings | None = None,
-) -> AsyncIterator[Sync]:
-    """Open the sync of a home. `savings` collects statistics of downloads from peers."""
-    configured = read(settings.home)
-    upstream = ConfiguredUpstream(settings)
+) -> SyncRound:
+    """Sync once in this process."""
+    upstream, savings = ConfiguredUpstream(settings), Savings()
+    catalog, routes = databases.catalog, databases.routes()
     async with contextlib.AsyncExitStack() as until_done:
-        databases = until_done.enter_context(Databases(settings.home))
-        catalog, routes = databases.catalog, databases.routes()
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
-        peers = await until_done.enter_async_context(_open_peers(settings, savings or Savings()))
+        peers = await until_done.enter_async_context(_open_peers(settings, savings))
 
         def is_own(name: str) -> bool:
             return routes.source_of(name) == DEFAULT_SOURCE
@@ -238,25 +263,41 @@ async def opened(
             upstream=upstream,
             offline=False,
         )
-        queue = SyncQueue(catalog)
-        scope, problems = await _with_closure(configured, queue, find_closure)
-        sync = Sync(
+        done = await build_sync(
+            scope,
             upstream=upstream,
-            changelog=upstream.changelog if configured.selection.changelog else None,
-            scope=scope,
-            rules=scope.fingerprint,
-            is_own=is_own,
             catalog=catalog,
-            queue=queue,
             archives=archives,
             downloader=downloader,
-            metadata_filter=MetadataFilter(catalog, read_through(lambda: files)),
-            now=time.time,
+            files=files,
+            is_own=is_own,
             limits=limits,
             progress=progress,
-        )
-        sync.round.problems += problems
-        yield sync
+        ).run()
+    done.from_peers, done.bytes_saved = savings.total.files, savings.total.saved
+    return done
+
+
+def _sync_in_node(
+    settings: Settings, limits: SyncLimits, progress: Callable[[SyncRound], object]
+) -> SyncRound | None:
+    """Have the home's node sync once. None if there is none, or if it stopped before the end.
+
+    A node that is offline, or has another upstream than the command names, is not asked either.
+    """
+    with contextlib.suppress(NotRunning, NodeUnreachable):
+        if (admin := Admin.find(settings.home)) is None:
+            return None
+        node = admin.get("upstream")
+        if node["offline"] or settings.index_url not in {None, node["index_url"]}:
+            return None
+        for report in admin.stream(
+            "sync", workers=limits.workers, max_wait=limits.max_wait, recheck=limits.recheck
+        ):
+            progress(state := SyncRound(**report["round"]))
+            if report["done"]:
+                return state
+    return None
 
 
 @contextlib.asynccontextmanager
@@ -279,27 +320,36 @@ async def _open_peers(settings: Settings, savings: Savings) -> AsyncIterator[Pee
             await found.aclose()
 
 
-async def sync(
+def sync(
     settings: Settings, *, limits: SyncLimits, progress: Callable[[SyncRound], object]
 ) -> tuple[SyncRound, Coverage]:
-    """Sync once; return what was done, and how complete the mirror is."""
+    """Sync once; return what was done, and how complete the mirror is.
+
+    The node downloads if it is running. Resolving and publishing are done here, so that they do not
+    slow it down. Raises UsageError if dpip is offline.
+    """
     from dpip.node.mirroring.dependency_closure import closure_finder
 
-    find, savings = closure_finder(settings), Savings()
-    async with opened(
-        settings, limits=limits, progress=progress, find_closure=find, savings=savings
-    ) as work:
-        done = await work.run()
-        done.from_peers, done.bytes_saved = savings.total.files, savings.total.saved
-        coverage = work.coverage()
-    if key := read(settings.home).selection.publish:
+    if settings.offline:
+        hint = "run `dpip config unset offline`, or set DPIP_OFFLINE=false for this command"
+        raise UsageError("a mirror cannot be synced offline", hint=hint)
+    configured = read(settings.home)
+    with Databases(settings.home) as databases:
+        queue = SyncQueue(databases.catalog)
+        problems = _store_closure(configured, queue, closure_finder(settings))
+        done = _sync_in_node(settings, limits, progress) or asyncio.run(
+            _sync_here(settings, databases, scope_of(configured, queue), limits, progress)
+        )
+        covered = coverage(databases.catalog)
+    done.problems += problems
+    if key := configured.selection.publish:
         from dpip.node.mirroring.published_index import publish_mirror
 
         try:
-            await asyncio.to_thread(publish_mirror, settings, key)
+            publish_mirror(settings, key)
         except DpipError as error:
             done.problems.append(f"cannot publish the mirror: {error.message}")
-    return done, coverage
+    return done, covered
 
 
 def unknown_projects(home: Path) -> list[str]:
@@ -310,26 +360,22 @@ def unknown_projects(home: Path) -> list[str]:
         return [name for name in names if (page := catalog.page_record(name)) and page.absent]
 
 
-async def _with_closure(
-    configured: ConfiguredMirror, worklist: SyncQueue, find_closure: FindClosure | None
-) -> tuple[MirrorScope, list[str]]:
-    """Return the scope with newly resolved dependencies, and error messages.
+def _store_closure(
+    configured: ConfiguredMirror, worklist: SyncQueue, find_closure: FindClosure
+) -> list[str]:
+    """Resolve and store the dependencies of a mirror's projects; return error messages.
 
-    If resolving fails, the last resolved dependencies are used.
+    If resolving fails, the last resolved dependencies stay.
     """
     selection = configured.selection
-    if not selection.with_dependencies or find_closure is None:
-        return scope_of(configured, worklist), []
+    if not selection.with_dependencies:
+        return []
+    latest = selection.filters.latest
     try:
-        latest = selection.filters.latest
-        closure, problems = await asyncio.to_thread(
-            find_closure,
-            selection.roots,
-            selection.pythons,
-            selection.platforms,
-            latest.count if latest else 1,
+        closure, problems = find_closure(
+            selection.roots, selection.pythons, selection.platforms, latest.count if latest else 1
         )
     except DpipError as error:
-        return scope_of(configured, worklist), [f"dependencies: {error.message}"]
-    await asyncio.wrap_future(worklist.set_mark(CLOSURE, encode_closure(closure)))
-    return _scope(configured, closure), problems
+        return [f"dependencies: {error.message}"]
+    worklist.set_mark(CLOSURE, encode_closure(closure)).result()
+    return problems

@@ -101,15 +101,12 @@ class RequestStats:
 class RequestMonitor:
     """Gives each request to `application` an ID, counts it in `stats`, and logs failures.
 
-    The outermost application of a node. `prepare` is called before each request; it must not raise.
+    The outermost application of a node.
     """
 
-    def __init__(
-        self, application: Application, stats: RequestStats, prepare: Callable[[], None]
-    ) -> None:
+    def __init__(self, application: Application, stats: RequestStats) -> None:
         self._application = application
         self._stats = stats
-        self._prepare = prepare
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request. Errors that `application` raises become error responses."""
@@ -133,7 +130,6 @@ class RequestMonitor:
                 message = {**message, "headers": headers}
             await send(message)
 
-        self._prepare()
         try:
             await self._application(scope, receive, noting)
         except ConnectionError:

@@ -1,0 +1,91 @@
+"""`dpip mirror sync` beside a running node, and offline."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.contract.make_home import fetch
+from tests.guard.records import command
+from tests.node.nodes import node
+from tests.peers.processes import until
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.cli.main import main
+from dpip.errors import DpipError
+from dpip.mirror.sync.sync import SyncLimits
+from dpip.node import control
+from dpip.node.mirroring import mirror
+from dpip.settings import Settings
+
+pytestmark = pytest.mark.process
+
+DEMO = wheel("demo", "1.0", size=5000)
+
+
+@pytest.fixture
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as opened:
+        opened.add("demo", DEMO)
+        yield opened
+
+
+@pytest.fixture
+def home(tmp_path: Path, index: FixtureIndex) -> Path:
+    command(tmp_path / "home", "mirror", "init", "--allow", "demo", "--index-url", index.url)
+    return tmp_path / "home"
+
+
+def test_an_offline_sync_sends_no_request(
+    home: Path, index: FixtureIndex, capsys: pytest.CaptureFixture[str]
+) -> None:
+    command(home, "config", "set", "offline", "on")
+    assert main(["mirror", "sync", "--home", str(home)]) == 2
+    assert "offline" in capsys.readouterr().err
+    assert index.requests == []
+
+
+def test_a_sync_takes_files_from_the_fleet(home: Path, index: FixtureIndex, tmp_path: Path) -> None:
+    fleet: dict[str, Any] = {"DPIP_PEER_PORT": "0", "DPIP_CLUSTER": "http://127.0.0.1:9"}
+    with (
+        node(tmp_path / "first", "--index-url", index.url, **fleet) as first,
+        node(home, **fleet | {"DPIP_CLUSTER": first.url}) as second,
+    ):
+        assert fetch(first.url, "demo") == DEMO.content
+        until(lambda: control.health(second.url, home)["peers"])
+        index.requests.clear()
+        done = command(home, "mirror", "sync", "--json")
+        assert (done["complete"], done["round"]["files"]) == (True, 1)
+        assert done["round"]["from_peers"] == 1
+        assert fetch(second.url, "demo") == DEMO.content
+    assert index.count("/packages/") == 0
+
+
+def test_an_offline_node_serves_what_the_command_has_synced(home: Path) -> None:
+    with node(home, "--offline") as running:
+        assert command(home, "mirror", "sync", "--json")["complete"]
+        assert fetch(running.url, "demo") == DEMO.content
+
+
+def test_the_command_finishes_a_sync_whose_node_is_killed(home: Path, index: FixtureIndex) -> None:
+    index.switches.status = 503
+    with node(home) as running:
+
+        def kill(_: object) -> None:
+            running.kill()
+            index.switches.status = None
+
+        settings = Settings(home=home, index_url=index.url)
+        assert mirror.sync(settings, limits=SyncLimits(), progress=kill)[1].complete
+
+
+def test_the_node_reports_the_error_that_ends_a_sync(home: Path) -> None:
+    (home / "mirror.toml").unlink()
+    with node(home):
+        reports = control.admin(home).stream("sync", workers=1, max_wait=0, recheck=0)
+        with closing(reports), pytest.raises(DpipError) as raised:
+            next(reports)
+    assert (raised.value.slug, raised.value.exit_code) == ("no-mirror", 2)
