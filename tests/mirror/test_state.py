@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+import sqlite3
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from tests.mirror.test_private import NOW, upload
 
+from dpip.mirror.check.backup import backup
 from dpip.mirror.databases import Databases
 from dpip.mirror.state import StateLost
 from dpip.node import recovery
@@ -44,11 +47,18 @@ def test_reading_routes_creates_no_home(tmp_path: Path) -> None:
     assert not (tmp_path / "home").exists()
 
 
+def replace_by_empty_database(path: Path) -> None:
+    path.unlink()
+    with closing(sqlite3.connect(path)) as database:
+        database.execute("VACUUM")
+
+
 @pytest.mark.parametrize(
     "damage",
     [
         Path.unlink,
         lambda path: os.truncate(path, 0),
+        replace_by_empty_database,
         lambda path: os.truncate(path, path.stat().st_size // 2),
         lambda path: path.write_bytes(b"rubbish" * 1000),
     ],
@@ -58,6 +68,8 @@ def test_lost_state_is_refused_every_time(home: Path, damage: Callable[[Path], o
     for _ in range(2):
         with pytest.raises(StateLost, match=r"state\.db"):
             routes_at(home)
+    with pytest.raises(StateLost):
+        backup(home, home.parent / "backup.tar")
 
 
 def test_recovery_keeps_the_readable_rows_and_the_damaged_file(home: Path) -> None:

@@ -116,11 +116,11 @@ def is_full(error: sqlite3.Error, path: Path) -> bool:
 
 
 def rename_damaged(path: Path) -> Path:
-    """Rename a database and its write-ahead log to an unused name, and return it."""
+    """Rename a database and its log or journal to an unused name, and return it."""
     number = 1
     while (renamed := path.with_name(f"{path.stem}.damaged-{number}{path.suffix}")).exists():
         number += 1
-    for suffix in ("-wal", "-shm", ""):
+    for suffix in ("-wal", "-shm", "-journal", ""):
         part = path.with_name(path.name + suffix)
         if part.exists():
             part.rename(renamed.with_name(renamed.name + suffix))

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+VERSION = 1
 _DDL = """
 CREATE TABLE tokens (
   id TEXT PRIMARY KEY, name TEXT NOT NULL, digest TEXT NOT NULL UNIQUE, projects TEXT,
@@ -49,7 +50,6 @@ CREATE TABLE peer_names (
 CREATE TABLE blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID;
 """
 TABLES = ("tokens", "uploads", "routes", "rulings", "peer_names", "blocked_nodes")
-FORMAT = DatabaseFormat(1, lambda *_: _DDL, TABLES, has_log=False)
 _MARK = "This home has a state.db. dpip refuses to run without it, as it lists the private names.\n"
 
 
@@ -71,10 +71,19 @@ class State:
     def __init__(self, home: Path, *, recovering: bool = False) -> None:
         paths = Home(home)
         self._path, self._lock = paths.state, threading.Lock()
-        if not recovering:
-            _check_not_lost(paths)
+        if not recovering and paths.recovery_mark.exists():
+            raise StateLost(f"the recovery of {self._path} was interrupted")
+        # The mark is written after the database and read before it, so a new home is never refused.
+        had_one = not recovering and paths.state_mark.exists()
+
+        def create(*_: object) -> str:
+            if had_one:
+                raise StateLost(f"{self._path} is missing or empty; it lists the private names")
+            return _DDL
+
+        format_ = DatabaseFormat(VERSION, create, TABLES, has_log=False)
         with _damage_as_loss(), contextlib.ExitStack() as undo:
-            self._connection, _ = open_database(self._path, FORMAT, repair=False)
+            self._connection, _ = open_database(self._path, format_, repair=False)
             undo.callback(self._connection.close)
             protect(self._path)
             if not paths.state_mark.exists():
@@ -155,14 +164,6 @@ class State:
     def unblock_node(self, node: str) -> None:
         """Store that a peer was added again."""
         self.write("DELETE FROM blocked_nodes WHERE node=?", node)
-
-
-def _check_not_lost(home: Home) -> None:
-    if home.recovery_mark.exists():
-        raise StateLost(f"the recovery of {home.state} was interrupted")
-    # The mark is written after the database, and read before it, so a new home is never refused.
-    if home.state_mark.exists() and not (home.state.exists() and home.state.stat().st_size):
-        raise StateLost(f"{home.state} is missing or empty; it says which names are private")
 
 
 @contextlib.contextmanager

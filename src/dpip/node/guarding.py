@@ -127,7 +127,7 @@ class Guarding:
         self._index = index
         self._peers = peers
         self._node = node
-        self._reviewing, self._reloading = asyncio.Lock(), asyncio.Lock()
+        self._reviewing, self._publishing = asyncio.Lock(), asyncio.Lock()
         self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
         """By process ID and start time of a command: since when it has locked which hashes."""
         self._downloaded: set[str] = set()
@@ -155,7 +155,7 @@ class Guarding:
 
     def start(self, supervisor: Supervisor) -> None:
         """Start the background tasks."""
-        supervisor.start("guard: rules", self.reload, every=INTERVAL)
+        supervisor.start("guard: rules", self._maintain, every=INTERVAL)
         supervisor.start("guard: alarms", self._watch, every=INTERVAL)
         if self._settings.osv_feeds:
             supervisor.start("guard: OSV feeds", self._follow_feeds, longest_pause=60.0)
@@ -174,17 +174,30 @@ class Guarding:
     async def set_locked_hashes(self, pid: int, hashes: list[str]) -> None:
         """Exempt the files in the lock files of a command from the cooldown while it runs."""
         self._locked[pid, start_time(pid)] = time.monotonic(), frozenset(hashes)
-        await self.reload()
+        await self._update_locked()
 
     async def reload(self) -> None:
-        """Apply changed rules, forget commands that have ended, and publish new blocks."""
-        async with self._reloading:
-            for (pid, started), (since, hashes) in list(self._locked.items()):
-                is_running = started is not None and start_time(pid) == started
-                if not (hashes and is_running and time.monotonic() < since + LOCK_AGE):
-                    del self._locked[pid, started]
-            self.policy.locked = frozenset().union(*(each for _, each in self._locked.values()))
+        """Apply changed rulings and feeds, and publish new blocks."""
+        await asyncio.to_thread(self.policy.reload)
+        await self._publish()
+
+    async def _maintain(self) -> None:
+        """Forget commands that were killed, and publish blocks once the network is joined."""
+        await self._update_locked()
+        await self._publish()
+
+    async def _update_locked(self) -> None:
+        for (pid, started), (since, hashes) in list(self._locked.items()):
+            is_running = started is not None and start_time(pid) == started
+            if not (hashes and is_running and time.monotonic() < since + LOCK_AGE):
+                del self._locked[pid, started]
+        before = self.policy.locked
+        self.policy.locked = frozenset().union(*(each for _, each in self._locked.values()))
+        if before or self.policy.locked:
             await asyncio.to_thread(self.policy.reload)
+
+    async def _publish(self) -> None:
+        async with self._publishing:
             if self.policy.rulings and (node := self._node()) is not None:
                 await asyncio.to_thread(self.news.publish, node)
 

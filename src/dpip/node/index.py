@@ -138,6 +138,11 @@ class Index:
         self.sources.pages[DEFAULT_SOURCE].replace_upstream(self._default, self._closed_since)
         following.start_search()
 
+    async def refresh_uploads(self) -> None:
+        """Update the pages of all uploaded projects, which commands may have changed."""
+        for name in await asyncio.to_thread(self._stored.private.projects):
+            await self.sources.pages[PRIVATE].refresh(name)
+
     def reload_rules(self) -> None:
         """Check all pages again if the rules of the mirror have changed."""
         if self.filtered.changed():

@@ -101,6 +101,7 @@ class Node:
         self.guarding.start(self.supervisor)
         start("catalog repair", lambda: compute_missing_cids(stored.catalog, stored.contents.files))
         start("changes of other processes", self._reload_changes, every=RELOAD_INTERVAL)
+        start("private packages", index.refresh_uploads)
         maintenance = StoreMaintenance(self.settings, lambda: totals(stored.catalog)["archives"])
         start(
             "store maintenance",

@@ -20,6 +20,7 @@ from dpip import output
 from dpip.errors import DpipError
 from dpip.home import Home, belongs_to_process, from_os
 from dpip.mirror.catalog.database import from_sqlite
+from dpip.mirror.state import State
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -54,7 +55,7 @@ def backup(home: Path, target: Path) -> CopySummary:
     """Write a backup of the home to `target`, atomically; the node may be running.
 
     It contains private keys, so only its owner can read it. Raises BackupFailed, DiskFull,
-    OutputNotWritable and HomeNotWritable.
+    OutputNotWritable, HomeNotWritable and StateLost.
     """
     if not home.is_dir():
         raise BackupFailed(f"home directory not found: {home}")
@@ -62,6 +63,8 @@ def backup(home: Path, target: Path) -> CopySummary:
         raise BackupFailed(f"{target} is inside the home", hint="choose another directory")
     if target.is_dir():
         raise BackupFailed(f"{target} is a directory", hint="specify a file name")
+    if Home(home).state_mark.exists():
+        State(home).close()  # a home without its state must not replace a good backup
     output.check(target)
     for _ in range(1 if output.is_stream(target) else TRIES):
         try:

@@ -39,7 +39,11 @@ class StateOperations:
         return {"reload": self.reload} | {one.__name__: self._applied(one) for one in CHANGES}
 
     async def reload(self) -> None:
-        """Read the routes and the guard's rules again."""
+        """Apply what a command has changed by itself."""
+        await self._reload_rules()
+        await self._index.refresh_uploads()
+
+    async def _reload_rules(self) -> None:
         await asyncio.to_thread(self._index.routes.reload)
         await self._guarding.reload()
         self._index.routes()  # raises if they could not be read
@@ -49,7 +53,7 @@ class StateOperations:
 
         async def operation(**arguments: Any) -> Any:
             result = await asyncio.to_thread(change, **arguments)
-            await self.reload()
+            await self._reload_rules()
             if function in PAGE_CHANGES:
                 await self._index.sources.pages[PRIVATE].refresh(result)
             return result
