@@ -76,6 +76,7 @@ class Home:
     verify_journal = _Entry("verify.jsonl")
     tools = _Entry("tools")
     """The certificate of the proxy."""
+    gitignore = _Entry(".gitignore")
     lan_hint = _Entry("lan-hint")
     """Exists once the user has been told of the setting `lan`."""
 
@@ -111,8 +112,12 @@ class Home:
         return self.guard / f"osv-{key}.sqlite3"
 
 
+def _stem(name: str) -> str:
+    return name.partition(".")[0] or name
+
+
 ENTRIES = frozenset(
-    getattr(Home, name).parts[0].partition(".")[0]
+    _stem(getattr(Home, name).parts[0])
     for name, value in vars(Home).items()
     if isinstance(value, _Entry)
 ) | {"lost+found"}  # a disk of its own
@@ -125,19 +130,20 @@ def belongs_to_process(path: Path) -> bool:
 
 
 def prepare(home: Path) -> None:
-    """Create a home that only its owner can access, or restrict an existing one.
+    """Create a home that only its owner can access and git ignores, or make an existing one so.
 
-    The permissions of a directory that has other files too, or is shared like /tmp, do not change.
-    Raises HomeNotWritable.
+    A directory that has other files too, or is shared like /tmp, does not change. Raises
+    HomeNotWritable.
     """
     try:
         home.parent.mkdir(parents=True, exist_ok=True)
         home.mkdir(mode=0o700, exist_ok=True)
         mode = stat.S_IMODE(home.stat().st_mode)
-        if mode & stat.S_ISVTX or not mode & OTHERS:
+        if mode & stat.S_ISVTX or (not mode & OTHERS and Home(home).gitignore.exists()):
             return
-        if all(entry.name.partition(".")[0] in ENTRIES for entry in home.iterdir()):
+        if all(_stem(entry.name) in ENTRIES for entry in home.iterdir()):
             _restrict(home, mode)
+            _hide_from_git(home)
     except OSError as error:
         raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None
 
@@ -168,6 +174,23 @@ def from_os(error: OSError, where: Path) -> DpipError:
     if error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}:
         return DiskFull(f"no space left in {where}")
     return HomeNotWritable(f"cannot write {where}: {error.strerror or error}")
+
+
+def _hide_from_git(home: Path) -> None:
+    """Keep the keys out of commits, in case the home is inside a repository.
+
+    There is no CACHEDIR.TAG: backup programs would then skip keys and private packages.
+    """
+    path = Home(home).gitignore
+    try:
+        with path.open("x") as file:
+            file.write("# A home of dpip: it contains private keys.\n*\n")
+    except FileExistsError:
+        return
+    except OSError:
+        # The disk is full or read-only. An empty file would prevent the next attempt.
+        with contextlib.suppress(OSError):
+            path.unlink()
 
 
 def _restrict(path: Path, mode: int) -> None:

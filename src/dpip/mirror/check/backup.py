@@ -21,12 +21,21 @@ from dpip.errors import DpipError
 from dpip.home import Home, belongs_to_process, from_os
 from dpip.mirror.catalog.database import from_sqlite
 from dpip.mirror.state import State
+from dpip.unpack import unpack_tar
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 DATABASES = (".db", ".sqlite", ".sqlite3")
 LEFT_OUT = (Home.partial_downloads, Home.reserve)
+PACKAGES = (
+    *(Home.catalog, Home.archives, Home.blocks, Home.extra_indexes),
+    *(Home.state, Home.state_mark),
+)
+"""The parts of a home with packages, and the state that says which are private or blocked.
+
+Keys and settings are in none of them, and tokens are deleted from the copy.
+"""
 TRIES = 5
 
 
@@ -51,11 +60,11 @@ class CopySummary:
     size: int
 
 
-def backup(home: Path, target: Path) -> CopySummary:
+def backup(home: Path, target: Path, *, packages_only: bool = False) -> CopySummary:
     """Write a backup of the home to `target`, atomically; the node may be running.
 
-    It contains private keys, so only its owner can read it. Raises BackupFailed, DiskFull,
-    OutputNotWritable, HomeNotWritable and StateLost.
+    Only its owner can read it. It contains private keys, tokens and settings, except with
+    `packages_only`. Raises BackupFailed, DiskFull, OutputNotWritable and the errors of `State`.
     """
     if not home.is_dir():
         raise BackupFailed(f"home directory not found: {home}")
@@ -63,12 +72,12 @@ def backup(home: Path, target: Path) -> CopySummary:
         raise BackupFailed(f"{target} is inside the home", hint="choose another directory")
     if target.is_dir():
         raise BackupFailed(f"{target} is a directory", hint="specify a file name")
-    if Home(home).state_mark.exists():
+    if Home(home).has_state():
         State(home).close()  # a home without its state must not replace a good backup
     output.check(target)
     for _ in range(1 if output.is_stream(target) else TRIES):
         try:
-            return _write(home, target)
+            return _write(home, target, PACKAGES if packages_only else (Path(),))
         except FileNotFoundError:
             continue  # a pack or an archive was moved during the copy
         except BrokenPipeError:
@@ -91,7 +100,7 @@ def restore(source: Path, home: Path) -> CopySummary:
             into.mkdir(mode=0o700)
             with tarfile.open(source) as archive:
                 members = [member for member in archive if member.isfile()]
-                archive.extractall(into, members, filter="data")
+                unpack_tar(archive, into, members)
             if home.exists():
                 home.rmdir()
             into.rename(home)
@@ -104,13 +113,13 @@ def restore(source: Path, home: Path) -> CopySummary:
     return CopySummary(len(members), sum(member.size for member in members))
 
 
-def _write(home: Path, target: Path) -> CopySummary:
+def _write(home: Path, target: Path, parts: tuple[Path, ...]) -> CopySummary:
     files = size = 0
     with (
         output.OutputFile(target, private=True) as file,
         tarfile.open(fileobj=file, mode="w|") as archive,
     ):
-        for path, name in _files(home):
+        for path, name in _files(home, parts):
             archive.add(path, name, recursive=False, filter=_owner_only)
             files, size = files + 1, size + path.stat().st_size
     return CopySummary(files, size)
@@ -121,29 +130,39 @@ def _owner_only(member: tarfile.TarInfo) -> tarfile.TarInfo:
     return member
 
 
-def _files(home: Path) -> Iterator[tuple[Path, str]]:
+def _files(home: Path, parts: tuple[Path, ...]) -> Iterator[tuple[Path, str]]:
     """Yield (path, name in the archive): a snapshot of each database, then all other files."""
     names = sorted(path.relative_to(home).as_posix() for path in home.rglob("*") if path.is_file())
     with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
         for name in names:
-            if name.endswith(DATABASES) and ".damaged" not in name:
+            if _is_in(name, parts) and name.endswith(DATABASES) and ".damaged" not in name:
                 snapshot = Path(folder) / "snapshot"
-                _snapshot(home / name, snapshot)
+                _snapshot(
+                    home / name,
+                    snapshot,
+                    drop_tokens=parts == PACKAGES and Path(name) == Home.state,
+                )
                 yield snapshot, name
                 snapshot.unlink()
     # Listed only now, so that every file that the snapshots refer to is included.
     for path in sorted(home.rglob("*")):
         name = path.relative_to(home).as_posix()
-        if path.is_file() and not _is_excluded(name):
+        if _is_in(name, parts) and path.is_file() and not _is_excluded(name):
             yield path, name
 
 
-def _snapshot(database: Path, into: Path) -> None:
+def _snapshot(database: Path, into: Path, *, drop_tokens: bool) -> None:
     try:
         with closing(sqlite3.connect(database)) as source, closing(sqlite3.connect(into)) as copy:
             source.backup(copy)
+            if drop_tokens:
+                copy.executescript("DELETE FROM tokens; VACUUM;")
     except sqlite3.Error as error:
         raise from_sqlite(error, database) from None
+
+
+def _is_in(name: str, parts: tuple[Path, ...]) -> bool:
+    return any(map(Path(name).is_relative_to, parts))
 
 
 def _is_excluded(name: str) -> bool:
