@@ -10,6 +10,8 @@ import pytest
 from tests.node.nodes import dpip, node
 
 from dpip.home import ENTRIES, prepare
+from dpip.mirror.check.backup import restore
+from dpip.node.routes import routes_at
 
 pytestmark = pytest.mark.process
 
@@ -53,7 +55,7 @@ def test_a_node_closes_an_old_home(tmp_path: Path) -> None:
         path.chmod(0o755 if path.is_dir() else 0o644)
     with node(home, "--offline"):
         assert mode(home) == 0o700
-        assert mode(home / "private.sqlite3") == 0o600
+        assert mode(home / "state.db") == 0o600
         unknown = {path.name.partition(".")[0] or path.name for path in home.iterdir()} - ENTRIES
         assert not unknown, "dpip.home has to know them, or it leaves an old home open"
 
@@ -67,7 +69,7 @@ def test_secrets_are_for_their_owner_also_in_a_directory_of_others(tmp_path: Pat
         for _ in range(2):
             assert dpip(*words, DPIP_HOME=str(project)).returncode == 0
             assert mode(project) == 0o755
-    assert mode(project / "config.toml") == mode(project / "private.sqlite3") == 0o600
+    assert mode(project / "config.toml") == mode(project / "state.db") == 0o600
     assert not (project / ".gitignore").exists()
 
 
@@ -94,20 +96,27 @@ def test_a_restored_home_is_for_its_owner(tmp_path: Path) -> None:
     assert dpip("node", "backup", backup, DPIP_HOME=first).returncode == 0
     assert dpip("node", "restore", backup, DPIP_HOME=second).returncode == 0
     assert mode(tmp_path / "second") == 0o700
-    assert mode(tmp_path / "second" / "private.sqlite3") == 0o600
+    assert mode(tmp_path / "second" / "state.db") == 0o600
 
 
 def test_a_backup_of_packages_has_no_secret(tmp_path: Path) -> None:
     home, backup = tmp_path / "home", tmp_path / "backup.tar"
     with node(home, "--offline"):
         assert dpip("config", "set", "fleet_secret", "x" * 32, DPIP_HOME=str(home)).returncode == 0
+        for change in (
+            ("private", "token", "add", "name-of-a-token"),
+            ("route", "set", "acme-*", "private"),
+        ):
+            assert dpip(*change, DPIP_HOME=str(home)).returncode == 0
     words = ("node", "backup", str(backup))
-    secrets = [b"PRIVATE KEY", b"x" * 32, (home / "owner.key").read_bytes(), b"private.sqlite3"]
+    secrets = [b"PRIVATE KEY", b"x" * 32, (home / "owner.key").read_bytes(), b"name-of-a-token"]
     assert dpip(*words, DPIP_HOME=str(home)).returncode == 0
     assert all(secret in backup.read_bytes() for secret in secrets)
     assert dpip(*words, "--packages-only", DPIP_HOME=str(home)).returncode == 0
-    assert b"catalog.sqlite3" in backup.read_bytes()
+    assert b"cache.db" in backup.read_bytes()
     assert not any(secret in backup.read_bytes() for secret in secrets)
+    restore(backup, tmp_path / "restored")
+    assert routes_at(tmp_path / "restored").source_of("acme-app") == "private"
 
 
 def test_the_cache_of_answers_is_for_its_owner(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import http.client
 import json
 import os
 import signal
@@ -9,7 +10,9 @@ import subprocess
 import sys
 import tempfile
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
 from dpip.errors import (
     AlreadyRunning,
@@ -21,13 +24,14 @@ from dpip.errors import (
     UsageError,
 )
 from dpip.home import Home
+from dpip.node.access.owner import Owner
+from dpip.node.admin.client import Admin
 from dpip.node.process import RunningNode, read_record, start_time
+from dpip.settings import Settings
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
-
-    from dpip.settings import Settings
 
 _KNOWN: dict[str, type[DpipError]] = {
     kind.slug: kind for kind in (AlreadyRunning, DiskFull, HomeNotWritable, PortTaken, UsageError)
@@ -52,12 +56,25 @@ class StopFailed(DpipError):
     exit_code = 8
 
 
+class NotRestartable(DpipError):
+    """The node was not started in the background by dpip, so dpip does not restart it."""
+
+    slug = "not-restartable"
+    exit_code = 8
+    default_hint = "restart it there"
+
+
 def running(home: Path) -> RunningNode:
     """Return the running node of a home. Raises NotRunning."""
     found = read_record(home)
     if found is None:
         raise NotRunning(f"no node runs on {home}")
     return found
+
+
+def admin(home: Path) -> Admin:
+    """Return the admin API of the running node of a home. Raises NotRunning."""
+    return Admin(home, running(home))
 
 
 def ensure_running(settings: Settings) -> RunningNode:
@@ -100,13 +117,15 @@ def wait_for(home: Path) -> RunningNode | None:
     return None
 
 
-def start(settings: Settings, flags: Sequence[str] = ()) -> RunningNode:
+def start(
+    settings: Settings, flags: Sequence[str] = (), environ: Mapping[str, str] | None = None
+) -> RunningNode:
     """Start a node in the background and return once it answers.
 
-    `flags` are additional arguments of `dpip node run`. Raises the error that the node reported, or
-    StartFailed.
+    `flags` are additional arguments of `dpip node run`; `environ` is the node's environment.
+    Raises the error that the node reported, or StartFailed.
     """
-    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json"]
+    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json", "--background"]
     command += ["--home", str(settings.home), *flags]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(
@@ -115,6 +134,7 @@ def start(settings: Settings, flags: Sequence[str] = ()) -> RunningNode:
             stdout=subprocess.PIPE,
             stderr=errors,
             start_new_session=True,
+            env=environ,
             cwd=settings.home.anchor or None,
         )
         assert child.stdout is not None
@@ -130,6 +150,37 @@ def start(settings: Settings, flags: Sequence[str] = ()) -> RunningNode:
         # Popen would warn about a child that outlives this process.
         child.returncode = 0
     return RunningNode(child.pid, start_time(child.pid) or "", ready.split()[1])
+
+
+def as_arguments(flags: Mapping[str, object]) -> list[str]:
+    """Return the options that were given as arguments for `dpip node run`."""
+    arguments: list[str] = []
+    for name, value in flags.items():
+        flag = "--" + name.replace("_", "-")
+        if name == "home" or value is None:
+            continue
+        if value is True:
+            arguments.append(flag)
+        elif isinstance(value, list):
+            arguments += [word for one in value for word in (flag, str(one))]
+        else:
+            arguments += [flag, str(value)]
+    return arguments
+
+
+def relaunch(home: Path, admin: Admin) -> Callable[[], RunningNode]:
+    """Return a function that starts a node as this one was started, for after it has stopped.
+
+    Raises NotRestartable, and UsageError if the settings are invalid.
+    """
+    if (launch := admin.get("launch")) is None:
+        raise NotRestartable(
+            f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
+        )
+    # Commands that are running know the node by its port.
+    port = {"port": urlsplit(admin.node.url).port} if launch["any_port"] else {}
+    flags = as_arguments(launch["flags"] | port)
+    return partial(start, Settings(home=home), flags, launch["environ"])
 
 
 def stop(home: Path) -> RunningNode:
@@ -158,15 +209,6 @@ def readiness(home: Path, url: str, timeout: float = 20.0) -> dict[str, Any]:
     return found if "status" in found else {}
 
 
-def refusal(home: Path, url: str, seconds: float) -> dict[str, str] | None:
-    """Return why requests for packages failed in the last seconds; {} if none did.
-
-    Keys are `project`, `error`, `message` and `hint`. None if there were no requests.
-    """
-    found = _get(url, f"/refusals?seconds={seconds:.3f}", 10.0, _as_owner(home))
-    return None if found.get("requests") == 0 else found.get("refusal") or {}
-
-
 def indexes(home: Path, url: str) -> dict[str, Any]:
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
     found = _get(url, "/upstream/", 30.0, _as_owner(home))
@@ -176,29 +218,13 @@ def indexes(home: Path, url: str) -> dict[str, Any]:
     return found
 
 
-def ask_guard(home: Path, url: str, question: str) -> dict[str, Any]:
-    """Return the JSON of `/guard/<question>`. Raises NotRunning."""
-    from urllib.parse import quote
-
-    found = _get(url, f"/guard/{quote(os.fsencode(question))}", 60.0, _as_owner(home))
-    if "error" in found:
-        hint = found.get("hint") or "if it is of an earlier version, run `dpip node stop`"
-        raise NotRunning(f"the node cannot answer: {found.get('message')}", hint=hint)
-    return found
-
-
 def _as_owner(home: Path) -> dict[str, str]:
-    from dpip.node.access.owner import Owner
-
     return {"Authorization": f"Bearer {Owner(home).token()}"}
 
 
 def _get(
     url: str, path: str, timeout: float, headers: Mapping[str, str] | None = None
 ) -> dict[str, Any]:
-    import http.client
-    from urllib.parse import urlsplit
-
     parts = urlsplit(url)
     connection = http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout)
     try:

@@ -10,26 +10,22 @@ file     →  the index that its project is routed to, else a followed index or 
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from dpip.errors import DpipError
 from dpip.http.urls import without_credentials
 from dpip.mirror.files.restricted_files import PrivateFiles
 from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
 from dpip.mirror.pages.private import PrivatePages
-from dpip.mirror.pages.sources import PRIVATE, FilesByProject, PageSources
-from dpip.mirror.pages.uploads import add_private_routes
-from dpip.node.followed_indexes import IndexSetting, open_followed_indexes
+from dpip.mirror.pages.sources import NETWORK, PRIVATE, FilesByProject, PageSources
+from dpip.node.followed_indexes import open_followed_indexes
 from dpip.node.mirroring.filtered_upstream import FilteredUpstream
 from dpip.node.routes import RoutingTable
 from dpip.node.upstream import ConfiguredUpstream
-from dpip.peers.access import NETWORK, add_peer_routes
 from dpip.simple.render import render
 from dpip.simple.routing import DEFAULT_SOURCE, RoutedPages
 
@@ -49,11 +45,10 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
 
-log = logging.getLogger(__name__)
 FIRST_PAUSE = 1.0
 """Seconds between a failure of an index and the next request. Installers retry five times."""
 PRIVATE_AGE = 1.0
-"""Seconds until changes of private packages by other processes or peers are visible."""
+"""Seconds until changes of the private packages of peers are visible."""
 LOCAL = FreshnessPolicy(
     max_age=PRIVATE_AGE, max_absent_age=0, first_delay=0.1, max_delay=PRIVATE_AGE
 )
@@ -94,7 +89,6 @@ class Index:
             remote_blocks=remote_blocks,
             dial=dial,
         )
-        self._index_setting = IndexSetting(settings.home)
         self.following = self._open_following(settings)
         self._followed_before: list[FollowedIndexes] = []
         """They stay open, because downloads may still use them."""
@@ -107,7 +101,7 @@ class Index:
         self._default, files = self._with_followed()
         self.files = FilesByProject(files, self._index_of)
         self.sources = PageSources({}, self._pages)
-        self.routes = RoutingTable(stored.catalog, self._reroute)
+        self.routes = RoutingTable(stored.state, self._reroute)
         self.pages = RoutedPages(self.routes, self.sources.pages)
 
     def _recovered(self) -> None:
@@ -130,28 +124,24 @@ class Index:
             self._network_check = asyncio.create_task(check())
 
     def _reroute(self, rows: Mapping[str, str]) -> Routes:
-        """Apply a routing table, with the private names that it does not contain."""
-        table = add_private_routes(rows, self._stored.private.projects())
-        self.sources.set_routes(add_peer_routes(table, self._peer_pages.names))
+        """Apply a routing table."""
+        self.sources.set_routes(rows)
         self.private_files.add_routes(self.sources.routes)
         return self.sources.routes
 
-    def refresh(self) -> None:
-        """Apply changes by `dpip route` and `dpip index`. Cheap enough for each request."""
-        self.routes.refresh()
-        try:
-            followed = self._index_setting.read_if_changed()
-            if followed is not None and followed != self.following.settings.index:
-                self._follow(self._open_following(replace(self._settings, index=followed)))
-        except DpipError as error:
-            log.warning("the followed indexes stay as they are: %s", error.message)
-
-    def _follow(self, following: FollowedIndexes) -> None:
+    def follow(self, settings: Settings) -> None:
+        """Apply a changed setting `index`. Raises UsageError for an invalid one."""
+        following = self._open_following(settings)
         self._followed_before.append(self.following)
         self.following, self._closed_since = following, following.closed_since()
         self._default, self.files.default = self._with_followed()
         self.sources.pages[DEFAULT_SOURCE].replace_upstream(self._default, self._closed_since)
         following.start_search()
+
+    async def refresh_uploads(self) -> None:
+        """Update the pages of all uploaded projects, which commands may have changed."""
+        for name in await asyncio.to_thread(self._stored.private.projects):
+            await self.sources.pages[PRIVATE].refresh(name)
 
     def reload_rules(self) -> None:
         """Check all pages again if the rules of the mirror have changed."""
@@ -205,7 +195,6 @@ class Index:
             await other.aclose()
         for following in (*self._followed_before, self.following):
             await following.aclose()
-        self.routes.close()
 
     def _with_followed(self) -> tuple[PageFetcher, FileFetcher]:
         return self.following.before(self.filtered, self.upstream, self._stored.catalog)

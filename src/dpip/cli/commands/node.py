@@ -1,18 +1,16 @@
-"""`dpip node`: start and stop the node, back up and restore its home."""
+"""`dpip node`: start and stop the node, back up, restore and recover its home."""
 
 from __future__ import annotations
 
+import argparse
 import json
 import sys
+from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from dpip import output, settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands import status
-
-if TYPE_CHECKING:
-    import argparse
 
 _FLAGS = ("home", "host", "port", "index_url", "offline", "name", "first_contact")
 
@@ -22,6 +20,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
     run = commands.add_parser("run", help="Run the node in the foreground")
     start = commands.add_parser("start", help="Start the node in the background")
+    run.add_argument("--background", action="store_true", help=argparse.SUPPRESS)
+    restart = commands.add_parser(
+        "restart", help="Restart the node with the same options, to apply changed settings"
+    )
     stop = commands.add_parser("stop", help="Stop the node")
     status.add_arguments(commands.add_parser("status", help="Show the status of the node"))
     for command in (run, start):
@@ -35,8 +37,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     restore = commands.add_parser("restore", help="Restore a backup into an empty home")
     for command in (backup, restore):
         command.add_argument("file", type=Path, metavar="FILE")
-    add_home(run, start, stop, backup, restore)
-    add_json(run, start, stop, backup, restore)
+    recover = commands.add_parser(
+        "recover", help="Replace a lost or damaged state.db with what is left of it"
+    )
+    add_home(run, start, restart, stop, backup, restore, recover)
+    add_json(run, start, restart, stop, backup, restore, recover)
 
 
 def run(args: argparse.Namespace) -> int:
@@ -47,14 +52,36 @@ def run(args: argparse.Namespace) -> int:
     flags["offline"] = flags["offline"] or None
     config = settings.load(flags)
     if args.action == "run":
+        from dpip.node.admin.settings import Launch
         from dpip.node.run import run as run_node
 
-        return run_node(config)
+        return run_node(config, Launch(flags, args.background))
     if args.action == "start":
         return _start(config, flags, as_json=args.json)
+    if args.action == "restart":
+        return _restart(config, as_json=args.json)
     if args.action in {"backup", "restore"}:
         return _copy(config, args)
+    if args.action == "recover":
+        return _recover(config.home, as_json=args.json)
     return _stop(config, args.json)
+
+
+def _recover(home: Path, *, as_json: bool) -> int:
+    from dpip.node.recovery import recover
+
+    if (found := recover(home)) is None:
+        _print_result({"recovered": None}, "nothing to recover", as_json=as_json)
+        return 0
+    counts = asdict(found)
+    text = "recovered " + ", ".join(f"{name}: {count}" for name, count in counts.items())
+    _print_result({"recovered": counts}, text, as_json=as_json)
+    sys.stderr.write(
+        "warning: routes, blocks, tokens and removals of peers may be missing, and a name without"
+        " its route is asked for upstream. Before you start the node, check `dpip route list`,"
+        " `dpip rules` and `dpip private token list`.\n"
+    )
+    return 0
 
 
 def _copy(config: settings.Settings, args: argparse.Namespace) -> int:
@@ -99,7 +126,20 @@ def _start(config: settings.Settings, flags: dict[str, object], *, as_json: bool
     found = read_record(config.home)
     if found is not None:
         raise AlreadyRunning(f"a node already runs at {found.url} (process {found.pid})")
-    node = control.start(config, _as_arguments(flags))
+    node = control.start(config, control.as_arguments(flags))
+    _print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=as_json)
+    return 0
+
+
+def _restart(config: settings.Settings, *, as_json: bool) -> int:
+    from dpip.node import control
+    from dpip.node.admin.client import Admin
+
+    if (admin := Admin.find(config.home)) is None:
+        return _start(config, {}, as_json=as_json)
+    start_again = control.relaunch(config.home, admin)
+    control.stop(config.home)
+    node = start_again()
     _print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=as_json)
     return 0
 
@@ -112,22 +152,6 @@ def _stop(config: settings.Settings, as_json: bool) -> int:
         {"stopped": node.pid}, f"stopped {node.url} (process {node.pid})", as_json=as_json
     )
     return 0
-
-
-def _as_arguments(flags: dict[str, object]) -> list[str]:
-    """Return the options that were given as arguments for `dpip node run`."""
-    arguments: list[str] = []
-    for name, value in flags.items():
-        flag = "--" + name.replace("_", "-")
-        if name == "home" or value is None:
-            continue
-        if value is True:
-            arguments.append(flag)
-        elif isinstance(value, list):
-            arguments += [word for one in value for word in (flag, str(one))]
-        else:
-            arguments += [flag, str(value)]
-    return arguments
 
 
 def _print_result(facts: dict[str, object], text: str, *, as_json: bool) -> None:
