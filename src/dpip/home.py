@@ -41,9 +41,12 @@ class Home:
     """What `dpip setup` has changed."""
     keys = _Entry("keys")
     """Private keys of IPNS names."""
+    state = _Entry("state.db")
+    """What cannot be fetched again, see `dpip.mirror.state`."""
+    state_mark = _Entry("state.created")
+    recovery_mark = _Entry("state.recovering")
 
-    catalog = _Entry("catalog.sqlite3")
-    private = _Entry("private.sqlite3")
+    catalog = _Entry("cache.db")
     archives = _Entry("archives")
     whole_archives = _Entry("archives/whole")
     partial_downloads = _Entry("archives/arriving")
@@ -68,7 +71,6 @@ class Home:
     fleet = _Entry("fleet")
 
     guard = _Entry("guard")
-    rulings = _Entry("guard/rulings.sqlite3")
     download_history = _Entry("guard/history.sqlite3")
     environments = _Entry("guard/environments")
 
@@ -77,6 +79,7 @@ class Home:
     verify_journal = _Entry("verify.jsonl")
     tools = _Entry("tools")
     """The certificate of the proxy."""
+    gitignore = _Entry(".gitignore")
     lan_hint = _Entry("lan-hint")
     """Exists once the user has been told of the setting `lan`."""
 
@@ -87,6 +90,19 @@ class Home:
     """A file for each command that is using the node."""
     mirror_lock = _Entry("mirror.lock")
     refresh_lock = _Entry("refresh.lock")
+    upgrade_lock = _Entry("upgrade.lock")
+
+    old_catalog = _Entry("catalog.sqlite3")
+    old_private = _Entry("private.sqlite3")
+    old_rulings = _Entry("guard/rulings.sqlite3")
+
+    def has_old_layout(self) -> bool:
+        """Return whether the home has files from before `state.db`, see `dpip.mirror.upgrade`."""
+        return any(map(Path.exists, (self.old_catalog, self.old_private, self.old_rulings)))
+
+    def has_state(self) -> bool:
+        """Return whether the home has, or had, databases. Commands that only read create none."""
+        return self.state_mark.exists() or self.state.exists() or self.has_old_layout()
 
     def published_index(self, name: str) -> Path:
         """Return the database of the index that is published under an IPNS name."""
@@ -101,8 +117,12 @@ class Home:
         return self.guard / f"osv-{key}.sqlite3"
 
 
+def _stem(name: str) -> str:
+    return name.partition(".")[0] or name
+
+
 ENTRIES = frozenset(
-    getattr(Home, name).parts[0].partition(".")[0]
+    _stem(getattr(Home, name).parts[0])
     for name, value in vars(Home).items()
     if isinstance(value, _Entry)
 ) | {"lost+found"}  # a disk of its own
@@ -116,19 +136,20 @@ def belongs_to_process(path: Path) -> bool:
 
 
 def prepare(home: Path) -> None:
-    """Create a home that only its owner can access, or restrict an existing one.
+    """Create a home that only its owner can access and git ignores, or make an existing one so.
 
-    The permissions of a directory that has other files too, or is shared like /tmp, do not change.
-    Raises HomeNotWritable.
+    A directory that has other files too, or is shared like /tmp, does not change. Raises
+    HomeNotWritable.
     """
     try:
         home.parent.mkdir(parents=True, exist_ok=True)
         home.mkdir(mode=0o700, exist_ok=True)
         mode = stat.S_IMODE(home.stat().st_mode)
-        if mode & stat.S_ISVTX or not mode & OTHERS:
+        if mode & stat.S_ISVTX or (not mode & OTHERS and Home(home).gitignore.exists()):
             return
-        if all(entry.name.partition(".")[0] in ENTRIES for entry in home.iterdir()):
+        if all(_stem(entry.name) in ENTRIES for entry in home.iterdir()):
             _restrict(home, mode)
+            _hide_from_git(home)
     except OSError as error:
         raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None
 
@@ -159,6 +180,23 @@ def from_os(error: OSError, where: Path) -> DpipError:
     if error.errno in {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}:
         return DiskFull(f"no space left in {where}")
     return HomeNotWritable(f"cannot write {where}: {error.strerror or error}")
+
+
+def _hide_from_git(home: Path) -> None:
+    """Keep the keys out of commits, in case the home is inside a repository.
+
+    There is no CACHEDIR.TAG: backup programs would then skip keys and private packages.
+    """
+    path = Home(home).gitignore
+    try:
+        with path.open("x") as file:
+            file.write("# A home of dpip: it contains private keys.\n*\n")
+    except FileExistsError:
+        return
+    except OSError:
+        # The disk is full or read-only. An empty file would prevent the next attempt.
+        with contextlib.suppress(OSError):
+            path.unlink()
 
 
 def _restrict(path: Path, mode: int) -> None:

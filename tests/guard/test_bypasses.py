@@ -19,11 +19,13 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.cli.main import main
-from dpip.guard.environments import locked_hashes
 from dpip.guard.rules import Action, Ruling, Subject
 from dpip.guard.store import RulingLog
+from dpip.mirror.databases import Databases
+from dpip.node import control
 from dpip.node.access.owner import Owner
 from dpip.node.monitoring.refusals import PackageRequest
+from dpip.node.tools.relay_protocol import RelayContext
 
 # ruff: noqa: F811 - the fixtures above
 pytestmark = pytest.mark.process
@@ -39,10 +41,9 @@ def extra() -> Iterator[FixtureIndex]:
 
 def proxied(running: NodeProcess, url: str, *extra: str, **headers: str) -> tuple[int, bytes]:
     """Request a URL as the proxy of `dpip run` does."""
-    headers |= {"authorization": f"Bearer {Owner(running.home).token()}", "dpip_as_upstream": "1"}
+    headers["authorization"] = f"Bearer {Owner(running.home).token()}"
     headers["accept"] = "application/vnd.pypi.simple.v1+json"
-    if extra:
-        headers["dpip_extra_indexes"] = json.dumps([extra, [], False])
+    headers["dpip_relay"] = json.dumps(RelayContext("http", indexes=extra, explicit=extra))
     return ask(f"{running.url}/upstream/{url.removeprefix('http://')}", **headers)
 
 
@@ -85,25 +86,26 @@ def test_nothing_blocked_is_left_to_the_host(
             return proxied(running, url + path, url, **headers)[0]
 
         assert status("acme/") == 200
-        assert status("acme/", dpip_index_authorization="Bearer x") == 421
         for subject in ("acme==3.post1", FIRST.sha256):
             command(home, "block", subject, "--why", "bad")
         assert status("x/acme-4.tar.gz") == 421
         for name in ("Acme-3.0-1.tar.gz", "acme-3.post1-py3-none-any.whl", FIRST.filename):
             assert status(f"x/{name}") == 403, name
         assert proxied(running, f"{index.url}a/b/acme-3.post1.tar.bz2")[0] == 403
-        assert status("acme/", dpip_index_authorization="Bearer x") == 504
+        page = proxied(running, f"{url}acme/", url, dpip_index_authorization="Bearer x")[1]
+        assert (FIRST.filename.encode() in page, SECOND.filename.encode() in page) == (False, True)
         extra.switches.credentials = ("me", "secret")
-        assert status("acme/") == 421, "the tool needs the 401"
+        assert status("acme/") == 401, "the tool needs the 401"
         extra.switches.credentials, extra.switches.status = None, 500
-        assert status("other/") == 504
+        assert status("other/") == 500
 
 
 def test_verdicts_records_and_quarantine_apply_to_a_mirror(
     home: Path, index: FixtureIndex, extra: FixtureIndex, tmp_path: Path
 ) -> None:
     issuer = f"orn:koi-net.node:security+{'a' * 64}"
-    with contextlib.closing(RulingLog(home)) as log:
+    with Databases(home) as databases:
+        log = RulingLog(databases.state)
         for version, private in (("1", False), ("2", True)):
             log.add(
                 Ruling(Action.BLOCK, Subject("acme", version), "", "", 1, None, issuer, private)
@@ -146,15 +148,16 @@ def test_blocks_on_an_index_without_hashes(home: Path, index: FixtureIndex) -> N
             assert ask(f"{running.url}/files/{OLD.sha256}/{name}")[0] == 403
 
 
-def test_a_killed_command_leaves_no_exception_from_the_cooldown(tmp_path: Path) -> None:
-    script = (
-        "import pathlib, sys, dpip.guard.environments as e\n"
-        "with e.announce_hashes(pathlib.Path(sys.argv[1]), ['a']): input()"
-    )
-    with subprocess.Popen([sys.executable, "-c", script, tmp_path], stdin=subprocess.PIPE) as child:
-        until(lambda: locked_hashes(tmp_path) == {"a"})
+def test_a_killed_command_leaves_no_exception_from_the_cooldown(home: Path) -> None:
+    with (
+        node(home, DPIP_COOLDOWN="7d") as running,
+        subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child,
+    ):
+        assert filenames(running.url, "demo") == [OLD.filename]
+        control.admin(home).post("set_locked_hashes", pid=child.pid, hashes=[NEW.sha256])
+        assert NEW.filename in filenames(running.url, "demo")
         child.kill()
-    assert not locked_hashes(tmp_path)
+        until(lambda: filenames(running.url, "demo") == [OLD.filename])
 
 
 @pytest.mark.parametrize("subject", [NEW.filename, NEW.sha256[:-1], "demo==1.x"])

@@ -29,7 +29,7 @@ class Heard:
 
 @pytest.fixture
 def catalog(tmp_path: Path) -> Iterator[Catalog]:
-    catalog = Catalog(tmp_path / "catalog.sqlite3")
+    catalog = Catalog(tmp_path / "cache.db")
     yield catalog
     catalog.close()
 

@@ -28,7 +28,6 @@ from .components import (
     NodeServer,
 )
 from .config import CoordinatorConfig
-from .configured import configured
 from .errors import InvalidNode
 from .infra import COMPONENT_TYPE, DEPENDS_ON, CompType
 from .node import NodeInterface
@@ -42,11 +41,11 @@ if TYPE_CHECKING:
     from .cache import BundleCache
     from .config import BaseNodeConfig
     from .identity import NodeIdentity
+    from .knowledge import KnowledgeHandler
     from .network.graph import NetworkGraph
     from .network.interface import NetworkInterface
     from .network.request_handler import RequestHandler
     from .network.response_handler import ResponseHandler
-    from .processor.handler import KnowledgeHandler
     from .processor.interface import ProcessorInterface
 
 T = TypeVar("T")
@@ -110,7 +109,10 @@ class BaseNode:
             "exception_queue": Queue(),
         }
         cache = self._build("cache", factories, ()) if "cache" in factories else None
-        node = configured(config, root, cache=cache, use_kobj_processor_thread=True)
+        node = NodeInterface(
+            **config.node_arguments(root), cache=cache, use_kobj_processor_thread=True
+        )
+        config.adopt(node.identity)
         pipeline = KnowledgePipeline(node)
         provided = {
             "node": node,
@@ -139,7 +141,7 @@ class BaseNode:
         vars(self).update(self._parts)
         vars(pipeline.context).update(self._parts)
         # An object made by a function, such as a Slack client, may have an unrelated `start`.
-        self._living = {name for name, factory in factories.items() if hasattr(factory, "start")}
+        self._startable = {name for name, factory in factories.items() if hasattr(factory, "start")}
         self._custom = [name for name in factories if name not in {"cache", *INBOUND}]
         self._started: list[Any] = []
 
@@ -222,10 +224,14 @@ class BaseNode:
             raise
         self.config.save_to_yaml()
         self.log.info("%s", self.identity.rid)
-        if url := self.identity.profile.base_url:
-            self.log.info("listening at %s", url)
-        else:
+        url = self.identity.profile.base_url
+        address = self.config.server.url if server else url
+        if address is None:
             self.log.info("polling for events")
+        elif address == url:
+            self.log.info("listening at %s", address)
+        else:
+            self.log.info("listening at %s; other nodes connect to %s", address, url)
 
     def stop(self) -> None:
         """Stop the started components in reverse order. Queued events stay queued."""
@@ -280,8 +286,12 @@ class BaseNode:
 
         for name in self._custom:
             visit(name, ())
-        living = [(self._parts[name], late) for name, late in after.items() if name in self._living]
-        return [part for part, late in living if not late], [part for part, late in living if late]
+        startable = [
+            (self._parts[name], late) for name, late in after.items() if name in self._startable
+        ]
+        return [part for part, late in startable if not late], [
+            part for part, late in startable if late
+        ]
 
 
 class FullNode(BaseNode):

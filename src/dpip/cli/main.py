@@ -50,7 +50,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "who-has": ("dpip.cli.commands.guard", "Find the machines that have a package"),
     "explain": ("dpip.cli.commands.guard", "Show why a release is served or not, and its alarms"),
     "osv": ("dpip.cli.commands.guard", "Load or export vulnerability and malware records"),
-    "peers": ("dpip.cli.commands.peers", "List, add and remove peers (also: dpip koi)"),
+    "peers": ("dpip.cli.commands.peers", "List, add and remove peers"),
     "index": ("dpip.cli.commands.index", "Publish an index over IPFS, or follow one"),
     "verify": ("dpip.cli.commands.verify", "Compare stored packages with the upstream index"),
     "pin": ("dpip.cli.commands.pin", "Protect files from garbage collection"),
@@ -58,12 +58,14 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "fsck": ("dpip.cli.commands.fsck", "Check and repair the content store"),
     "ipfs": ("dpip.cli.commands.ipfs", "Add, read and publish IPFS content"),
     "completion": ("dpip.cli.commands.completion", "Print a script for shell completion"),
-    "koi": ("dpip.cli.commands.peers", "Alias of `dpip peers`"),
 }
 """Command name to (module, summary)."""
 
 RAW_COMMANDS: frozenset[str] = frozenset({"run"})
 """Commands that parse their arguments themselves."""
+
+_RUN_USERS_CODE = frozenset({"run", "install", "download", "wheel", "lock"})
+"""Commands that run programs or builds for the user, which get PATH as it is."""
 
 _HELP: dict[str, tuple[str, ...]] = {
     "Install and resolve packages": (
@@ -107,6 +109,8 @@ def main(argv: Sequence[str]) -> int:
     """Run one command line and return its exit code. Errors are printed without a traceback."""
     if "DPIP_OUTSIDE" in os.environ:
         _leave_proxy()
+    if _RUN_USERS_CODE.isdisjoint(argv if argv and argv[0].startswith("-") else argv[:1]):
+        _drop_relative_path()
     try:
         return _dispatch(list(argv))
     except KeyboardInterrupt:
@@ -135,6 +139,13 @@ def _leave_proxy() -> None:
         os.environ.pop(name, None)
         if value is not None:
             os.environ[name] = value
+
+
+def _drop_relative_path() -> None:
+    """Remove entries such as "." and "" from PATH: a cloned repository may have its own `git`."""
+    entries = os.environ.get("PATH", os.defpath).split(os.pathsep)
+    if not all(map(os.path.isabs, entries)):
+        os.environ["PATH"] = os.pathsep.join(filter(os.path.isabs, entries)) or os.defpath
 
 
 def _dispatch(argv: list[str]) -> int:
@@ -194,7 +205,7 @@ def _suggestion(word: str, pip_commands: frozenset[str]) -> str:
     owners = []
     for name, (module, _) in COMMANDS.items():
         parser = Parser(prog=f"dpip {name}")
-        if name not in RAW_COMMANDS and name != "koi":
+        if name not in RAW_COMMANDS:
             importlib.import_module(module).add_arguments(parser)
         if word in subcommands(parser):
             owners.append(f"`dpip {name} {word}`")

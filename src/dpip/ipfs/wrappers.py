@@ -6,18 +6,19 @@ SingleFlight(FailoverBlockstore([disk, VerifiedBlockstore(remote)]))
 from __future__ import annotations
 
 import threading
-from collections import OrderedDict
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
-from .blockstore import Block, SupportsLocation
+from cachetools import LRUCache
+
+from .blockstore import Block
 from .cid import CID, inline, verify
 from .errors import IpfsError, NotFound
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from .blockstore import Blockstore, Location
+    from .blockstore import Blockstore
 
 
 class BlockstoreWrapper:
@@ -50,10 +51,6 @@ class BlockstoreWrapper:
         """Iterate over the multihashes of all blocks."""
         return self.inner.multihashes()
 
-    def location(self, cid: CID) -> Location | None:
-        """Return the position of the data, if the inner store supports it."""
-        return self.inner.location(cid) if isinstance(self.inner, SupportsLocation) else None
-
 
 class VerifiedBlockstore(BlockstoreWrapper):
     """Verifies all data that is read from or written to the inner store.
@@ -79,19 +76,13 @@ class VerifiedBlockstore(BlockstoreWrapper):
         """Store the blocks. Raises ContentMismatch at the first one that does not match its CID."""
         self.inner.put(Block(block.cid, verify(block.cid, block.data)) for block in blocks)
 
-    def location(self, cid: CID) -> Location | None:  # noqa: ARG002 - part of the interface
-        """Return None, because data that is sent by the kernel cannot be verified."""
-        return None
-
 
 class CachedBlockstore(BlockstoreWrapper):
     """Keeps recently read blocks in memory, up to `capacity` bytes."""
 
     def __init__(self, inner: Blockstore, capacity: int) -> None:
         super().__init__(inner)
-        self._capacity = capacity
-        self._blocks: OrderedDict[bytes, bytes] = OrderedDict()
-        self._size = 0
+        self._blocks: LRUCache[bytes, bytes] = LRUCache(capacity, getsizeof=len)
         self._lock = threading.Lock()
 
     def get(self, cid: CID) -> bytes:
@@ -99,11 +90,11 @@ class CachedBlockstore(BlockstoreWrapper):
         key = cid.multihash
         with self._lock:
             if key in self._blocks:
-                self._blocks.move_to_end(key)
                 return self._blocks[key]
         data = self.inner.get(cid)
-        with self._lock:
-            self._keep(key, data)
+        if len(data) <= self._blocks.maxsize:
+            with self._lock:
+                self._blocks[key] = data
         return data
 
     def delete(self, cids: Iterable[CID]) -> None:
@@ -112,16 +103,7 @@ class CachedBlockstore(BlockstoreWrapper):
         self.inner.delete(gone)
         with self._lock:
             for cid in gone:
-                self._size -= len(self._blocks.pop(cid.multihash, b""))
-
-    def _keep(self, key: bytes, data: bytes) -> None:
-        if key in self._blocks or len(data) > self._capacity:
-            return
-        self._blocks[key] = data
-        self._size += len(data)
-        while self._size > self._capacity:
-            _, oldest = self._blocks.popitem(last=False)
-            self._size -= len(oldest)
+                self._blocks.pop(cid.multihash, None)
 
 
 class FailoverBlockstore(BlockstoreWrapper):

@@ -10,13 +10,11 @@ file     →  the index that its project is routed to, else a followed index or 
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from dpip.errors import DpipError
 from dpip.http.urls import index_root, without_credentials
 from dpip.mirror.catalog.file_records import OWN_INDEX
 from dpip.mirror.files.restricted_files import PrivateFiles
@@ -24,13 +22,11 @@ from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
 from dpip.mirror.pages.private import PrivatePages
-from dpip.mirror.pages.sources import PRIVATE, FilesByProject, PageSources
-from dpip.mirror.pages.uploads import add_private_routes
-from dpip.node.followed_indexes import IndexSetting, open_followed_indexes
+from dpip.mirror.pages.sources import NETWORK, PRIVATE, FilesByProject, PageSources
+from dpip.node.followed_indexes import open_followed_indexes
 from dpip.node.mirroring.filtered_upstream import FilteredUpstream
 from dpip.node.routes import RoutingTable
 from dpip.node.upstream import ConfiguredUpstream
-from dpip.peers.access import NETWORK, add_peer_routes
 from dpip.simple.routing import DEFAULT_SOURCE, RoutedPages
 
 if TYPE_CHECKING:
@@ -50,11 +46,10 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
 
-log = logging.getLogger(__name__)
 FIRST_PAUSE = 1.0
 """Seconds between a failure of an index and the next request. Installers retry five times."""
 PRIVATE_AGE = 1.0
-"""Seconds until changes of private packages by other processes or peers are visible."""
+"""Seconds until changes of the private packages of peers are visible."""
 LOCAL = FreshnessPolicy(
     max_age=PRIVATE_AGE, max_absent_age=0, first_delay=0.1, max_delay=PRIVATE_AGE
 )
@@ -95,7 +90,6 @@ class Index:
             remote_blocks=remote_blocks,
             dial=dial,
         )
-        self._index_setting = IndexSetting(settings.home)
         self.following = self._open_following(settings)
         self._followed_before: list[FollowedIndexes] = []
         """They stay open, because downloads may still use them."""
@@ -111,7 +105,7 @@ class Index:
         self._default, files = self._with_followed()
         self.files = FilesByProject(files, self._index_of)
         self.sources = PageSources({}, self._pages)
-        self.routes = RoutingTable(stored.catalog, self._reroute)
+        self.routes = RoutingTable(stored.state, self._reroute)
         self.pages = RoutedPages(self.routes, self.sources.pages)
 
     def _recovered(self) -> None:
@@ -134,28 +128,24 @@ class Index:
             self._network_check = asyncio.create_task(check())
 
     def _reroute(self, rows: Mapping[str, str]) -> Routes:
-        """Apply a routing table, with the private names that it does not contain."""
-        table = add_private_routes(rows, self._stored.private.projects())
-        self.sources.set_routes(add_peer_routes(table, self._peer_pages.names))
+        """Apply a routing table."""
+        self.sources.set_routes(rows)
         self.private_files.add_routes(self.sources.routes)
         return self.sources.routes
 
-    def refresh(self) -> None:
-        """Apply changes by `dpip route` and `dpip index`. Cheap enough for each request."""
-        self.routes.refresh()
-        try:
-            followed = self._index_setting.read_if_changed()
-            if followed is not None and followed != self.following.settings.index:
-                self._follow(self._open_following(replace(self._settings, index=followed)))
-        except DpipError as error:
-            log.warning("the followed indexes stay as they are: %s", error.message)
-
-    def _follow(self, following: FollowedIndexes) -> None:
+    def follow(self, settings: Settings) -> None:
+        """Apply a changed setting `index`. Raises UsageError for an invalid one."""
+        following = self._open_following(settings)
         self._followed_before.append(self.following)
         self.following, self._closed_since = following, following.closed_since()
         self._default, self.files.default = self._with_followed()
         self.sources.pages[DEFAULT_SOURCE].replace_upstream(self._default, self._closed_since)
         following.start_search()
+
+    async def refresh_uploads(self) -> None:
+        """Update the pages of all uploaded projects, which commands may have changed."""
+        for name in await asyncio.to_thread(self._stored.private.projects):
+            await self.sources.pages[PRIVATE].refresh(name)
 
     def reload_rules(self) -> None:
         """Check all pages again if the rules of the mirror have changed."""
@@ -180,6 +170,10 @@ class Index:
         if source != DEFAULT_SOURCE:
             return index_root(source) == index_url
         return not await self.following.has_closed(name)
+
+    def unfiltered(self) -> PageFetcher:
+        """Return upstream and the followed indexes, without the rules of a mirror."""
+        return self.following.before(self.upstream, self.upstream, self._stored.catalog)[0]
 
     def client(self, url: str) -> ConfiguredUpstream:
         """Return the client for another index than upstream."""
@@ -245,7 +239,6 @@ class Index:
             await other.aclose()
         for following in (*self._followed_before, self.following):
             await following.aclose()
-        self.routes.close()
 
     def _with_followed(self) -> tuple[PageFetcher, FileFetcher]:
         return self.following.before(self.filtered, self.upstream, self._stored.catalog)

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import re
 import time
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from pathlib import Path
@@ -26,7 +26,7 @@ from dpip.http.credentials import basic
 from dpip.http.errors import HttpFailure
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root, without_credentials
-from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import ipfs_errors, opened
 from dpip.node import control
 from dpip.node.access.owner import Owner
@@ -59,6 +59,7 @@ if TYPE_CHECKING:
 
     from dpip.http.transport import Response
     from dpip.ipfs.disk.archives import Archives
+    from dpip.mirror.catalog.catalog import Catalog
     from dpip.node.tools.projects import InstallTask, Needs
     from dpip.resolve.fetch.page_parser import ParsedPage
     from dpip.resolve.formats.read_locks import LockedPackage
@@ -218,7 +219,8 @@ class StoredPackages:
 @contextmanager
 def _stored_packages(home: Path, extra: Iterable[str]) -> Iterator[StoredPackages]:
     """Open the stores of upstream and extra indexes. Raises HomeNotWritable and StoreDamaged."""
-    with opened(home) as archives, closing(Catalog(Home(home).catalog)) as catalog:
+    with opened(home) as archives, Databases(home) as databases:
+        catalog = databases.catalog
         views = {UPSTREAM: catalog} | {url: catalog.for_index(url) for url in extra}
         yield StoredPackages({url: StoredIndex(url, view, archives) for url, view in views.items()})
 
@@ -520,10 +522,10 @@ def prefetch(
 
 def check(tasks: Sequence[InstallTask], home: Path) -> list[list[str]]:
     """Return for each project what it lacks to be installed offline."""
-    if not Home(home).catalog.exists():
+    if not Home(home).has_state():
         return [["nothing is stored yet"] for _ in tasks]
-    with closing(Catalog(Home(home).catalog)) as catalog:
-        extra = _extra_indexes(tasks, catalog.indexes().__contains__)
+    with Databases(home) as databases:
+        extra = _extra_indexes(tasks, databases.catalog.indexes().__contains__)
     with _stored_packages(home, extra) as stored:
         return [
             plan.problems

@@ -7,18 +7,19 @@ All data can be restored: pages from upstream, archives from their directory. Se
 from __future__ import annotations
 
 import secrets
-import sqlite3
-from contextlib import closing, suppress
-from pathlib import Path
+from typing import TYPE_CHECKING
 
-from dpip.home import Home
 from dpip.ipfs.database import DatabaseFormat
 from dpip.mirror.catalog import totals, upgrade
 from dpip.mirror.catalog.database import open_database
 
+if TYPE_CHECKING:
+    import sqlite3
+    from pathlib import Path
+
 VERSION = 10
 TABLES = (
-    "projects", "pages", "listings", "files", "archives", "metadata", "changes", "routes",
+    "projects", "pages", "listings", "files", "archives", "metadata", "changes",
     "tombstones", "followed", "marks", "provenance", "arrivals",
 )  # fmt: skip
 
@@ -59,7 +60,6 @@ CREATE TABLE IF NOT EXISTS provenance (
 CREATE TABLE IF NOT EXISTS changes (
   seq INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL UNIQUE
 );
-CREATE TABLE IF NOT EXISTS routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS tombstones (
   index_url TEXT NOT NULL, project TEXT NOT NULL, filename TEXT NOT NULL, key TEXT NOT NULL,
   reason TEXT NOT NULL, detail TEXT NOT NULL, since REAL NOT NULL,
@@ -93,25 +93,7 @@ def _upgrade(connection: sqlite3.Connection, version: int) -> str:
     made = f"{_DDL} {totals.DDL}"
     if version:
         return upgrade.from_version_9(connection, made)
-    ((_, _, file),) = connection.execute("PRAGMA database_list").fetchall()
-    made += f"PRAGMA application_id={secrets.randbelow(2**31)};"
-    return made + _routes(Path(file).with_name(Home.private.name))
-
-
-def _routes(private: Path) -> str:
-    """Return SQL that copies the routes from the private database.
-
-    A lost catalog may be recreated while a node is running: private names must be known from the
-    start.
-    """
-    rows: list[tuple[str, str]] = []
-    if private.exists():
-        with (
-            suppress(sqlite3.Error),
-            closing(sqlite3.connect(f"{private.as_uri()}?mode=ro", uri=True)) as database,
-        ):
-            rows = database.execute("SELECT quote(pattern), quote(source) FROM routes").fetchall()
-    return "".join(f"INSERT INTO routes VALUES ({name},{source});" for name, source in rows)
+    return f"{made} PRAGMA application_id={secrets.randbelow(2**31)};"
 
 
 FORMAT = DatabaseFormat(VERSION, _upgrade, TABLES)

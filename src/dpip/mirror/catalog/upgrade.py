@@ -49,6 +49,7 @@ INSERT INTO metadata SELECT '', * FROM old_metadata;
 INSERT INTO tombstones SELECT '', * FROM old_tombstones;
 INSERT INTO arrivals SELECT '', * FROM old_arrivals;
 DROP TABLE journal;
+DROP TABLE routes;
 """
 
 

@@ -26,7 +26,7 @@ def import_extra_indexes(
     """
     for path in Home(home).extra_indexes.glob("*/url"):
         folder, index = path.parent, catalog.for_index(path.read_text("utf-8"))
-        with disk_errors(folder), closing(Catalog(folder / "catalog.sqlite3")) as old:
+        with disk_errors(folder), closing(Catalog(Home(folder).catalog)) as old:
             for (name,) in old.read("SELECT name FROM projects"):
                 _import_project(name, old, index)
             for stored in list(LocalArchives(folder / "archives")):

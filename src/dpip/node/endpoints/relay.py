@@ -46,6 +46,7 @@ from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import (
+    AccessDenied,
     FileNotFound,
     ForbiddenAddress,
     NotStored,
@@ -74,6 +75,14 @@ log = logging.getLogger(__name__)
 UNVERIFIED = "#unverified"
 """Added to the URL of an index whose certificate is not checked: anybody may have answered."""
 _NOT_FOUND = frozenset({404, 410})
+
+
+class _HostFailed(NotForPackages):
+    """A download has failed. The host may want a login, or be slower than the node's time-out."""
+
+    def __init__(self, cause: DpipError) -> None:
+        super().__init__(cause.message)
+        self.cause = cause
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +168,7 @@ class Relay:
         name = project_from_filename(location.rpartition("/")[2].removesuffix(METADATA_SUFFIX))
         page = None if name else self._page_in(request)
         if self._is_for_own_index(request, location, name, page):
-            await self._own(request.scope, receive, _or_pass_through(send, offline=True))
+            await self._own(request.scope, receive, _raising_pass_through(send))
         elif name is not None:
             await self._file(request, name, receive, send)
         elif page is None:
@@ -399,15 +408,40 @@ class Relay:
         if is_metadata and not found.sidecar and not self._hosts.is_down(request):
             raise NotForPackages("the index offers no metadata file")
         cache = self._indexes.get(found.index_url)
-        again = not is_metadata and await self._must_download(request, cache, found)
-        if again and found.key != (key := self._key_on_page(cache, found)):
-            found = found._replace(key=key, sha256=None, size=None)
         # The tool's URL may have a newer signature than that on the stored page.
-        record = found._replace(url=request.url.replace(f"{METADATA_SUFFIX}?", "?"))
-        record = record._replace(url=record.url.removesuffix(METADATA_SUFFIX))
-        files = cache.files.for_file(record, self._hosts.files(request), download=again)
-        scope = {**request.scope, "path": f"/files/{record.key}/{request.filename}"}
-        sending = _or_pass_through(send, offline=self._settings.offline)
+        path, mark, query = request.url.partition("?")
+        found = found._replace(url=path.removesuffix(METADATA_SUFFIX) + mark + query)
+        if not is_metadata and (again := self._to_download_again(request, cache, found)):
+            try:
+                await self._send_file(request, again, receive, send, download=True)
+            except _HostFailed as error:
+                is_outage = isinstance(error.cause, UpstreamUnavailable)
+                if not is_outage or isinstance(error.cause, AccessDenied) or again.sha256:
+                    raise
+            else:
+                return
+        await self._send_file(request, found, receive, send)
+
+    async def _send_file(
+        self,
+        request: ToolRequest,
+        file: FileRecord,
+        receive: Receive,
+        send: Send,
+        *,
+        download: bool = False,
+    ) -> None:
+        async def sending(message: Message) -> None:
+            error = message.get("error")
+            if isinstance(error, FileNotFound | UpstreamUnavailable | ForbiddenAddress):
+                is_final = self._settings.offline or (isinstance(error, NotStored) and not download)
+                if not is_final:
+                    raise _HostFailed(error)
+            await send(message)
+
+        cache = self._indexes.get(file.index_url)
+        files = cache.files.for_file(file, self._hosts.files(request), download=download)
+        scope = {**request.scope, "path": f"/files/{file.key}/{request.filename}"}
         await self._counted(cache.application(files))(scope, receive, sending)
 
     async def _listed(self, request: ToolRequest, name: str) -> FileRecord | None:
@@ -441,46 +475,34 @@ class Relay:
             if length == max(shared.values()) and await self._may_ask(request, root, name)
         ]
 
-    async def _must_download(
+    def _to_download_again(
         self, request: ToolRequest, cache: CachedIndex, file: FileRecord
-    ) -> bool:
-        """Return whether a stored copy may differ from what the host has at this URL."""
-        if self._settings.offline or self._hosts.is_down(request):
-            return False
-        if file.sha256 is None:
-            return False
-        if not file.other_hashes and self._key_on_page(cache, file) != file.key:
-            # The index gives no hash, and may have replaced the file.
-            return request.scope["method"] == "GET" and not await self._hosts.is_unreachable(
-                request
-            )
+    ) -> FileRecord | None:
+        """Return what to download if a stored copy may differ from what the host has at the URL."""
+        if file.sha256 is None or not cache.catalog.archive(file.sha256):
+            return None
         # Any index can claim that the hash of its own file is at the URL of another host.
         is_vouched = file.index_url == OWN_INDEX or self._is_default(file.index_url)
         is_vouched = is_vouched or origin(file.index_url) == origin(request.url)
-        return not is_vouched and not cache.catalog.was_downloaded(file)
-
-    def _key_on_page(self, cache: CachedIndex, file: FileRecord) -> str:
-        """Return the key that a file had before its download showed its SHA-256."""
-        others = (each for each in cache.catalog.files_with_hash(file.sha256 or file.key))
+        if not is_vouched and not cache.catalog.was_downloaded(file):
+            return file
+        if file.other_hashes or request.scope["method"] != "GET" or self._hosts.is_down(request):
+            return None
+        # If the index gives no hash, it may have replaced the file.
         keys = (
-            each.key for each in others if (each.filename, each.url) == (file.filename, file.url)
+            each.key
+            for each in cache.catalog.files_with_hash(file.sha256)
+            if each.filename == file.filename and each.key.startswith("url-")
         )
-        return next((key for key in keys if key.startswith("url-")), file.key)
+        return next((file._replace(key=key, sha256=None, size=None) for key in keys), None)
 
 
-def _or_pass_through(send: Send, *, offline: bool) -> Send:
-    """Return a `send` that raises NotForPackages in place of errors that only the host can explain.
-
-    It may want a login, or be slower than the node's time-out.
-    """
+def _raising_pass_through(send: Send) -> Send:
+    """Return a `send` that raises NotForPackages instead of sending it."""
 
     async def sending(message: Message) -> None:
-        error = message.get("error")
-        of_host = isinstance(error, FileNotFound | UpstreamUnavailable | ForbiddenAddress)
-        if isinstance(error, NotForPackages) or (
-            of_host and not offline and not isinstance(error, NotStored)
-        ):
-            raise NotForPackages(str(error))
+        if isinstance(error := message.get("error"), NotForPackages):
+            raise error
         await send(message)
 
     return sending
