@@ -108,7 +108,7 @@ def test_namespaces_are_served_as_upstream_gives_them(keys: dict[str, Any], vers
 def test_html_round_trip(project: Project) -> None:
     project = located(project)
     raw = html_codec.encode_project(project)
-    plain = tuple(structs.replace(file, size=None, upload_time=None) for file in project.files)
+    plain = tuple(structs.replace(file, size=None) for file in project.files)
     expected = replace(project, files=plain, versions=versions_of(plain), namespaces=None)
     assert html_codec.decode_project(raw, name=project.name) == expected
 

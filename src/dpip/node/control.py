@@ -34,8 +34,15 @@ from dpip.errors import (
 from dpip.home import Home, prepare
 from dpip.node.access.owner import Owner
 from dpip.node.admin.client import Admin
-from dpip.node.process import STARTED_WITH, RunningNode, read_record, start_time, try_lock
-from dpip.node.tools.pip_config import NETWORK_VARIABLES, user_environment
+from dpip.node.process import (
+    NETWORK_VARIABLES,
+    STARTED_WITH,
+    RunningNode,
+    read_record,
+    start_time,
+    try_lock,
+    user_environment,
+)
 from dpip.settings import ENVIRONMENT_PREFIX, Settings, names
 
 if TYPE_CHECKING:

@@ -22,8 +22,15 @@ from dpip.errors import AlreadyRunning, DiskFull, HomeNotWritable
 from dpip.home import Home, prepare
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Mapping
 
+_PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY")
+NETWORK_VARIABLES = (
+    *_PROXIES, *map(str.lower, _PROXIES), "PIP_PROXY",
+    "PIP_CERT", "SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE",
+)  # fmt: skip
+"""Variables without which some machines reach no index at all."""
+_OF_ONE_COMMAND = ("PIP_", "UV_", "POETRY_", "PDM_", "VIRTUAL_ENV", "CONDA_PREFIX")
 STARTED_WITH = "DPIP_STARTED_WITH"
 """Variable that hands `RunningNode.variables` to a new node, as JSON."""
 
@@ -62,6 +69,17 @@ def home_lock(home: Path) -> Iterator[None]:
         yield
     finally:
         release()
+
+
+def user_environment(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return `environ` without the variables of package tools and of the active environment."""
+    return {
+        name: value
+        for name, value in environ.items()
+        if name in NETWORK_VARIABLES
+        or not name.startswith(_OF_ONE_COMMAND)
+        or (name, value) == ("PIP_CONFIG_FILE", os.devnull)
+    }
 
 
 def is_locked(home: Path) -> bool:

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.errors import DpipError
 from dpip.http.connection_settings import ConnectionSettings, from_environment
+from dpip.node.process import user_environment
 from dpip.node.tools.safe_path import with_safe_path
 from dpip.resolve.fetch.cache_directory import default_directory, replace, state
 
@@ -40,13 +41,6 @@ _CONNECTION = {
     "trusted-host": "PIP_TRUSTED_HOST",
 }
 """pip's options on connections, with their variables."""
-_PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY")
-NETWORK_VARIABLES = (
-    *_PROXIES, *map(str.lower, _PROXIES), "PIP_PROXY",
-    "PIP_CERT", "SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE",
-)  # fmt: skip
-"""Variables without which some machines reach no index at all."""
-_OF_ONE_COMMAND = ("PIP_", "UV_", "POETRY_", "PDM_", "VIRTUAL_ENV", "CONDA_PREFIX")
 
 
 class PipMissing(DpipError):
@@ -69,17 +63,6 @@ class PipSettings:
             if value := self.values.get(section, {}).get(key):
                 return value
         return None
-
-
-def user_environment(environ: Mapping[str, str]) -> dict[str, str]:
-    """Return `environ` without the variables of package tools and of the active environment."""
-    return {
-        name: value
-        for name, value in environ.items()
-        if name in NETWORK_VARIABLES
-        or not name.startswith(_OF_ONE_COMMAND)
-        or (name, value) == ("PIP_CONFIG_FILE", os.devnull)
-    }
 
 
 def command_index(own_url: str, environ: Mapping[str, str]) -> str | None:

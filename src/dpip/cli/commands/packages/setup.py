@@ -138,7 +138,7 @@ def _lines(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
 
 def _own_settings(config: Settings, port: int | None) -> dict[str, Any]:
     """Return the settings that the home needs: a port of its own, and the URL of its upstream."""
-    from dpip.node.tools.pip_config import user_environment
+    from dpip.node.process import user_environment
     from dpip.node.tools.setup import index_without_node
 
     found = settings.from_file(Home(config.home).config)
