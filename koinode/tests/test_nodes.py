@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests.interop.child import free_port
 
 from koinode import RID, STOP_CHAIN, Bundle, Event, entrypoints
 from koinode.components import (
@@ -482,11 +483,10 @@ def test_a_stale_base_url_causes_a_warning(
     nodes: ExitStack, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     node = made(nodes, Coordinator, tmp_path)
-    node.config.server.port = 0
+    node.config.server.port = free_port()
     caplog.set_level("INFO")
     node.start()
     assert f"listening at {node.config.server.url}; other nodes connect to" in caplog.text
-    assert node.config.server.port != 8080
     assert "peers will connect to http://127.0.0.1:8080/koi-net" in caplog.text
 
 
