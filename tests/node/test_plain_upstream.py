@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -37,7 +36,7 @@ def plain(*, hashes: bool, etag: bool) -> FixtureIndex:
 def sync(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:
     config = settings.load({"home": str(home), "index_url": index.url})
     limits = SyncLimits(max_wait=0.0)
-    return asyncio.run(mirror.sync(config, limits=limits, progress=lambda _: None))
+    return mirror.sync(config, limits=limits, progress=lambda _: None)
 
 
 @pytest.mark.parametrize("hashes", [True, False], ids=["hashes", "no hashes"])
@@ -59,7 +58,7 @@ def test_a_sync_of_it_is_complete_and_later_ones_take_what_changed(
         done, covered = sync(tmp_path, index)
         assert (done.files, covered.complete) == (1, True)
         assert covered.gone == {"deleted": 2}
-    catalog, archives = Catalog(tmp_path / "catalog.sqlite3"), LocalArchives(tmp_path / "archives")
+    catalog, archives = Catalog(tmp_path / "cache.db"), LocalArchives(tmp_path / "archives")
     assert {file.filename for file in catalog.files("plain")} == {NEW.filename, SOURCE.filename}
     for archive in (OLD, NEW, SOURCE, OTHER):
         found = archives.find(archive.sha256, archive.filename)
@@ -82,7 +81,7 @@ def test_rules_that_need_what_it_does_not_tell_find_it_or_leave_out(tmp_path: Pa
         index.add("plain", NEW)
         _, covered = sync(tmp_path, index)
         assert covered.complete
-    catalog = Catalog(tmp_path / "catalog.sqlite3")
+    catalog = Catalog(tmp_path / "cache.db")
     assert {file.filename for file in catalog.files("plain")} == {NEW.filename, SOURCE.filename}
     catalog.close()
     mirror.write(tmp_path, {"uploaded-after": "2020-01-01T00:00:00Z"})

@@ -23,7 +23,6 @@ from .request import GO_SAFE, quote_path
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from ..blockstore import Location
     from .request import GatewayRequest
 
 PIECE = 256 * 1024
@@ -42,7 +41,7 @@ SHARED_HEADERS = {
 
 @dataclass(frozen=True, slots=True)
 class GatewayResponse:
-    """Status, headers and body: bytes, a stream of pieces, or parts of files on disk.
+    """Status, headers and body: bytes, or a stream of pieces.
 
     `length` is the size of a body that is not plain bytes, if known. `is_final` is False if the
     response would change when a missing block arrives; it must not be cached.
@@ -50,7 +49,7 @@ class GatewayResponse:
 
     status: int
     headers: dict[str, str]
-    body: bytes | Iterator[bytes] | tuple[Location, ...] = b""
+    body: bytes | Iterator[bytes] = b""
     length: int | None = None
     is_final: bool = True
 
@@ -103,13 +102,6 @@ class CachePolicy:
         if not self.mutable:
             return IMMUTABLE
         return f"public, max-age={self.max_age}" if self.max_age else None
-
-    @property
-    def listing_cache_control(self) -> str | None:
-        """Cache-Control header for generated pages, which may change between releases."""
-        if self.max_age:
-            return f"public, max-age={self.max_age}, stale-while-revalidate=2678400"
-        return None if self.mutable else "public, max-age=604800, stale-while-revalidate=2678400"
 
     @property
     def last_modified(self) -> str | None:
