@@ -229,8 +229,8 @@ class Caller:
     async def pause(self, node: RID, seconds: float) -> None:
         """Pause before a failed request is repeated; end early if the node sends a message."""
         peer, end = self.peers.record(node), self.runner.time() + seconds
-        heard = peer.heard
-        while peer.heard == heard and (rest := end - self.runner.time()) > 0:
+        message_count = peer.message_count
+        while peer.message_count == message_count and (rest := end - self.runner.time()) > 0:
             await self.runner.sleep(min(rest, seconds / PAUSE_PARTS))
 
     async def post(self, endpoint: Endpoint, path: str, body: bytes, headers: Any = None) -> Answer:
@@ -311,7 +311,8 @@ class Caller:
             new = Event.from_bundle(EventType.NEW, self.identity.bundle)
             await self.broadcast(endpoint, [*before, new])
         except BaseException:
-            peer.state = earlier
+            if not self.peers.is_replaced(endpoint.rid):
+                peer.state = earlier
             raise
         self.introduced(endpoint.rid or endpoint.url)
         logger.info("introduced this node to %s", endpoint.rid or endpoint.url)
@@ -320,7 +321,9 @@ class Caller:
     def introduced(self, name: RID | str) -> None:
         """Record that an introduction to a peer was sent, or is in the queue for it."""
         peer = self.peers.record(name)
-        peer.state, peer.introduced = PeerState.INTRODUCED, self.runner.time()
+        peer.introduced = self.runner.time()
+        if peer.state is not PeerState.REPLACED:
+            peer.state = PeerState.INTRODUCED
 
 
 def _error_code(body: bytes) -> str:

@@ -26,13 +26,14 @@ from ..protocol.consts import (
 )
 from ..protocol.wire import Envelopes
 from .address import AddressPolicy
+from .background import Background
 from .caller import Caller
 from .transport import HttpTransport
 
 if TYPE_CHECKING:
     from ..cache import BundleCache
     from ..rid import RID, KoiNetNode
-    from .background import Background, Runner
+    from .background import Runner
     from .graph import NetworkGraph
 
 T = TypeVar("T")
@@ -59,11 +60,9 @@ class RequestHandler:
         self.cache = cache
         self.graph = graph
         if caller is None or runner is None:
-            from .background import Background
-
             own = Background()
             caller, runner = standalone(graph, own), own
-            finalize(self, _end, own, caller)
+            finalize(self, _close, own, caller)
         self._caller, self._runner = caller, runner
 
     def get_url(self, node_rid: KoiNetNode | None, url: str | None) -> str:
@@ -143,7 +142,7 @@ def standalone(graph: NetworkGraph, runner: Runner) -> Caller:
     return Caller(identity, graph, envelopes, HttpTransport(addresses), runner)
 
 
-def _end(runner: Background, caller: Caller) -> None:
+def _close(runner: Background, caller: Caller) -> None:
     if runner.running:
         runner.call(caller.transport.close())
         runner.close()

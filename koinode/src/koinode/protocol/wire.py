@@ -18,7 +18,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 import msgspec
 
@@ -44,8 +44,7 @@ from .node import NodeProfile
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from ..identity import NodeIdentity
-    from ..network.graph import NetworkGraph
+    from ..signing import PrivateKey
     from .event import Event
 
 T = TypeVar("T")
@@ -198,7 +197,7 @@ def _manifests(plain: dict[str, Any]) -> list[dict[str, Any]]:
 
 # The four checks of the signed protocol
 
-LONGEST_HANDSHAKE = 16
+MAX_HANDSHAKE_EVENTS = 16
 """The number of events in which to search for an introduction, if the sender is known."""
 
 
@@ -211,12 +210,19 @@ class Opened(Generic[T]):
     token: bytes = b""
 
 
+class _Identity(Protocol):
+    rid: KoiNetNode
+    key: PrivateKey
+
+
+class _Profiles(Protocol):
+    def get_node_profile(self, rid: KoiNetNode) -> NodeProfile | None: ...
+
+
 class Envelopes:
     """Signs messages to other nodes, and verifies messages from them."""
 
-    def __init__(
-        self, identity: NodeIdentity, graph: NetworkGraph, *, allow_unsigned: bool
-    ) -> None:
+    def __init__(self, identity: _Identity, graph: _Profiles, *, allow_unsigned: bool) -> None:
         self._identity = identity
         self._graph = graph
         self.allow_unsigned = allow_unsigned
@@ -237,8 +243,13 @@ class Envelopes:
         """
         payload, envelope = read(body, kind)
         if envelope is None:
-            if not self.allow_unsigned or expected is not None:
-                raise MalformedMessage("a signed message is required here")
+            if expected is not None:
+                raise MalformedMessage("the response to a signed request is not signed")
+            if not self.allow_unsigned:
+                raise MalformedMessage(
+                    "this node only accepts signed messages; to accept nodes of protocol 1.0, its"
+                    " operator can set allow_unsigned to true"
+                )
             return Opened(payload)
         key, introduced = self._key_of(envelope.source, payload)
         if key_id(key) != envelope.source.id:
@@ -254,7 +265,7 @@ class Envelopes:
             self.introduce(envelope.source, key)
         peer = self.peers.get(envelope.source)
         if peer is not None:
-            peer.heard += 1
+            peer.message_count += 1
         return Opened(payload, envelope.source, token)
 
     def introduce(self, node: KoiNetNode, key: str) -> None:
@@ -298,7 +309,7 @@ def _introduces_again(payload: Any, source: RID) -> bool:
 
     It sends FORGET and NEW, and its profile is not in the cache between the two.
     """
-    if not isinstance(payload, EventsPayload) or len(payload.events) > LONGEST_HANDSHAKE:
+    if not isinstance(payload, EventsPayload) or len(payload.events) > MAX_HANDSHAKE_EVENTS:
         return False
     return introduction(payload.events, source) is not None
 
