@@ -31,7 +31,13 @@ def environ(
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("VIRTUAL_ENV", raising=False)
     own = {"DPIP_PORT": "0", "PIP_NO_CACHE_DIR": "1", "PIP_NO_DEPS": "1", "UV_NO_CACHE": "1"}
-    yield {**own, "PIP_INDEX_URL": index.url, "UV_HTTP_RETRIES": "0", "PIP_RETRIES": "0"}
+    yield {
+        **own,
+        "DPIP_INDEX_URL": index.url,
+        "PIP_INDEX_URL": index.url,
+        "UV_HTTP_RETRIES": "0",
+        "PIP_RETRIES": "0",
+    }
     dpip("node", "stop")
 
 

@@ -25,6 +25,7 @@ from dpip.mirror.databases import Databases
 from dpip.node import control
 from dpip.node.access.owner import Owner
 from dpip.node.monitoring.refusals import PackageRequest
+from dpip.node.tools.relay_protocol import RelayContext
 
 # ruff: noqa: F811 - the fixtures above
 pytestmark = pytest.mark.process
@@ -40,10 +41,9 @@ def extra() -> Iterator[FixtureIndex]:
 
 def proxied(running: NodeProcess, url: str, *extra: str, **headers: str) -> tuple[int, bytes]:
     """Request a URL as the proxy of `dpip run` does."""
-    headers |= {"authorization": f"Bearer {Owner(running.home).token()}", "dpip_as_upstream": "1"}
+    headers["authorization"] = f"Bearer {Owner(running.home).token()}"
     headers["accept"] = "application/vnd.pypi.simple.v1+json"
-    if extra:
-        headers["dpip_extra_indexes"] = json.dumps([extra, [], False])
+    headers["dpip_relay"] = json.dumps(RelayContext("http", indexes=extra, explicit=extra))
     return ask(f"{running.url}/upstream/{url.removeprefix('http://')}", **headers)
 
 
@@ -86,18 +86,18 @@ def test_nothing_blocked_is_left_to_the_host(
             return proxied(running, url + path, url, **headers)[0]
 
         assert status("acme/") == 200
-        assert status("acme/", dpip_index_authorization="Bearer x") == 421
         for subject in ("acme==3.post1", FIRST.sha256):
             command(home, "block", subject, "--why", "bad")
         assert status("x/acme-4.tar.gz") == 421
         for name in ("Acme-3.0-1.tar.gz", "acme-3.post1-py3-none-any.whl", FIRST.filename):
             assert status(f"x/{name}") == 403, name
         assert proxied(running, f"{index.url}a/b/acme-3.post1.tar.bz2")[0] == 403
-        assert status("acme/", dpip_index_authorization="Bearer x") == 504
+        page = proxied(running, f"{url}acme/", url, dpip_index_authorization="Bearer x")[1]
+        assert (FIRST.filename.encode() in page, SECOND.filename.encode() in page) == (False, True)
         extra.switches.credentials = ("me", "secret")
-        assert status("acme/") == 421, "the tool needs the 401"
+        assert status("acme/") == 401, "the tool needs the 401"
         extra.switches.credentials, extra.switches.status = None, 500
-        assert status("other/") == 504
+        assert status("other/") == 500
 
 
 def test_verdicts_records_and_quarantine_apply_to_a_mirror(

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.mirror.databases import Databases
+from dpip.mirror.files.owner_files import OwnerFiles
 from dpip.mirror.files.restricted_files import PrivateFiles
 from dpip.simple.routing import DEFAULT_SOURCE
 
@@ -37,14 +38,12 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     from dataclasses import asdict
 
     from dpip import settings
-    from dpip.ipfs.disk.size_limit import KEEP
     from dpip.mirror.files import disk_reserve
     from dpip.mirror.files.content_store import (
         delete_partial_downloads,
         limit_of,
         maintain,
         opened,
-        trim_extra_indexes,
     )
 
     with contextlib.suppress(OSError, AttributeError):
@@ -67,8 +66,6 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
                 stop=lambda: bool(stopping),
                 on_added=on_added,
             )
-        if store_size:
-            trim_extra_indexes(home, store_size - done.size, time.time() - KEEP)
     except DpipError as error:
         sys.stdout.write(json.dumps(error.as_dict()) + "\n")
         return error.exit_code
@@ -96,7 +93,10 @@ def _private_files(databases: Databases, archives: Archives) -> PrivateFiles:
     """Return the private files of a home."""
     routes = databases.routes()
     private_files = PrivateFiles(
-        databases.catalog, archives, lambda name: routes.source_of(name) != DEFAULT_SOURCE
+        databases.catalog,
+        archives,
+        lambda name: routes.source_of(name) != DEFAULT_SOURCE,
+        OwnerFiles(databases.home.root),
     )
     private_files.add(databases.private.all_hashes())
     private_files.add_routes(routes)

@@ -15,7 +15,7 @@ import msgspec
 from dpip.errors import DpipError, HomeNotWritable, UsageError
 from dpip.home import Home
 from dpip.ipfs.errors import IpfsError
-from dpip.mirror.catalog.catalog import Catalog, to_records
+from dpip.mirror.catalog.file_records import to_records
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.check.differences import (
     Difference,
@@ -28,7 +28,6 @@ from dpip.mirror.files.content_store import opened
 from dpip.mirror.files.provenance import ProvenanceStore
 from dpip.mirror.rules.filtered_source import FilteredPages
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_sidecars
-from dpip.mirror.rules.reapply import stored_project
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node.mirroring import mirror
 from dpip.node.stores import saved_index_url
@@ -46,6 +45,7 @@ if TYPE_CHECKING:
     from sigstore.verify import Verifier
 
     from dpip.ipfs.disk.archives import Archives as Contents
+    from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.protocols import PageFetcher
     from dpip.settings import Settings
     from dpip.simple.model import File
@@ -288,7 +288,7 @@ class _Work:
             progress(report)
 
     async def _project(self, name: str) -> VerifiedBatch:
-        done, ours = VerifiedBatch(), stored_project(self._catalog, name)
+        done, ours = VerifiedBatch(), self._catalog.project(name)
         asked, theirs = await self._upstreams(name, done)
         if ours is None and theirs is None:
             done.problems.append(f"{name}: neither stored nor known upstream")
