@@ -121,6 +121,10 @@ def exists(case: Case) -> bool:
     is_unproxied = (case.tool, case.role) == ("pdm", "default") and case.connection != "proxy"
     if is_unproxied and case.files != "same-host":
         return False
+    # uv rejects the whole page.
+    is_html = case.page in {"html", "latin-1"}
+    if case.tool.startswith("uv") and is_html and case.hash in {"sha1", "sha224"}:
+        return False
     if is_refused(case) and case.state not in {"cold", "warm"}:
         return False
     match case.login:

@@ -21,6 +21,8 @@ class Known:
     """The scenarios that show it, separated by spaces."""
     kind: str = "result"
     """The kind of difference. A wrong result brings other differences with it, or hides them."""
+    sometimes: Callable[[Case], bool] = lambda _: False
+    """Further combinations, in which a race inside dpip decides. They may show it or not."""
 
     def names(self, case: Case) -> bool:
         return case.scenario in self.scenarios.split() if case.scenario else self.when(case)
@@ -88,7 +90,9 @@ KNOWN = [
     ),
     Known(
         "401 or 403 for an unknown name is taken for an outage, and is not remembered.",
-        lambda case: case.has(role="extra", answer="401 403", state="outage"),
+        lambda case: case.has(
+            tool="uv uv-pip poetry pdm", role="extra", answer="401 403", state="outage"
+        ),
         "forbidden-names-on-index-of-pip-conf forbidden-names-in-outage",
     ),
     Known(
@@ -132,6 +136,12 @@ KNOWN = [
         lambda case: _is_rewritten(case) and case.has(tool="pip", hash="none", metadata="no"),
         "lock-after-page-changes",
         kind="lock",
+        # The second command may come before or after the node has read the first one's files.
+        sometimes=lambda case: (
+            _is_rewritten(case)
+            and case.state != "cold"
+            and (case.hash != "sha256" or (case.tool == "uv" and case.page in {"html", "own"}))
+        ),
     ),
     Known(
         "dpip does not say that an answer is stale, or that a rule has changed it.",
@@ -152,7 +162,12 @@ def verdict(case: Case, kinds: set[str], table: list[Known]) -> tuple[str, list[
 
     The list has the causes of the entries that this is about.
     """
-    entries = [entry for entry in table if entry.names(case)]
+    entries = [
+        entry
+        for entry in table
+        if entry.names(case)
+        or (entry.kind in kinds and not case.scenario and entry.sometimes(case))
+    ]
     expected = {entry.kind for entry in entries}
     if "result" in expected & kinds:
         return "known", [f"known: {entry.cause}" for entry in entries]
