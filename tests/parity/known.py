@@ -79,7 +79,10 @@ KNOWN = [
         lambda case: (
             _needs_cache(case)
             and (_is_overlooked(case) or case.role == "find-links" or case.files == "other-host")
+            and not _is_upstream(case)
         ),
+        # The node has upstream's files only if it has fetched them ahead of pip.
+        sometimes=lambda case: _needs_cache(case) and case.files == "other-host",
     ),
     Known(
         "The node cannot read pages that are not UTF-8.",
@@ -102,7 +105,7 @@ KNOWN = [
     ),
     Known(
         "The node logs in to upstream by itself, with what it found at its start.",
-        lambda case: _is_upstream(case) and case.login == "expiring",
+        lambda case: _is_upstream(case) and case.has(login="expiring wrong", state="warm"),
         "anonymous-clients-are-redirected login-that-only-uv-has "
         "new-token-in-pip-conf new-token-in-keyring",
     ),

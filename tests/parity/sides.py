@@ -200,6 +200,9 @@ class Side:
         done = self._call([*words, *command.arguments], {k: v for k, v in variables.items() if v})
         if "dpip: no node" in done.stderr:
             raise NoNode(done.stderr)
+        # It would pass for the same failure as the plain tool's, or for a known difference.
+        if f'File "{DPIP}"' in done.stderr:
+            raise RuntimeError(f"dpip crashed:\n{done.stderr[-1000:]}")
         return self._outcome(done)
 
     def _outcome(self, done: subprocess.CompletedProcess[str]) -> Outcome:
