@@ -12,11 +12,12 @@ from urllib.parse import urlsplit
 import pytest
 from tests.contract.make_home import upload
 from tests.node.nodes import NodeProcess, node
-from tests.peers.processes import filenames, page
+from tests.peers.processes import filenames, page, until
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.cli.main import main
 from dpip.errors import DpipError, NotRunning
+from dpip.mirror.databases import Databases
 from dpip.node import control
 from dpip.node.access.owner import Owner
 from dpip.node.admin import changes, client
@@ -91,6 +92,19 @@ def test_changes_are_in_force_when_the_command_returns(
     assert filenames(running.url, "ours") == [ours.filename]
     assert command(running, "private", "delete", ours.filename) == 0
     assert not filenames(running.url, "ours")
+
+
+def test_a_change_without_a_node_is_applied_at_its_start(running: NodeProcess) -> None:
+    token = changes.change(
+        running.home, changes.add_token, name="ci", projects=None, now="", expires=None
+    )
+    ours = wheel("ours", "1.0")
+    upload(running.url, token["secret"], ours)
+    running.stop()
+    assert command(running, "private", "yank", ours.filename, "--reason", "mistake") == 0
+    with node(running.home, "--offline"), Databases(running.home) as databases:
+        # Peers are told what the catalog has, even if nobody requests the page.
+        until(lambda: (stored := databases.catalog.page("ours")) and b"mistake" in stored.json)
 
 
 def test_errors_are_the_same_with_and_without_a_node(running: NodeProcess, tmp_path: Path) -> None:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import asyncio
+from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from dpip.cli.main import main
 from dpip.errors import DpipError
 from dpip.mirror.sync.sync import SyncLimits
 from dpip.node import control
+from dpip.node.admin.application import AdminApplication
 from dpip.node.mirroring import mirror
 from dpip.settings import Settings
 
@@ -80,6 +82,28 @@ def test_the_command_finishes_a_sync_whose_node_is_killed(home: Path, index: Fix
 
         settings = Settings(home=home, index_url=index.url)
         assert mirror.sync(settings, limits=SyncLimits(), progress=kill)[1].complete
+
+
+def test_a_sync_ends_with_its_command() -> None:
+    async def endless() -> AsyncIterator[object]:
+        try:
+            yield {"done": False}
+            await asyncio.Event().wait()
+        finally:
+            ended.append(True)
+
+    async def receive() -> Any:
+        await asyncio.sleep(0)
+        return messages.pop(0)
+
+    async def send(_: object) -> None:
+        pass
+
+    ended: list[bool] = []
+    messages = [{"type": "http.request"}, {"type": "http.disconnect"}]
+    scope = {"method": "POST", "path": "/admin/sync", "query_string": b""}
+    asyncio.run(AdminApplication({}, {"sync": endless}, lambda _: True)(scope, receive, send))
+    assert ended
 
 
 def test_the_node_reports_the_error_that_ends_a_sync(home: Path) -> None:
