@@ -95,7 +95,7 @@ def test_a_resolve_writes_to_standard_output_by_its_name(
 def test_a_pack_adds_the_right_to_execute_and_no_other(index: FixtureIndex, tmp_path: Path) -> None:
     packed = tmp_path / "app.pyz"
     with index:
-        words = ["pack", "app", "-q", "-m", "app", "--index-url", index.url, "-o", str(packed)]
+        words = ["pack", "app", "-q", "-m", "code", "--index-url", index.url, "-o", str(packed)]
         for before, after in ((0o640, 0o750), (0o600, 0o700)):
             packed.write_text("old")
             packed.chmod(before)

@@ -239,7 +239,7 @@ def test_locks_name_the_index_of_the_files_not_the_node(
                 text = Path(name).read_text()
                 assert process.url not in text
                 assert f"{index.origin}/packages/app-1.0-py3-none-any.whl" in text
-        assert main.main(["pack", "app", "-m", "app", "-q", "-o", "app.pyz"]) == 0
+        assert main.main(["pack", "app", "-m", "code", "-q", "-o", "app.pyz"]) == 0
         with zipfile.ZipFile("app.pyz") as packed:
             files = json.loads(packed.read("lock.json"))["files"].values()
         assert {each["url"].rpartition("/")[0] for each in files} == {f"{index.origin}/packages"}

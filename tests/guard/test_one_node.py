@@ -85,7 +85,7 @@ def test_a_lock_through_the_proxy_and_a_packed_application(home: Path) -> None:
     uv = str(require("uv"))
     Path("pyproject.toml").write_text('[project]\nname="x"\nversion="0"\ndependencies=["demo"]\n')
     subprocess.run([uv, "lock", "-q"], check=True)
-    assert dpip("pack", "demo", "-m", "demo", "--include", "-o", "app.pyz").returncode == 0
+    assert dpip("pack", "demo", "-m", "code", "--include", "-o", "app.pyz").returncode == 0
     command(home, "config", "set", "cooldown", "7 days")
     sync = ("run", "--", uv, "sync", "--frozen", "--reinstall")
     assert "demo==2.0 is in cooldown" in said(*sync, fails=False)

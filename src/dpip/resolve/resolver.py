@@ -112,7 +112,11 @@ class Resolver:
         path, _ = self.downloads.get(file.url, file.filename, file.sha256)
         if file.kind == "wheel":
             return path
+        from dpip.resolve.markers.environment import current_target
+
         built = sorted((path.parent / "built").glob("*.whl"))
+        # dpip on another Python may have built one.
+        built = [wheel for wheel in built if current_target().rank(wheel.name) is not None]
         if built and not self.config.builds:
             return built[0]
         return self._build(path, file.filename, build_requirements or self._build_requirements)

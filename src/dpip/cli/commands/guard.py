@@ -148,7 +148,7 @@ def _rules(args: argparse.Namespace, loaded: settings.Settings) -> Result:
 
 def _who_has(args: argparse.Namespace, loaded: settings.Settings) -> Result:
     from dpip.guard.environments import remember_environments, used_environments
-    from dpip.resolve.pack.launcher import cache
+    from dpip.resolve.bootstrap.places import cache
 
     subject = Subject.parse(args.subject)
     url = control.ensure_running(loaded).url

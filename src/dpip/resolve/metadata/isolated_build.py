@@ -26,8 +26,8 @@ from typing import IO, TYPE_CHECKING, Any, NoReturn
 
 import msgspec
 
+from dpip.resolve.bootstrap import wheel_install
 from dpip.resolve.errors import BadMetadata, BuildFailed
-from dpip.resolve.pack import wheel_install
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -2,111 +2,123 @@
 
 from __future__ import annotations
 
+import argparse
 import sys
 import time
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from msgspec.structs import replace
-
 from dpip import output
+from dpip.cli import resolve_input
 from dpip.cli.commands.packages import resolve
+from dpip.cli.output import Progress
 from dpip.errors import UsageError
+from dpip.resolve.errors import CannotWrite
+from dpip.resolve.fetch.cache import ResolveCache
+from dpip.resolve.fetch.cache_directory import FILE_NAME, default_directory
+from dpip.resolve.pack import archive
+from dpip.resolve.pack.errors import CannotPack
+from dpip.resolve.pack.plan import COMMON_PLATFORMS, LAST_MINOR, NamedPython, PackPlanner
+from dpip.resolve.pack.program import PackedProgram
+from dpip.resolve.pack.wheels import WheelReader
+from dpip.resolve.resolver import Resolver
 
 if TYPE_CHECKING:
-    import argparse
-
-    from dpip.resolve.pack.archive import Start
-    from dpip.resolve.resolver import Resolver
+    from dpip.cli.resolve_input import CommandInputs, DefaultIndex
+    from dpip.resolve.pack.plan import PackPlan
     from dpip.resolve.search.request import ResolveRequest
-    from dpip.resolve.search.result import Impossible, Solution
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
-    resolve.add_question(parser)
+    resolve.add_question(parser, several_targets=True)
     add = parser.add_argument
     add("-o", "--output", metavar="FILE", required=True, help="File to create, such as app.pyz")
     add("-m", "--entry-point", metavar="MODULE[:FUNCTION]", help="Module or function to run")
-    add("--script", metavar="NAME", help="Console script to run (default: that of the first REQ)")
+    add("--script", metavar="NAME", help="Script to run (default: that of the first REQ)")
     add("--include", action="store_true", help="Include the wheels, so that no download is needed")
 
 
 def run(args: argparse.Namespace) -> int:
-    """Write the file; returns 1 with an explanation if there is no solution."""
-    from dpip.cli import resolve_input
-    from dpip.cli.output import Progress
-    from dpip.resolve.closure.origins import find_origins
-    from dpip.resolve.errors import CannotWrite
-    from dpip.resolve.fetch.cache import ResolveCache
-    from dpip.resolve.fetch.cache_directory import FILE_NAME, default_directory
-    from dpip.resolve.pack import archive
-    from dpip.resolve.resolver import Resolver
-
+    """Write the file. Raises CannotPack if the application would not start."""
+    _check_options(args)
+    pythons = [NamedPython.parse(text) for text in args.python_version]
+    program = PackedProgram(args.script or "")
+    if args.entry_point:
+        program = PackedProgram.from_reference(args.entry_point)
+    platforms = args.python_platform or (COMMON_PLATFORMS if args.universal else [None])
     output.check(args.output)
     where = resolve.default_index(args)
-    words = resolve_input.read(args, where)
-    start = _start(args, words.names())
+    words = resolve_input.read(_for_target(args, f"3.{LAST_MINOR}", None), where)
     directory = Path(args.cache_dir or default_directory()).expanduser()
     progress = Progress("resolving", quiet=args.quiet)
     store = ResolveCache(None if args.no_cache else directory / FILE_NAME)
-    engine = Resolver(words.places, store, directory, time.time(), progress.show)
     try:
-        engine.facts.prefetch(words.names())
-        solutions, failure = _solve(engine, resolve_input.request(words, args), args)
-        progress.clear()
-        if not solutions and failure is not None:
-            sys.stderr.write(failure.explanation.text())
-            return 1
-        origins = {}
-        if words.node is not None:
-            files = (pin.file for solution in solutions.values() for pin in solution.pins)
-            origins = find_origins(engine, words.node, files)
-        body = archive.pack(engine, solutions, start, include=args.include, origins=origins)
+        with closing(
+            Resolver(words.places, store, directory, time.time(), progress.show)
+        ) as engine:
+            engine.facts.prefetch(words.names())
+            wheels = WheelReader(engine, words.node, include=args.include)
+            planner = PackPlanner(
+                engine, wheels, partial(_request, args, where, words), program, pythons
+            )
+            plan = planner.plan(platforms, others_if_pure=platforms == [None] and not args.platform)
+            body = archive.pack(plan, system_packages=bool(args.exclude))
     except OSError as error:
         raise CannotWrite.because(error) from None
     finally:
         progress.clear()
-        engine.close()
     output.write(args.output, body, executable=True)
     if not args.quiet:
-        sys.stderr.write(f"{args.output}: {len(body):,} bytes, Python {', '.join(solutions)}\n")
+        _report(args, plan, len(body))
     return 0
 
 
-def _start(args: argparse.Namespace, names: list[str]) -> Start:
-    from dpip.resolve.pack.archive import Start
-
-    if args.entry_point:
-        module, _, function = args.entry_point.partition(":")
-        return Start(module=module, function=function)
-    script = args.script or (names[0] if names else "")
-    if not script:
-        raise UsageError("nothing to run", hint="use -m MODULE or --script NAME")
-    return Start(script=script)
-
-
-def _solve(
-    engine: Resolver, request: ResolveRequest, args: argparse.Namespace
-) -> tuple[dict[str, Solution], Impossible | None]:
-    """Return the solution for each Python that has one, and the last failure."""
-    from dpip.cli.resolve_input import target_of
-    from dpip.resolve.pack.archive import PYTHONS
-    from dpip.resolve.search.result import Solution
-
-    here = ".".join(map(str, sys.version_info[:2]))
-    named = [args.python_version] if args.python_version else sorted({*PYTHONS, here}, key=_key)
-    found: dict[str, Solution] = {}
-    failure: Impossible | None = None
-    for python in named:
-        asked = replace(request, target=target_of(args, python))
-        outcome = engine.solve(asked)
-        if isinstance(outcome, Solution):
-            found[".".join(python.split(".")[:2])] = outcome
-        else:
-            failure = outcome
-    return found, failure
+def _check_options(args: argparse.Namespace) -> None:
+    if args.script and args.entry_point:
+        raise UsageError("--script and -m exclude each other")
+    if args.required_environment:
+        hint = "name each platform with --python-platform"
+        raise UsageError("--required-environment does not apply to dpip pack", hint=hint)
+    if sum(map(bool, (args.platform, args.python_platform, args.universal))) > 1:
+        raise UsageError("--platform, --python-platform and --universal exclude each other")
+    if args.abi and len(args.python_version) != 1:
+        raise UsageError("--abi needs one --python-version")
 
 
-def _key(python: str) -> tuple[int, ...]:
-    return tuple(map(int, python.split(".")))
+def _for_target(args: argparse.Namespace, python: str, platform: str | None) -> argparse.Namespace:
+    """Return the arguments as `dpip resolve` would have them for one Python and platform."""
+    target = {"python_version": python, "python_platform": platform, "universal": False}
+    return argparse.Namespace(**vars(args) | target)
+
+
+def _request(
+    args: argparse.Namespace,
+    where: DefaultIndex,
+    words: CommandInputs,
+    python: str,
+    platform: str | None,
+) -> ResolveRequest:
+    args = _for_target(args, python, platform)
+    # Projects and scripts name the Pythons that they support, which is checked as they are read.
+    has_project = args.requirements_from_script or any(
+        map(resolve_input.is_project, args.requirements)
+    )
+    if has_project and "-" not in args.requirements:
+        try:
+            words = resolve_input.read(args, where)
+        except UsageError as error:
+            raise CannotPack(error.message.removesuffix(f", not {python}")) from None
+    return resolve_input.request(words, args)
+
+
+def _report(args: argparse.Namespace, plan: PackPlan, size: int) -> None:
+    lines = [f"warning: {warning}" for warning in plan.warnings]
+    lines.append(f"{args.output}: {size:,} bytes")
+    included = {wheel.project for each in plan.environments for wheel in each.wheels if wheel.path}
+    if included and not args.include:
+        lines.append(f"  includes {', '.join(sorted(included))}")
+    lines += [f"  runs with {line}" for line in plan.supported()]
+    sys.stderr.write("".join(f"{line}\n" for line in lines))

@@ -61,7 +61,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     flag("--json", "Print errors as JSON")
 
 
-def add_question(parser: argparse.ArgumentParser) -> None:
+def add_question(parser: argparse.ArgumentParser, *, several_targets: bool = False) -> None:
     """Declare the requirements, indexes and rules for versions; `dpip pack` has them too.
 
     Options that `pip download` has are spelled as there.
@@ -90,7 +90,7 @@ def add_question(parser: argparse.ArgumentParser) -> None:
     flag("--no-index", "Use only --find-links")
     many("--trusted-host", "HOST", "Do not verify the certificate of HOST")
     add("--node", "URL", "Node that provides all metadata at once")
-    _add_choice(parser)
+    _add_choice(parser, several_targets=several_targets)
     add("--cache-dir", "DIR", "Cache directory")
     flag("--no-cache --no-cache-dir", "Disable the cache")
     flag("--refresh", "Check all cached pages with the index")
@@ -99,12 +99,13 @@ def add_question(parser: argparse.ArgumentParser) -> None:
     flag("-q --quiet", "Hide progress and warnings")
 
 
-def _add_choice(parser: argparse.ArgumentParser) -> None:
+def _add_choice(parser: argparse.ArgumentParser, *, several_targets: bool) -> None:
     """Declare the target environment, and what versions and files may be chosen."""
     add, flag, many = _adders(parser)
+    target = many if several_targets else add
     text = "Resolve for this Python version, such as 3.12"
-    add("--python-version", "VERSION", text, type=arguments.python_version)
-    add("--python-platform", "NAME", "Resolve for linux, macos, windows, or a target triple")
+    target("--python-version", "VERSION", text, type=arguments.python_version)
+    target("--python-platform", "NAME", "Resolve for linux, macos, windows, or a target triple")
     many("--platform", "TAG", "Resolve for this wheel platform tag")
     add("--implementation", "TAG", "Resolve for this Python implementation: cp, pp or py")
     many("--abi", "TAG", "Resolve for this Python ABI, such as cp312")
