@@ -19,8 +19,11 @@ from typing import Any
 import pytest
 from tests import interpreters
 from tests.cli.packing import SCRIPTS, pack, source_project, tagged
+from tests.node.nodes import node
+from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.cli import main
 from dpip.guard.environments import installed
 from dpip.resolve.markers.environment import current_target
 
@@ -115,6 +118,17 @@ def test_a_local_wheel_is_included(index: FixtureIndex, tmp_path: Path) -> None:
     (tmp_path / app.filename).write_bytes(app.content)
     archive = pack(tmp_path, index, str(tmp_path / app.filename))
     (tmp_path / app.filename).unlink()
+    assert start(archive) == STARTED
+
+
+def test_a_private_package_of_the_node_is_included(
+    index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (lib,), archive = index.projects.pop("lib"), tmp_path / "app.pyz"
+    with node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url) as running:
+        assert upload(running, token(running, "--project", "lib"), lib)[0] == 200
+        assert main.main(["pack", "app", "-o", str(archive)]) == 0
+    assert "includes lib\n" in capsys.readouterr().err
     assert start(archive) == STARTED
 
 

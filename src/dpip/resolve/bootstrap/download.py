@@ -102,6 +102,8 @@ class WheelSources:
         Raises CannotStart, or OSError if the directory cannot be written.
         """
         targets = {digest: directory / f"{number}.whl" for number, digest in enumerate(files)}
+        for target in targets.values():
+            target.touch()  # Not by a thread, which may go on while Ctrl-C removes the directory.
         waiting = sorted(files, key=lambda digest: files[digest]["size"])
         errors: list[BaseException] = []
 
@@ -131,7 +133,7 @@ class WheelSources:
         filename = entry["filename"]
         on_node = f"{self._node}/files/{digest}/{filename}"
         self._check_not_blocked(on_node)
-        with target.open("wb") as out:
+        with target.open("r+b") as out:
             wheel = _Copy(out, digest, entry["size"])
             if "url" not in entry:
                 self._extract(filename, wheel)
