@@ -114,6 +114,13 @@ def test_only_the_pythons_that_the_program_supports_are_named(
     assert installs(pack(tmp_path, index, "app", "--python-version=3.13"), "3.13.0") == []
 
 
+def test_named_patch_versions_must_work(index: FixtureIndex, tmp_path: Path) -> None:
+    index.add("app", app(python=">=3.10.2"))
+    pack(tmp_path, index, "app", "--python-version=3.10.1", "--python-version=3.10.5", code=1)
+    archive = pack(tmp_path, index, "app", "--python-version=3.10.5")
+    assert (installs(archive, "3.10.5"), installs(archive, "3.11.0")) == ([], None)
+
+
 def test_the_pythons_of_a_project_are_obeyed(index: FixtureIndex, tmp_path: Path) -> None:
     index.add("app", app())
     project = tmp_path / "pyproject.toml"

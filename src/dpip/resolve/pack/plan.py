@@ -140,7 +140,9 @@ class PackPlanner:
         self._wheels = wheels
         self._request_for = request_for
         self._program = program
-        self._named = {python.minor: python for python in pythons}
+        newest_first = sorted(pythons, key=lambda python: python.patch or 0, reverse=True)
+        self._named = {python.minor: python for python in newest_first}
+        """For each minor version, the lowest patch version that was named."""
         open_ended = [python.minor for python in pythons if python.and_later]
         self._all_from = min(open_ended, default=None) if pythons else OLDEST_MINOR
         self._here = current_target()
