@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import logging
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from .bundle import utc_now
@@ -18,14 +19,14 @@ from .protocol.event import EventType
 from .rid import KoiNetNode
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from datetime import datetime
     from pathlib import Path
     from typing import Self
 
+    from .knowledge import KnowledgeHandler
     from .network.background import Runner
     from .network.transport import Transport
-    from .processor.handler import KnowledgeHandler
     from .processor.policy import Policy
     from .protocol.node import NodeProfile
     from .rid import RIDType
@@ -39,10 +40,11 @@ class NodeInterface:
     With only a name and a profile, the node uses protocol 1.0 and also signs: it accepts plain
     messages, and sends them to peers without a key. `allow_unsigned=False` restricts it to the
     signed protocol, `keyless=True` to the plain one. `first_contact` is a URL, or `RID@URL`.
+    `successors` are the nodes that replace others, by the old RID: see `hand_over`.
 
     State is stored in the identity file (with the key beside it) and the cache directory; for a
     cache that is not a `Cache`, also in a database beside `event_queues_file_path`. State of the
-    original package in these places is imported. When the database reaches `most_bytes`, the node
+    original package in these places is imported. When the database reaches `max_bytes`, the node
     accepts no new objects from other nodes. Accepted events survive a crash of the process at any
     time; with `sync`, they also survive a power cut, at the cost of one disk flush per commit.
 
@@ -61,9 +63,8 @@ class NodeInterface:
         """Return the subclass that reads `config`, if it is given as in koi-net 1.0 and 1.1."""
         if config is None or cls is not NodeInterface:
             return super().__new__(cls)
-        from .configured import ConfiguredNode
-
-        return super().__new__(ConfiguredNode)  # type: ignore[return-value]
+        subclass: type[Self] = config.node_class()
+        return super().__new__(subclass)
 
     def __init__(  # noqa: PLR0917 (the original signature)
         self,
@@ -82,11 +83,12 @@ class NodeInterface:
         allow_unsigned: bool = True,
         rid_types_of_interest: Sequence[RIDType] | None = (KoiNetNode,),
         policy: Policy | None = None,
+        successors: Mapping[KoiNetNode, Sequence[KoiNetNode]] | None = None,
         allowed_networks: Sequence[str] = (),
         key_path: str | Path | None = None,
         key_password: str | None = None,
         keyless: bool = False,
-        most_bytes: int = MAX_BYTES,
+        max_bytes: int = MAX_BYTES,
         sync: bool = False,
         clock: Callable[[], datetime] = utc_now,
         transport: Transport | None = None,
@@ -105,6 +107,7 @@ class NodeInterface:
                 key_path=key_path,
                 key_password=key_password,
                 keyless=keyless,
+                clock=clock,
             )
         )
         self.first_contact = first_contact
@@ -134,17 +137,41 @@ class NodeInterface:
             default_handlers if handlers is None else handlers,
             policy=policy,
             clock=clock,
-            most_bytes=most_bytes,
+            max_bytes=max_bytes,
         )
         self.inbox = self.processor.inbox
         interest = rid_types_of_interest
         self.processor.rid_types_of_interest = None if interest is None else list(interest)
         self.network.on_found = self.processor.accept
         self.network.delivery.on_gone = self._forget
-        self.network.upkeep = Upkeep(self)
+        self.network.upkeep = Upkeep(
+            self.network,
+            clock=self.processor.now,
+            wanted_types=partial(types_of_interest, self.processor),
+            subscribe=partial(subscribe, self.processor),
+            publish=lambda bundle: self.processor.handle(bundle=bundle, event_type=EventType.NEW),
+        )
+        for predecessor, nodes in (successors or {}).items():
+            for successor in nodes:
+                self.network.successors.add(predecessor, successor)
+                self.network.cursors.remove(successor)
+
+    def hand_over(self, predecessor: KoiNetNode, successor: KoiNetNode) -> None:
+        """Let a node change and forget the objects that another one introduced here.
+
+        For a node that was rebuilt without its key, and has a new RID. Changes that were refused
+        before are fetched again. This lasts until the program ends; the argument `successors` does
+        the same at each start.
+        """
+        self.network.successors.add(predecessor, successor)
+        for node in (successor, *self.network.successors.of(successor)):
+            edge = self.graph.get_edge_profile(source=node, target=self.identity.rid)
+            self.network.cursors.remove(node)
+            if edge is not None:
+                self.network.catch_up(node, edge.rid_types)
 
     def start(self) -> None:
-        """Resume the work of the last run; without peers, call the first contact."""
+        """Resume the work of the last run, and call the first contact unless it is a neighbour."""
         self.graph.generate()
         self.processor.start()
         self.processor.handle(bundle=self.identity.bundle)

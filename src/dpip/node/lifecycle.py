@@ -11,13 +11,11 @@ from typing import TYPE_CHECKING
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.check.rebuild import compute_missing_cids
 from dpip.mirror.files.content_store import ipfs_errors
-from dpip.mirror.pages.sources import PRIVATE
 from dpip.node import ipfs_content
 from dpip.node.background.republish import RENEWAL_INTERVAL, renew
 from dpip.node.background.store_maintenance import MAINTENANCE_INTERVAL, StoreMaintenance
 from dpip.node.followed_indexes import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.node.http import server
-from dpip.node.index import PRIVATE_AGE
 from dpip.node.monitoring.history import SAMPLE_INTERVAL
 from dpip.node.monitoring.status import CHECK_INTERVAL
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -50,12 +48,10 @@ SAVE_INTERVAL = 3.0
 
 @dataclass(slots=True)
 class DiskVersions:
-    """Versions of the databases up to which changes by other processes were applied."""
+    """The version of the catalog up to which changes by other processes were applied."""
 
     change: int = 0
     """The last change of the catalog."""
-    private: int = 0
-    """The version of the private packages."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,14 +94,14 @@ class Node:
         self.versions.change = stored.catalog.last_change()
         self.web.stop = stop
         if self.settings.tls_certificate:
-            start("HTTPS", lambda: server.serve_tls(self.application, self.settings, stop))
+            start("HTTPS", lambda: self._serve_https(stop))
         start("fleet", self.fleet.run)
         start("peers", lambda: self._join_network(url))
         self.supervisor.include(lambda: self.koi_node.problems)
         self.guarding.start(self.supervisor)
         start("catalog repair", lambda: compute_missing_cids(stored.catalog, stored.contents.files))
         start("changes of other processes", self._reload_changes, every=RELOAD_INTERVAL)
-        start("private packages", self._reload_private, every=PRIVATE_AGE)
+        start("private packages", index.refresh_uploads)
         maintenance = StoreMaintenance(self.settings, lambda: totals(stored.catalog)["archives"])
         start(
             "store maintenance",
@@ -156,6 +152,16 @@ class Node:
         if not self.settings.offline:
             await self.index.following.refresh()
 
+    async def _serve_https(self, stop: asyncio.Event) -> None:
+        await server.serve(
+            self.application,
+            host=self.settings.host,
+            port=self.settings.tls_port,
+            ready=lambda url: log.info("ready at %s", url),
+            stop=stop,
+            tls=server.tls_context(self.settings.tls_certificate, self.settings.tls_key),
+        )
+
     async def _join_network(self, url: str) -> None:
         async with self.koi_node.join(url) as work:
             await self.supervisor.together(work)
@@ -164,26 +170,14 @@ class Node:
         await asyncio.to_thread(renew, self.settings, self.stored.blocks, time.time_ns())
 
     async def _reload_changes(self) -> None:
-        """Apply changes by other processes: settings, rules, and pages that a sync updated."""
-        self.index.refresh()
+        """Apply changes by other processes: a mirror's rules, and pages that a sync updated."""
         self._watch_followed_indexes()
         if self.kubo is not None:
             await asyncio.to_thread(self.kubo.follow, self.index.following.settings)
         self.index.reload_rules()
-        self.fleet.reload()
         self._forget_changed_pages()
         with ipfs_errors():
             await asyncio.to_thread(self.index.private_files.scan_blocks)
-
-    async def _reload_private(self) -> None:
-        """Apply changes of private packages by other processes, such as yanks, and tell peers."""
-        private = self.stored.private
-        version = await asyncio.to_thread(private.data_version)
-        if version == self.versions.private:
-            return
-        for name in await asyncio.to_thread(private.projects):
-            await self.index.sources.pages[PRIVATE].refresh(name)
-        self.versions.private = version
 
     def _forget_changed_pages(self) -> None:
         """Remove changed pages from memory."""

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections import OrderedDict
 from dataclasses import dataclass
-from pathlib import Path
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
+
+from cachetools import LRUCache
 
 from ..errors import IpfsError
 from .answer import SHARED_HEADERS, GatewayResponse
@@ -19,7 +20,7 @@ from .request import GatewayRequest
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, MutableMapping
 
-    from ..blockstore import Blockstore, Location
+    from ..blockstore import Blockstore
     from ..cid import CID
     from ..names.dnslink import DnsLinks
     from ..names.records import RecordStore
@@ -31,12 +32,10 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-ZEROCOPY = "http.response.zerocopysend"
 MAX_CACHED_BODY = 256 * 1024
 """Maximum body size of a cached response, in bytes."""
 MAX_CACHED_KEY = 2048
 """The same for the URL and headers of its request, which the size of the cache does not count."""
-PIECE = 1 << 20
 _VARYING = frozenset({
     b"accept", b"cache-control", b"if-none-match", b"if-range", b"range", b"service-worker",
     b"host", b"user-agent", b"x-forwarded-host", b"x-forwarded-proto",
@@ -66,7 +65,7 @@ class GatewayApplication:
         other_url: Callable[[CID], str | None] = lambda _: None,
     ) -> None:
         self._source = ContentSource(store, records, clock, dns, other_url)
-        self._cache = ResponseCache(CACHE_SIZE)
+        self._cache: LRUCache[Key, CachedResponse] = LRUCache(CACHE_SIZE, attrgetter("cost"))
 
     def forget(self) -> None:
         """Clear the cache of responses, for example after blocks were deleted."""
@@ -101,7 +100,7 @@ class GatewayApplication:
             prepared = _prepare(request, found, self._source.clock())
             is_lasting = found.is_final and found.status < 400 and found.status != 307
             if is_lasting and len(repr(key)) <= MAX_CACHED_KEY:
-                self._cache.put(key, prepared)
+                self._cache[key] = prepared
             await send(prepared.start)
             await send(prepared.body)
             return
@@ -145,12 +144,8 @@ async def _send_long(scope: Message, send: Send, found: GatewayResponse) -> None
     if scope["method"] == "HEAD":
         await send({"type": "http.response.body", "body": b""})
         return
-    if isinstance(body, tuple) and ZEROCOPY in (scope.get("extensions") or {}):
-        await _send_spans(send, body)
-        return
-    pieces = _read_spans(body) if isinstance(body, tuple) else body
     try:
-        await _send_pieces(send, iter((pieces,)) if isinstance(pieces, bytes) else pieces)
+        await _send_pieces(send, iter((body,)) if isinstance(body, bytes) else body)
     except IpfsError as error:
         # Without the end of the body, the server closes the connection. This is the only way to
         # tell the client that the response is incomplete.
@@ -168,30 +163,6 @@ async def _send_pieces(send: Send, pieces: Iterator[bytes]) -> None:
         await asyncio.gather(coming, return_exceptions=True)
         raise
     await send({"type": "http.response.body", "body": b""})
-
-
-async def _send_spans(send: Send, spans: tuple[Location, ...]) -> None:
-    for number, span in enumerate(spans, 1):
-        with Path(span.path).open("rb") as file:  # noqa: ASYNC230 - a local file
-            await send(
-                {
-                    "type": ZEROCOPY,
-                    "file": file,
-                    "offset": span.offset,
-                    "count": span.length,
-                    "more_body": number < len(spans),
-                }
-            )
-
-
-def _read_spans(spans: tuple[Location, ...]) -> Iterator[bytes]:
-    for span in spans:
-        with Path(span.path).open("rb") as file:
-            file.seek(span.offset)
-            left = span.length
-            while left > 0 and (piece := file.read(min(left, PIECE))):
-                left -= len(piece)
-                yield piece
 
 
 # Cache of responses. `/ipfs/` never changes, so its responses do not expire. Those of `/ipns/`
@@ -216,39 +187,3 @@ class CachedResponse:
     def cost(self) -> int:
         """Approximate memory use in bytes."""
         return len(self.body["body"]) + 2048
-
-
-class ResponseCache:
-    """LRU cache of responses, up to `capacity` bytes."""
-
-    def __init__(self, capacity: int) -> None:
-        self._capacity = capacity
-        self._responses: OrderedDict[Key, CachedResponse] = OrderedDict()
-        self._size = 0
-
-    def get(self, key: Key) -> CachedResponse | None:
-        """Return a response, or None. The caller checks its expiry."""
-        found = self._responses.get(key)
-        if found is not None:
-            self._responses.move_to_end(key)
-        return found
-
-    def put(self, key: Key, prepared: CachedResponse) -> None:
-        """Add a response and remove the least recently used ones if the cache is full."""
-        self.discard(key)
-        self._responses[key] = prepared
-        self._size += prepared.cost
-        while self._size > self._capacity:
-            _, oldest = self._responses.popitem(last=False)
-            self._size -= oldest.cost
-
-    def discard(self, key: Key) -> None:
-        """Remove a response."""
-        old = self._responses.pop(key, None)
-        if old is not None:
-            self._size -= old.cost
-
-    def clear(self) -> None:
-        """Remove all responses."""
-        self._responses.clear()
-        self._size = 0
