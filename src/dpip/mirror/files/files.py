@@ -29,7 +29,7 @@ from dpip.simple.repository import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable
+    from collections.abc import AsyncGenerator, Awaitable, Callable
 
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.mirror.catalog.catalog import Catalog, FileRecord
@@ -37,6 +37,9 @@ if TYPE_CHECKING:
     from dpip.mirror.files.partial_download import Editions, PartialDownload
     from dpip.mirror.protocols import FileFetcher
     from dpip.simple.client.upstream import FileStream
+
+    Metadata = Awaitable[bytes | None]
+    ShareMetadata = Callable[[FileRecord, Callable[[], Metadata]], Metadata]
 
 
 log = logging.getLogger(__name__)
@@ -62,8 +65,13 @@ class Files:
         rebuild_archive: Callable[[str], StoredArchive | None] = lambda _: None,
         on_use: Callable[[str], None] = lambda _: None,
         on_new_hashes: Callable[[str], None] = lambda _: None,
+        share_metadata: ShareMetadata = lambda _, download: download(),
     ) -> None:
-        """`on_new_hashes` is called with a project whose page must be rendered again."""
+        """`on_new_hashes` is called with a project whose page must be rendered again.
+
+        `share_metadata` gets a metadata file from peers, or calls its second argument for it.
+        """
+        self._share_metadata = share_metadata
         self._archives = archives
         self._catalog = catalog
         self._downloader = downloader
@@ -151,7 +159,7 @@ class Files:
             return self._edition(key, made)
         if not self._offline and not self._downloader.has_room(record.size):
             return await self._stream_unstored(record, "no room on the disk")
-        download = self._fetch(record)
+        download = self._downloader.fetch(record)
         try:
             stored = await download.wait_started()
         except (DiskFull, HomeNotWritable) as error:
@@ -259,11 +267,6 @@ class Files:
             return None
         return found if found is not None and found.size == self._size(found) else None
 
-    def _fetch(self, record: FileRecord) -> PartialDownload:
-        if self._offline and not self._downloader.has_peers:
-            raise NotStored(f"{record.filename} is not stored, and the node is offline")
-        return self._downloader.fetch(record)
-
     def _record(self, key: str, filename: str) -> FileRecord:
         record = self._catalog.file(key, filename)
         if record is None:
@@ -300,7 +303,7 @@ class Files:
         whole = self.whole(record.key, record.filename)
         stored = whole.archive if whole else await self._rebuild(record)
         body = await asyncio.to_thread(
-            read_pkg_info, stored or await self._fetch(record).wait_finished()
+            read_pkg_info, stored or await self._downloader.fetch(record).wait_finished()
         )
         await self._store_metadata(record.key, body)
         return body
@@ -354,7 +357,7 @@ class Files:
             is_offered = record.sidecar and not self._offline
             return await self._fetch_sidecar(record) if is_offered else None
 
-        if (body := await self._downloader.metadata(record, download)) is not None:
+        if (body := await self._share_metadata(record, download)) is not None:
             return body
         if self._offline:
             return await self._metadata_from_file(record)
@@ -393,7 +396,7 @@ class Files:
         return await read_remote_metadata(record.filename, size, read)
 
     async def _metadata_from_file(self, record: FileRecord) -> bytes:
-        whole = await self._rebuild(record) or await self._fetch(record).wait_finished()
+        whole = await self._rebuild(record) or await self._downloader.fetch(record).wait_finished()
         return await asyncio.to_thread(read_wheel_metadata, record.filename, whole)
 
 

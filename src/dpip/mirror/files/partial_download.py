@@ -47,6 +47,10 @@ class PartialDownload:
         self.key = key
         self.size: int | None = None
         self.written = 0
+        """The bytes at the start of the file that come from trusted sources."""
+        self.preview = b""
+        """Bytes that clients get from memory, while those in the file are not trusted."""
+        self._preview_offset = 0
         self.edition = 0
         self.check_delay = 0.0
         self.resumed = False
@@ -74,21 +78,36 @@ class PartialDownload:
     def restart(self) -> None:
         """Discard everything received so far. Only allowed without readers."""
         assert not self.has_readers, "clients have received data"
-        self._part, self.size, self.written = None, None, 0
+        self._part, self.size, self.written, self.preview = None, None, 0, b""
 
-    def advance(self, count: int) -> None:
-        """Report that `count` more bytes were written."""
-        self.written += count
+    def advance(self, written: int) -> None:
+        """Report that the first `written` bytes can be read."""
+        self.written = written
         self._wake()
 
-    def release(self, part: Path) -> None:
+    def set_preview(self, offset: int, data: bytes) -> None:
+        """Let clients have `data` as the bytes at `offset`. It must not include the last byte."""
+        self._preview_offset, self.preview = offset, data
+        self._wake()
+
+    def matches_preview(self, part: Path) -> bool:
+        """Return whether a complete file has the bytes that clients got as a preview."""
+        if not self.preview:
+            return True
+        with disk_errors(part), part.open("rb") as file:
+            file.seek(self._preview_offset)
+            return file.read(len(self.preview)) == self.preview
+
+    def release(self, part: Path, size: int) -> None:
         """Let clients read all of a verified file that is not stored yet."""
-        self._is_released, self.check_delay = True, 0.0
-        self.start(part, self.written)
+        self._is_released, self.check_delay, self.written = True, 0.0, size
+        self.start(part, size)
 
     def finish(self, outcome: StoredArchive | DpipError) -> None:
         """End the download with the verified file, or with an error."""
         self._outcome = outcome
+        if isinstance(outcome, StoredArchive):
+            self.written = outcome.size
         self._wake()
 
     async def wait_started(self) -> StoredArchive | None:
@@ -118,9 +137,25 @@ class PartialDownload:
 
     async def chunks(self) -> AsyncIterator[bytes]:
         """Yield the file from its first byte; ends only if the file is complete and verified."""
-        with await self._open() as file:
-            async for chunk in self._from(file):
+        position, file = 0, None
+        with contextlib.ExitStack() as opened:
+            while not isinstance(self._outcome, DpipError):
+                changed, is_verified = self._changed, self._is_released or self._outcome is not None
+                readable = self.written - (0 if is_verified else 1)
+                if position < readable:
+                    # Not earlier: a file without trusted bytes may be replaced by another.
+                    file = file or opened.enter_context(await self._open())
+                    file.seek(position)
+                    if not (chunk := file.read(min(SEND_SIZE, readable - position))):
+                        raise FileUnreadable("the file was replaced during the download")
+                elif is_verified:
+                    return
+                elif not (chunk := self.preview[position - self._preview_offset :]):
+                    await changed.wait()
+                    continue
+                position += len(chunk)
                 yield chunk
+            raise self._outcome
 
     async def _open(self) -> BinaryIO:
         """Open the partial file, or the stored archive that it has become."""
@@ -140,24 +175,6 @@ class PartialDownload:
             except OSError as error:
                 raise FileUnreadable(f"the file cannot be opened: {error.strerror}") from None
             # The file is renamed shortly before the outcome is set.
-            await changed.wait()
-
-    async def _from(self, file: BinaryIO) -> AsyncIterator[bytes]:
-        position = 0
-        while True:
-            changed = self._changed
-            done = self._is_released or isinstance(self._outcome, StoredArchive)
-            readable = self.written - (0 if done else 1)
-            while position < readable:
-                if isinstance(self._outcome, DpipError):
-                    break
-                chunk = file.read(min(SEND_SIZE, readable - position))
-                position += len(chunk)
-                yield chunk
-            if isinstance(self._outcome, DpipError):
-                raise self._outcome
-            if done:
-                return
             await changed.wait()
 
     def _wake(self) -> None:
@@ -205,6 +222,7 @@ class Editions:
 # Writing: received data goes to disk, SHA-256 and CID in one pass. While one batch is written and
 # hashed in threads (which releases the GIL), the next one is collected. The length and CRC-32 of
 # each batch are stored in a second file: after a power failure they show which part is intact.
+# Untrusted bytes, and all after them, get no checksums, so that no later download sends them on.
 
 
 MAX_BUFFERED = 4 * 2**20
@@ -224,7 +242,7 @@ class PartState(enum.Enum):
 
 
 class PartWriter:
-    """Appends to a partial file and hashes it. Calls `advanced(count)` once bytes are readable."""
+    """Appends to a partial file and hashes it. Calls `advanced` with the size of its trusted part."""
 
     def __init__(self, part: Path, advanced: Callable[[int], None]) -> None:
         self._path = part
@@ -236,21 +254,29 @@ class PartWriter:
         self._waiting: list[bytes] = []
         self._waiting_size = 0
         self._flush: asyncio.Task[None] | None = None
+        self._has_room = asyncio.Event()
+        self._written = 0
+        self._trusted: int | None = None
+        """The offset of the first untrusted byte."""
         self.received = 0
         """Bytes received, including those of earlier downloads; valid after a cancelled `write`."""
         self.found = PartState.NOTHING
         """Set by `resume`."""
 
-    async def resume(self) -> int:
-        """Verify and hash the data of an earlier download; return the number of usable bytes."""
+    @property
+    def has_untrusted(self) -> bool:
+        """Whether the file has bytes of an untrusted source."""
+        return self._trusted is not None
+
+    async def resume(self) -> None:
+        """Verify and hash the data of an earlier download."""
         is_new = not (self._file.tell() or self._checksums.tell())
         size = 0 if is_new else await asyncio.to_thread(self._check)
         for offset in range(0, size, READ_SIZE):
             data = os.pread(self._file.fileno(), READ_SIZE, offset)
             await asyncio.to_thread(self._hash, data)
         self._advanced(size)
-        self.received = size
-        return size
+        self.received = self._written = size
 
     def _check(self) -> int:
         """Cut off damaged data; return the remaining size."""
@@ -272,47 +298,64 @@ class PartWriter:
         os.ftruncate(sums, count * _SUM.size)
         return right
 
-    async def write(self, data: bytes) -> None:
+    async def write(self, data: bytes, *, is_trusted: bool = True) -> None:
         """Add received data; waits only if too much is buffered.
 
         Raises DiskFull or HomeNotWritable, possibly for data of an earlier call.
         """
+        if not is_trusted and self._trusted is None:
+            self._trusted = self.received
         self._waiting.append(data)
         self._waiting_size += len(data)
         self.received += len(data)
-        if self._flush is None or self._flush.done() or self._waiting_size >= MAX_BUFFERED:
-            await self._start_flush()
+        if self._flush is not None and self._flush.done():
+            self._flush.result()
+            self._flush = None
+        self._flush = self._flush or asyncio.create_task(self._write_waiting())
+        if self._waiting_size >= MAX_BUFFERED:
+            self._has_room.clear()
+            await self._has_room.wait()
 
-    async def finish(self) -> tuple[str, str]:
-        """Write the buffered data; return the SHA-256 in hexadecimal, and the CID."""
-        while self._waiting:
-            await self._start_flush()
-        if self._flush is not None:
-            await self._flush
-        content = await asyncio.to_thread(self._content.finish)
-        self._close()
-        _sums_of(self._path).unlink(missing_ok=True)
-        return self._sha256.hexdigest(), str(content.cid)
-
-    async def abandon(self) -> None:
-        """Close the files, keeping the partial download."""
-        if self._flush is not None:
-            await asyncio.gather(self._flush, return_exceptions=True)
-        self._close()
-
-    def _close(self) -> None:
-        self._file.close()
-        self._checksums.close()
-
-    async def _start_flush(self) -> None:
+    async def sha256(self) -> str:
+        """Write the buffered data; return the SHA-256 of the file so far, in hexadecimal."""
         if self._flush is not None:
             # The caller may be cancelled, but not the write.
             await asyncio.shield(self._flush)
-            self._flush = None
-        if self._waiting:
-            data = b"".join(self._waiting)
-            self._waiting, self._waiting_size = [], 0
-            self._flush = asyncio.create_task(self._write_and_hash(data))
+        return self._sha256.hexdigest()
+
+    async def finish(self) -> tuple[str, str]:
+        """Complete the file; return the SHA-256 in hexadecimal, and the CID."""
+        sha256 = await self.sha256()
+        content = await asyncio.to_thread(self._content.finish)
+        self._file.close()
+        self._checksums.close()
+        _sums_of(self._path).unlink(missing_ok=True)
+        return sha256, str(content.cid)
+
+    async def close(self) -> None:
+        """Close the files. Of an unfinished download, the trusted part is kept."""
+        if self._flush is not None:
+            await asyncio.wait([self._flush])
+            self._flush.exception()
+        if self._file.closed:
+            return
+        with contextlib.suppress(OSError):
+            with self._file, self._checksums:
+                if self._trusted is not None:
+                    self._file.truncate(self._trusted_of(self._written))
+                is_empty = not self._file.seek(0, os.SEEK_END)
+            if is_empty:
+                delete_part(self._path)
+
+    async def _write_waiting(self) -> None:
+        try:
+            while self._waiting:
+                data = b"".join(self._waiting)
+                self._waiting, self._waiting_size = [], 0
+                self._has_room.set()
+                await self._write_and_hash(data)
+        finally:
+            self._has_room.set()
 
     async def _write_and_hash(self, data: bytes) -> None:
         if len(data) <= SMALL_BATCH:
@@ -321,7 +364,11 @@ class PartWriter:
             await asyncio.gather(
                 asyncio.to_thread(self._append, data), asyncio.to_thread(self._hash, data)
             )
-        self._advanced(len(data))
+        self._written += len(data)
+        self._advanced(self._trusted_of(self._written))
+
+    def _trusted_of(self, size: int) -> int:
+        return size if self._trusted is None else min(size, self._trusted)
 
     def _append_and_hash(self, data: bytes) -> None:
         self._append(data)
@@ -334,10 +381,12 @@ class PartWriter:
 
     def _append(self, data: bytes) -> None:
         view = memoryview(data)
+        trusted = view[: max(0, self._trusted_of(self._written + len(data)) - self._written)]
         with disk_errors(self._path):
             while view:
                 view = view[self._file.write(view) :]
-            self._checksums.write(_SUM.pack(len(data), zlib.crc32(data)))
+            if trusted:
+                self._checksums.write(_SUM.pack(len(trusted), zlib.crc32(trusted)))
 
 
 def _open_part(path: Path) -> BinaryIO:
@@ -353,11 +402,3 @@ def delete_part(part: Path) -> None:
 
 def _sums_of(part: Path) -> Path:
     return part.with_suffix(".sums")
-
-
-async def read_from(path: Path, start: int) -> AsyncIterator[bytes]:
-    """Yield a file's bytes from `start` on."""
-    with path.open("rb", buffering=0) as file:
-        file.seek(start)
-        while data := await asyncio.to_thread(file.read, READ_SIZE):
-            yield data

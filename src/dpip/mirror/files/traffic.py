@@ -11,7 +11,13 @@ import json
 from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+HOUR = 3600
+HOURS_KEPT = 8 * 24
 SOURCES = ("cache", "peers", "upstream")
 GOOD_PERCENT = 60
 """Savings below which the summary names a reason."""
@@ -38,13 +44,35 @@ class SavingsSummary:
 
 
 class Traffic:
-    """Bytes by source and by `MissReason.name`. Times are seconds since the epoch."""
+    """Counters since the home was created, for this month, and for each of the latest hours.
+
+    Times are seconds since the epoch. The counters are:
+
+        cache, peers, upstream     bytes of files by their source
+        each `MissReason.name`     bytes from upstream by why no peer sent them
+        peer_files                 files with bytes from peers
+        peer_received              bytes that peers sent for them over the network
+        delta_files, delta_size    files that were rebuilt from deltas, and their bytes
+        delta_received             bytes that peers sent for these
+        peer_wasted                bytes from peers that became part of no file
+        hash_mismatches            wrong files with bytes from peers
+        requests, failures         requests for pages and files, and those that failed
+    """
 
     def __init__(self) -> None:
         self.total: Counter[str] = Counter()
+        self.hours: dict[int, Counter[str]] = {}
+        """By hours since the epoch."""
+        self.has_changed = False
+        """Whether something was counted since the last `encode`."""
         self._month = ""
         self._monthly: Counter[str] = Counter()
         self._unserved: dict[str, None] = {}
+
+    @property
+    def saved_by_deltas(self) -> int:
+        """Bytes that did not have to be transferred at all."""
+        return max(0, self.total["delta_size"] - self.total["delta_received"])
 
     def start_download(self, key: str) -> None:
         """Note that the next response with a file is not a cache hit."""
@@ -52,27 +80,32 @@ class Traffic:
         if len(self._unserved) > MAX_UNSERVED:
             del self._unserved[next(iter(self._unserved))]
 
-    def count_download(self, size: int, from_peers: int, reason: MissReason, now: float) -> None:
-        """Count a stored file; `reason` applies to the part that did not come from peers."""
-        rest = size - from_peers
-        self._add({"peers": from_peers, "upstream": rest, reason.name: rest}, now)
+    def count_download(self, sizes: Mapping[str, int], reason: MissReason, now: float) -> None:
+        """Count a stored file by the bytes from each source; `reason` applies to upstream's."""
+        cached, from_peers = sizes.get("bucket", 0), sizes.get("peer", 0)
+        rest = sum(sizes.values()) - cached - from_peers
+        self.add(now, cache=cached, peers=from_peers, upstream=rest, **{reason.name: rest})
 
     def count_response(self, key: str, size: int, now: float) -> None:
         """Count a whole file that is sent to a client."""
         if key in self._unserved:
             del self._unserved[key]
         else:
-            self.count_cached(size, now)
+            self.add(now, cache=size)
 
-    def count_cached(self, size: int, now: float) -> None:
-        """Count a file that was stored already, here or in a shared object store."""
-        self._add({"cache": size}, now)
-
-    def _add(self, amounts: dict[str, int], now: float) -> None:
+    def add(self, now: float, **amounts: int) -> None:
+        """Add to counters."""
         if self._month != (month := _month(now)):
             self._month, self._monthly = month, Counter()
-        self.total.update(amounts)
-        self._monthly.update(amounts)
+        for counters in (self.total, self._monthly, self._hour(int(now // HOUR))):
+            counters.update(amounts)
+        self.has_changed = True
+
+    def _hour(self, hour: int) -> Counter[str]:
+        # By number, not by age: a clock that is wrong for a moment must not erase the week.
+        if hour not in self.hours and len(self.hours) >= HOURS_KEPT:
+            del self.hours[next(iter(self.hours))]
+        return self.hours.setdefault(hour, Counter())
 
     def summary(self, now: float) -> SavingsSummary:
         """Return the savings of the current calendar month, in UTC."""
@@ -90,20 +123,26 @@ class Traffic:
 
     def encode(self) -> str:
         """Return the counters as JSON."""
-        return json.dumps([self._month, self._monthly, self.total])
+        self.has_changed = False
+        hours = {hour: +counters for hour, counters in self.hours.items()}
+        return json.dumps([self._month, self._monthly, self.total, hours])
 
     @classmethod
     def decode(cls, text: str) -> Traffic:
         """Return the counters in that JSON; invalid data counts as zero."""
         traffic = cls()
         try:
-            traffic._month, *tables = json.loads(text)
-            traffic._monthly, traffic.total = (
-                Counter({name: int(size) for name, size in table.items()}) for table in tables
-            )
+            traffic._month, monthly, total, *more = json.loads(text)
+            traffic._monthly, traffic.total = _counters(monthly), _counters(total)
+            hours = more[0] if more else {}
+            traffic.hours = {int(hour): _counters(table) for hour, table in hours.items()}
         except (ValueError, TypeError, AttributeError):
             return cls()
         return traffic
+
+
+def _counters(table: Mapping[str, int]) -> Counter[str]:
+    return Counter({name: int(count) for name, count in table.items()})
 
 
 def _month(now: float) -> str:

@@ -1,22 +1,29 @@
-"""Find other nodes: by multicast DNS on a LAN, by a DNS name in a cluster."""
+"""Find other nodes on the local network by multicast DNS.
+
+zeroconf and ifaddr are imported only with the setting `lan`.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import ipaddress
-import logging
-import socket
 from typing import TYPE_CHECKING, Any
 
-from dpip.peers.fleet.members import MAX_MEMBERS
+from dpip.peers.peer import Location
+from dpip.peers.table import MAX_PEERS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-log = logging.getLogger(__name__)
+    from dpip.peers.discovery.addresses import PeerAddresses
+    from dpip.peers.peer import LocalNode
+    from dpip.peers.table import PeerTable
+
 SERVICE = "_dpip._tcp.local."
 RESOLVE_TIMEOUT = 3.0
 MAX_ADDRESSES = 8
+ANSWER_DELAY = 1.3
+"""Seconds within which nodes answer a query."""
 
 
 def local_interfaces() -> list[ipaddress.IPv4Interface]:
@@ -32,21 +39,44 @@ def local_interfaces() -> list[ipaddress.IPv4Interface]:
     return sorted({one for one in found if not one.is_loopback})
 
 
-async def resolve(host: str) -> set[str]:
-    """Return all addresses of a name, those of IPv4 if it has both; none if the lookup fails."""
-    try:
-        found = await asyncio.get_running_loop().getaddrinfo(host, 0, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError) as error:
-        log.warning("setting cluster: cannot resolve %s: %s", host, error)
-        return set()
-    ipv4 = [entry for entry in found if entry[0] == socket.AF_INET]
-    return {str(entry[4][0]) for entry in ipv4 or found}
-
-
 class MulticastDiscovery:
+    """A `Discovery` for the setting `lan`. It adds the machine's networks to the allowed addresses."""
+
+    def __init__(self, local: LocalNode, addresses: PeerAddresses, table: PeerTable) -> None:
+        self._local = local
+        self._addresses = addresses
+        self._table = table
+        self._service: _Service | None = None
+
+    def locations(self) -> list[Location]:
+        """Return what is announced now."""
+        found = self._service.found if self._service else ()
+        return [Location.at(*one) for one in found if one[1] and self._addresses.is_allowed(one[0])]
+
+    async def search(self) -> None:
+        """Start again if the machine is in another network now."""
+        addresses = self._addresses
+        if (interfaces := local_interfaces()) == addresses.interfaces:
+            return
+        await self.aclose()
+        self._table.forget_addresses()
+        addresses.interfaces = interfaces
+        if own := [str(one.ip) for one in interfaces if addresses.is_allowed(str(one.ip))]:
+            self._service = _Service(own, self._local.id, self._local.port, self._table.add_address)
+            await asyncio.sleep(ANSWER_DELAY)
+
+    async def aclose(self) -> None:
+        """Withdraw the announcement."""
+        service, self._service = self._service, None
+        if service is not None:
+            await service.aclose()
+
+
+class _Service:
     """Announces this node at `addresses`, and calls `on_found` for the announcements of others.
 
     The announcement has a random ID, addresses and a port: no name of a user or of a machine.
+    With port 0 there is none.
     """
 
     def __init__(
@@ -73,7 +103,7 @@ class MulticastDiscovery:
         self._browser = AsyncServiceBrowser(
             self._zeroconf.zeroconf, SERVICE, [self._changed], question_type=DNSQuestionType.QM
         )
-        self._tasks = {asyncio.create_task(self._announce())}
+        self._tasks = {asyncio.create_task(self._announce())} if port else set()
 
     @property
     def found(self) -> set[tuple[str, int]]:
@@ -95,7 +125,7 @@ class MulticastDiscovery:
     def _changed(self, name: str, state_change: Any, **_: object) -> None:
         if state_change.name == "Removed":
             self._services.pop(name, None)
-        elif name != self._own.name and len(self._services) + len(self._tasks) < 2 * MAX_MEMBERS:
+        elif name != self._own.name and len(self._services) + len(self._tasks) < 2 * MAX_PEERS:
             task = asyncio.create_task(self._resolve(name))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)

@@ -1,8 +1,8 @@
-"""How bytes from members of a fleet are verified. Pure.
+"""How bytes from peers are verified. Pure.
 
 A file has its SHA-256 on a page, but nothing vouches for the page. Upstream's headers tell which
-version is current, yet a member can send any bytes for that version. So a page needs one of two
-proofs: its ETag is a hash of it, or a node with the fleet's secret has signed it.
+version is current, yet a peer can send any bytes for that version. So a page needs one of two
+proofs: its ETag is a hash of it, or a node with `fleet_secret` has signed it.
 """
 
 from __future__ import annotations
@@ -11,13 +11,14 @@ import base64
 import hashlib
 import hmac
 import re
+from itertools import accumulate
 from typing import TYPE_CHECKING, Protocol
 
 from dpip.ipfs.cid import verify
 from dpip.ipfs.errors import ContentMismatch
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Sequence
 
     from dpip.ipfs.unixfs.files import Extent
     from dpip.simple.client.upstream import PageVersion
@@ -26,16 +27,16 @@ SIGNATURE_SIZE = 32
 
 
 class DocumentVerifier(Protocol):
-    """Verifies one page or metadata file. Members request it by `key`."""
+    """Verifies one page or metadata file. Peers request it by `key`."""
 
     key: str
 
     def pack(self, body: bytes) -> bytes | None:
-        """Return what members get for upstream's bytes; None if they could not verify it."""
+        """Return what peers get for upstream's bytes; None if they could not verify it."""
         ...
 
     def unpack(self, data: bytes) -> bytes | None:
-        """Return upstream's bytes from those of a member; None if they are wrong."""
+        """Return upstream's bytes from those of a peer; None if they are wrong."""
         ...
 
 
@@ -94,13 +95,16 @@ def page_verifier(version: PageVersion, secret: str) -> DocumentVerifier | None:
 class LeafVerifier:
     """Holds the bytes of a file back until they match a leaf of its CID."""
 
-    def __init__(self, leaves: Iterable[Extent], offset: int) -> None:
-        """Start at the leaf that begins at `offset`."""
+    def __init__(self, leaves: Iterable[Extent]) -> None:
         self.pending = bytearray()
         self._leaves = iter(leaves)
-        while offset > 0:
-            offset -= next(self._leaves).length
         self._leaf = next(self._leaves, None)
+
+    @classmethod
+    def at(cls, leaves: Sequence[Extent], offset: int) -> LeafVerifier | None:
+        """Return a verifier from `offset` on; None unless a leaf begins or ends there."""
+        starts = list(accumulate((leaf.length for leaf in leaves), initial=0))
+        return cls(leaves[starts.index(offset) :]) if leaves and offset in starts else None
 
     def feed(self, data: bytes) -> Iterator[bytes]:
         """Yield the leaves that `data` completes. Raises ContentMismatch and InvalidCid."""

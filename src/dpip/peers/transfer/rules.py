@@ -1,6 +1,6 @@
-"""Which node of a fleet asks upstream, and which one every other node follows. Pure.
+"""Which node asks upstream, and which one every other node follows. Pure.
 
-All nodes sort the members by the hash of member and content (rendezvous hashing), so they agree on
+All nodes sort their peers by the hash of peer and content (rendezvous hashing), so they agree on
 an order without a leader, and each file has another one. Of the nodes that want a file, the first
 asks upstream. A node never downloads a file just because a peer wants it.
 
@@ -21,10 +21,22 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Sequence
+
+    from dpip.peers.peer import Peer
 
 CHILDREN = 3
 PREFIX_LENGTH = 16
+
+
+class Kind(enum.StrEnum):
+    """What a request asks for. All but pages have the SHA-256 of a file as their key."""
+
+    FILE = "file"
+    METADATA = "metadata"
+    PAGE = "page"
+    BLOCKS = "blocks"
+    STORED = "stored"
 
 
 class Stage(enum.StrEnum):
@@ -39,25 +51,26 @@ class Stage(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class PeerHolding:
-    """What a peer claims to have: the first `available` bytes."""
+    """What a peer claims to have: the first `available` bytes, and the CID of a `recipe`."""
 
-    url: str
+    peer: Peer
     stage: Stage
     available: int
+    recipe: str = ""
 
 
-def ranked_before(key: str, own_id: str, members: Mapping[str, str]) -> list[str]:
-    """Return the URLs of the members before this node, in order. `members` has IDs by URL."""
+def ranked_before(key: str, own_id: str, peers: Iterable[Peer]) -> list[Peer]:
+    """Return the peers before this node, in order."""
 
     def rank(node_id: str) -> bytes:
         return hashlib.sha256(f"{key} {node_id}".encode()).digest()
 
     own = rank(own_id)
-    ranks = sorted((rank(node_id), url) for url, node_id in members.items())
-    return [url for other, url in ranks if other < own]
+    ranks = {peer: rank(peer.id) for peer in peers}
+    return sorted((peer for peer in ranks if ranks[peer] < own), key=ranks.__getitem__)
 
 
-def ancestors(before: Sequence[str]) -> list[str]:
+def ancestors(before: Sequence[Peer]) -> list[Peer]:
     """Return the ancestors of the node that comes after `before`, the nearest first."""
     position, found = len(before), []
     while position:
@@ -66,15 +79,15 @@ def ancestors(before: Sequence[str]) -> list[str]:
     return found
 
 
-def choose_source(holdings: Sequence[PeerHolding], before: Sequence[str]) -> PeerHolding | None:
+def choose_source(holdings: Sequence[PeerHolding], before: Sequence[Peer]) -> PeerHolding | None:
     """Return the peer to follow, or None if this node has to ask upstream."""
     for stage in (Stage.COMPLETE, Stage.FETCHING):
         if found := [one for one in holdings if one.stage is stage]:
             return max(found, key=lambda one: one.available)
-    by_url = {one.url: one for one in holdings}
-    return next((by_url[url] for url in before if url in by_url), None)
+    by_peer = {one.peer: one for one in holdings}
+    return next((by_peer[peer] for peer in before if peer in by_peer), None)
 
 
-def proof(key: str, address: str) -> str:
-    """Return the proof of knowing a key. It is valid only for the node at one IP address."""
-    return hmac.digest(key.encode(), address.encode(), "sha256").hex()
+def proof(key: str, *subject: str) -> str:
+    """Return the proof of knowing a key. It is valid only for `subject`, such as one node."""
+    return hmac.digest(ascii(key).encode(), ascii(subject).encode(), "sha256").hex()

@@ -1,1 +1,0 @@
-"""Download files from peers, and serve stored files to them."""

@@ -1,1 +1,0 @@
-"""The fleet: nodes that find each other, and share bytes without trusting each other."""

@@ -1,0 +1,111 @@
+"""This node among its peers: the ways to find them, their table, and the client that calls them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from typing import TYPE_CHECKING, NoReturn
+
+from dpip.peers.discovery.addresses import PeerAddresses
+from dpip.peers.discovery.dns import DnsDiscovery
+from dpip.peers.discovery.multicast import MulticastDiscovery
+from dpip.peers.peer import LocalNode
+from dpip.peers.table import PeerTable
+from dpip.peers.transfer.client import PeerClient
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.peers.discovery.koi import PeerGraph, StoredPeers
+    from dpip.peers.peer import Discovery
+    from dpip.peers.transfer.client import Sign
+    from dpip.settings import Settings
+
+LAN_TIMEOUT = 1.0
+TIMEOUT = 3.0
+"""Seconds for a peer to respond. A silent laptop is probably closed, a silent server busy."""
+JOIN_TIMEOUT = 3.0
+"""Seconds for which the first downloads wait for peers to be found."""
+GREETING_WAIT = 0.5
+"""Seconds for which later downloads wait for a peer that has just been found."""
+REFRESH_INTERVAL = 0.25
+SEARCH_INTERVAL = 15.0
+
+
+class PeerNetwork:
+    """The peers of a node, or of a command. `own_url`: see `LocalNode`; `sign`: `PeerClient`."""
+
+    def __init__(
+        self,
+        koi: PeerGraph | StoredPeers,
+        own_url: Callable[[], str] = lambda: "",
+        sign: Sign = lambda _url, _path: {},
+    ) -> None:
+        self.local = LocalNode(own_url)
+        self.addresses = PeerAddresses()
+        self.client = PeerClient(self.local, koi, sign, timeout=TIMEOUT)
+        self.table = PeerTable(self.client, self.addresses.is_allowed)
+        self._koi = koi
+        self._discoveries: list[Discovery] = [koi]
+        self._has_searched = asyncio.Event()
+        self._has_searched.set()
+        self._refreshed_at = 0.0
+
+    def expect_search(self) -> None:
+        """Let downloads wait until `search` has found the first peers."""
+        self._has_searched.clear()
+
+    async def search(self, settings: Settings, port: int = 0) -> NoReturn:
+        """Keep the table up to date until cancelled. `port` is the peer port, if one is open."""
+        self.local.port, self.local.secret = port, settings.fleet_secret
+        self.client.timeout = LAN_TIMEOUT if settings.lan and not settings.cluster else TIMEOUT
+        self.addresses.configure(settings)
+        if settings.lan:
+            self._discoveries.append(MulticastDiscovery(self.local, self.addresses, self.table))
+        if settings.cluster:
+            cluster = DnsDiscovery(settings.cluster, settings.peer_port, self.addresses)
+            self._discoveries.append(cluster)
+        try:
+            pause = 1.0
+            while True:
+                await asyncio.gather(*(discovery.search() for discovery in self._discoveries))
+                self.refresh()
+                await self.table.wait_greeted(JOIN_TIMEOUT)
+                self._has_searched.set()
+                await asyncio.sleep(pause)
+                pause = min(2 * pause, SEARCH_INTERVAL)
+        finally:
+            discoveries, self._discoveries, self.local.port = self._discoveries, [self._koi], 0
+            self.addresses.configure(None)
+            self.table.forget_addresses()
+            for discovery in discoveries:
+                await discovery.aclose()
+
+    def refresh(self) -> None:
+        """Bring what was found so far into the table."""
+        self._refreshed_at = time.monotonic()
+        self.table.update({one for way in self._discoveries for one in way.locations()})
+
+    async def wait_ready(self) -> None:
+        """Wait until the peers that were just found had time to answer."""
+        if not self._has_searched.is_set():
+            # Not `asyncio.wait_for`, which can lose a cancellation in Python 3.11.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(JOIN_TIMEOUT):
+                    await self._has_searched.wait()
+            self._has_searched.set()
+        if time.monotonic() - self._refreshed_at > REFRESH_INTERVAL:
+            self.refresh()
+            await self.table.wait_greeted(GREETING_WAIT, only_new=True)
+
+    async def wait_for_all(self) -> None:
+        """Give every known node another chance to answer, because there is no other source."""
+        self.refresh()
+        self.table.greet_silent()
+        await self.table.wait_greeted(self.client.timeout)
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        await self.client.aclose()
+        await self.table.aclose()

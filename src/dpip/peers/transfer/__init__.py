@@ -1,0 +1,1 @@
+"""The one transfer between peers: files, deltas, metadata files and pages, all by hash."""

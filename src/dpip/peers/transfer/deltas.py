@@ -1,0 +1,194 @@
+"""Deltas: a file is rebuilt from its recipe, and only the missing blocks are transferred.
+
+The blocks of a recipe contain the decompressed members of the archive, so they are many times its
+size, and travel compressed with zstd. The tree shows how much is missing before any content is
+transferred; if that is not clearly less than the archive, the archive is transferred whole.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import struct
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import lru_cache
+from typing import TYPE_CHECKING, BinaryIO
+
+import zstandard
+
+from dpip.ipfs.archive.rebuild import rebuild
+from dpip.ipfs.blockstore import Block
+from dpip.ipfs.cid import CID, DAG_PB, inline, verify
+from dpip.ipfs.codecs import dagpb
+from dpip.ipfs.errors import IpfsError, NotFound, Unavailable
+from dpip.ipfs.unixfs.dag import children, get
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from dpip.ipfs.blockstore import Blockstore
+
+log = logging.getLogger(__name__)
+MIN_SIZE = 2**16
+"""Smaller files are transferred whole: a delta needs several round trips."""
+MAX_MISSING = 0.5
+"""Fraction of the file's size that a delta may cost."""
+COMPRESSION = 3
+"""Typical compression ratio of blocks."""
+MAX_STORED = 2
+"""How many times the file's size a delta may add to the store, whatever its tree claims."""
+MAX_BLOCKS = 200_000
+BATCH = 64
+"""Blocks in one request. Their CIDs are in a header, which proxies limit to 8 kB."""
+BATCH_SIZE = 2**21
+"""Bytes of blocks after which an answer ends."""
+MAX_UNPACKED = BATCH_SIZE + 2**22
+LEVEL = 6
+REBUILDS_AT_ONCE = 3
+_LENGTH = struct.Struct(">I")
+
+
+class Recipes:
+    """The recipes in `blocks`: their blocks for peers, and files that are rebuilt from them."""
+
+    def __init__(self, blocks: Blockstore) -> None:
+        self.blocks = blocks
+        # Not the default thread pool, which a sync of many files would fill.
+        self._threads = ThreadPoolExecutor(REBUILDS_AT_ONCE, thread_name_prefix="recipes")
+        self._parts = lru_cache(maxsize=8)(self._find_parts)
+
+    def close(self) -> None:
+        """Start nothing new."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    def pack(self, recipe: CID, cids: Sequence[str]) -> bytes:
+        """Return the first of these blocks, compressed, each after its length. Blocks the thread.
+
+        Returns nothing if one is not part of the recipe: the caller may have that file only.
+        """
+        packed = bytearray()
+        try:
+            for cid in map(CID.parse, cids[:BATCH]):
+                if cid.multihash not in self._parts(recipe):
+                    return b""
+                if len(packed) < BATCH_SIZE:
+                    data = get(self.blocks, cid)
+                    packed += _LENGTH.pack(len(data)) + data
+        except (IpfsError, OSError):
+            return b""
+        return zstandard.compress(bytes(packed), LEVEL)
+
+    def _find_parts(self, recipe: CID) -> set[bytes]:
+        parts, nodes = {recipe.multihash}, [recipe]
+        while nodes:
+            cid = nodes.pop()
+            for child in children(cid, get(self.blocks, cid)):
+                if child.multihash not in parts and child.codec == DAG_PB:
+                    nodes.append(child)
+                parts.add(child.multihash)
+        return parts
+
+    async def rebuild(self, recipe: CID, size: int, file: BinaryIO) -> bool:
+        """Write the archive of a recipe to `file`; return False if that fails."""
+        is_cancelled = threading.Event()
+
+        def write(data: bytes) -> None:
+            if is_cancelled.is_set():
+                raise Unavailable("stopped")
+            file.write(data)
+
+        loop = asyncio.get_running_loop()
+        try:
+            await loop.run_in_executor(
+                self._threads, lambda: rebuild(self.blocks.get, recipe, write, size=size)
+            )
+        except (IpfsError, OSError) as error:
+            log.info("cannot rebuild the recipe %s: %s", recipe, error)
+            return False
+        finally:
+            is_cancelled.set()
+        return True
+
+
+class Delta:
+    """Gets the missing blocks of a file of `size` bytes. `request` asks a peer for `pack`."""
+
+    def __init__(
+        self, blocks: Blockstore, size: int, request: Callable[[Sequence[CID]], Awaitable[bytes]]
+    ) -> None:
+        self._blocks = blocks
+        self._size = size
+        self._request = request
+        self._stored = 0
+        self._leaves_done = 0.0
+        self.received = 0
+        """Bytes over the network."""
+
+    @property
+    def progress(self) -> int:
+        """The bytes of the file that the work so far is worth."""
+        return max(self.received, int(self._leaves_done * self._size))
+
+    async def fetch(self, recipe: CID) -> bool:
+        """Store all blocks; return False if that is not worth it, or the peer lacks some.
+
+        Raises PeerFailed, and IpfsError for wrong blocks.
+        """
+        leaves, level, seen = dict[CID, int](), [recipe], {recipe.multihash}
+        with contextlib.suppress(NotFound):
+            while level:
+                await self._store(await asyncio.to_thread(self._missing, level))
+                level = await asyncio.to_thread(self._descend, level, seen, leaves)
+                cost = self.received + sum(leaves.values()) // COMPRESSION
+                if cost > self._size * MAX_MISSING or len(seen) > MAX_BLOCKS:
+                    return False
+            await self._store(list(leaves), are_leaves=True)
+            return True
+        return False
+
+    def _missing(self, cids: Sequence[CID]) -> list[CID]:
+        return [cid for cid in cids if inline(cid) is None and not self._blocks.has(cid)]
+
+    def _descend(self, nodes: list[CID], seen: set[bytes], leaves: dict[CID, int]) -> list[CID]:
+        """Return the nodes below `nodes`, and add the missing leaves with their sizes."""
+        below = []
+        for cid in nodes:
+            for link in dagpb.decode(get(self._blocks, cid)).links:
+                if link.cid.multihash in seen or len(seen) > MAX_BLOCKS:
+                    continue
+                seen.add(link.cid.multihash)
+                if link.cid.codec == DAG_PB:
+                    below.append(link.cid)
+                elif self._missing([link.cid]):
+                    leaves[link.cid] = link.tsize
+        return below
+
+    async def _store(self, cids: list[CID], *, are_leaves: bool = False) -> None:
+        done = 0
+        while batch := cids[done : done + BATCH]:
+            packed = await self._request(batch)
+            self.received += len(packed)
+            done += await asyncio.to_thread(self._unpack, packed, batch)
+            if are_leaves:
+                self._leaves_done = done / len(cids)
+
+    def _unpack(self, packed: bytes, cids: Sequence[CID]) -> int:
+        """Verify and store the blocks of an answer; return their number. Raises NotFound for 0."""
+        try:
+            with zstandard.ZstdDecompressor().stream_reader(packed) as reader:
+                data = reader.read(MAX_UNPACKED)
+        except zstandard.ZstdError as error:
+            raise Unavailable(f"invalid zstd data: {error}") from None
+        self._stored += len(data)
+        blocks, at = list[Block](), 0
+        for cid in cids:
+            if at + _LENGTH.size <= len(data):
+                start = at + _LENGTH.size
+                at = start + _LENGTH.unpack_from(data, at)[0]
+                blocks.append(Block(cid, verify(cid, data[start:at])))
+        if not blocks or self._stored > MAX_STORED * self._size:
+            raise NotFound("the peer sends no blocks, or more than its tree claims")
+        self._blocks.put(blocks)
+        return len(blocks)
