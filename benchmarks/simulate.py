@@ -36,6 +36,7 @@ from dpip.ipfs.names.keys import PrivateKey
 from dpip.ipfs.wrappers import BlockstoreWrapper
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.files.downloads import Downloader
+from dpip.mirror.files.sources import OriginSource
 from dpip.mirror.published.publish import ProjectChange, Publisher
 from dpip.mirror.published.tree import PublishedFile
 from dpip.mirror.rules.config import parse_config
@@ -113,7 +114,11 @@ def sync(home: Path, projects: int) -> dict[str, float]:
         queue=worklist,
         archives=archives,
         downloader=Downloader(
-            upstream=upstream, archives=archives, catalog=catalog, now=time.time, max_size=2**30
+            sources=[OriginSource(upstream)],
+            archives=archives,
+            catalog=catalog,
+            now=time.time,
+            max_size=2**30,
         ),
         now=time.time,
     )

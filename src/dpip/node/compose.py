@@ -8,39 +8,43 @@ from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from dpip.guard.serving import GuardedBlockstore
+from dpip.home import Home
 from dpip.ipfs.names.dnslink import DnsLinks
 from dpip.mirror.files.content_store import rebuild_archive
 from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
 from dpip.mirror.files.files import Files
 from dpip.mirror.files.provenance import ProvenanceStore
+from dpip.mirror.files.sources import BucketSource, OriginSource
+from dpip.mirror.files.traffic import Traffic
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node import ipfs_content
 from dpip.node.access.access_control import AccessControl
-from dpip.node.access.fleet_access import FleetAccess
 from dpip.node.access.owner import OpenPage, Owner, is_owner
+from dpip.node.access.peer_access import PeerAccess
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.visitors import identify
-from dpip.node.background.fleet import Fleet
+from dpip.node.background.peer_port import PeerPort
 from dpip.node.endpoints.extra_indexes import ExtraIndexes
 from dpip.node.endpoints.package_routes import packages
 from dpip.node.guarding import GuardApplication, Guarding, PeerQuestions
 from dpip.node.http.mounts import Dispatcher, LazyApplication
 from dpip.node.index import Index
-from dpip.node.lifecycle import Node
-from dpip.node.monitoring.history import TrafficHistory, sample
+from dpip.node.lifecycle import TRAFFIC_MARK, Node
 from dpip.node.monitoring.metrics import Metrics, RequestMonitor, RequestStats
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import Readiness, Status
 from dpip.node.monitoring.supervisor import Supervisor
 from dpip.node.network_settings import peer_config
-from dpip.node.peer_savings import SavedTotals, build_peer_downloader
 from dpip.node.stores import open_home, save_index_url
 from dpip.node.web.site import WEB_PATHS, WebSite
 from dpip.peers.access import PeerPrivateNames, PeerPrivatePages, RequestSignatures
-from dpip.peers.downloads.choose_peers import PeerGraph
-from dpip.peers.downloads.peer_blocks import CompressedBlocks
+from dpip.peers.discovery.koi import PeerGraph
 from dpip.peers.koi_node import KoiNode
+from dpip.peers.network import PeerNetwork
 from dpip.peers.state import PeerDatabase, recover_guardians
+from dpip.peers.transfer.deltas import Recipes
+from dpip.peers.transfer.exchange import PeerExchange
+from dpip.peers.transfer.server import PeerServer
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -51,8 +55,7 @@ if TYPE_CHECKING:
     from dpip.node.background.kubo import KuboConnection
     from dpip.node.http.mounts import Application
     from dpip.node.stores import Stores
-    from dpip.peers.downloads.peer_downloads import PeerDownloader
-    from dpip.peers.downloads.scores import PeerActivity
+    from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Scope
 
@@ -67,15 +70,17 @@ class _CoreParts:
     owner: Owner
     access: PackageAccess
     guarding: Guarding
-    graph: PeerGraph
     koi_node: KoiNode
-    peer_downloads: PeerDownloader
-    totals: SavedTotals
+    peers: PeerNetwork
+    traffic: Traffic
     routing: ipfs_content.ContentRouting
     kubo: KuboConnection | None
 
     def is_owner(self, scope: Scope) -> bool:
         return is_owner(self.owner, scope)
+
+    def peer_list(self) -> list[PeerStatus]:
+        return self.peers.report(self.koi_node.delivery_problems())
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +89,9 @@ class _DownloadParts:
 
     files: Files
     downloader: Downloader
-    fleet: Fleet
+    origin: OriginSource
+    peer_server: PeerServer
+    recipes: Recipes
     provenances: ProvenanceStore
     used: set[str]
 
@@ -103,11 +110,11 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     """Build the node of a home. Raises UsageError and the errors of `open_home`."""
     core = _build_core(settings, open_home(settings.home, archives))
     downloads = _build_downloads(core)
-    monitoring = _build_monitoring(core, downloads.fleet)
+    monitoring = _build_monitoring(core)
     extra_indexes = ExtraIndexes(settings, core.index.routes, core.is_owner, core.guarding.guards)
     mounts: dict[str, Application] = {
         "koi-net": core.koi_node,
-        "fleet": downloads.fleet,
+        "peer": downloads.peer_server,
         **_package_mounts(core, downloads, extra_indexes),
         **_ipfs_mounts(core),
         **_monitoring_mounts(core, downloads, monitoring),
@@ -124,9 +131,10 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         downloader=downloads.downloader,
         koi_node=core.koi_node,
         guarding=core.guarding,
-        peer_downloads=core.peer_downloads,
-        fleet=downloads.fleet,
-        totals=core.totals,
+        peers=core.peers,
+        peer_port=PeerPort(settings, core.peers, downloads.peer_server.on_peer_port),
+        recipes=downloads.recipes,
+        traffic=core.traffic,
         routing=core.routing,
         used=downloads.used,
         supervisor=monitoring.supervisor,
@@ -143,10 +151,11 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
     graph = PeerGraph(
         lambda: koi_node.node,
         settings.peer_networks,
-        allowed_keys=lambda name: access.allowed_nodes(name),  # noqa: PLW0108
+        is_trusted=lambda node: network.trust.is_listed(node),  # noqa: PLW0108
+        has_contact=bool(settings.first_contact),
     )
-    database = PeerDatabase(settings.home / "koi" / "ledger.sqlite3", repair=True)
-    recover_guardians(database, settings.home / "koi")
+    database = PeerDatabase(Home(settings.home).peer_database, repair=True)
+    recover_guardians(database, Home(settings.home).koi)
     private_names = PeerPrivateNames(database)
     peer_pages = PeerPrivatePages(lambda: koi_node.cache, private_names)
     remote_blocks = kubo.remote_blocks if kubo else None
@@ -180,10 +189,6 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         pages=index.sources.pages[DEFAULT_SOURCE],
         verdicts=guarding.news.handler,
     )
-    totals = SavedTotals(stored.catalog)
-    peer_downloads = build_peer_downloader(
-        graph, stored.leaves, totals.savings, access.sign, offline=settings.offline
-    )
     return _CoreParts(
         settings=settings,
         stored=stored,
@@ -191,10 +196,9 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         owner=owner,
         access=access,
         guarding=guarding,
-        graph=graph,
         koi_node=koi_node,
-        peer_downloads=peer_downloads,
-        totals=totals,
+        peers=PeerNetwork(graph, graph.own_url, signatures.headers),
+        traffic=Traffic.decode(SyncQueue(stored.catalog).get_mark(TRAFFIC_MARK) or ""),
         routing=ipfs_content.routing(
             settings, stored.leaves, access.public_blocks, network.heads.is_followed
         ),
@@ -203,9 +207,9 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
 
 
 def _build_downloads(core: _CoreParts) -> _DownloadParts:
-    """Build the downloader, which stores files from peers, the fleet or upstream."""
+    """Build the downloader, which stores files from the bucket, peers or upstream."""
     settings, stored, index = core.settings, core.stored, core.index
-    guarding, savings = core.guarding, core.totals.savings
+    guarding, recipes = core.guarding, Recipes(stored.leaves)
     provenances = ProvenanceStore(stored.catalog, index.files, offline=settings.offline)
 
     async def on_stored(record: FileRecord) -> None:
@@ -214,15 +218,22 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         if record.provenance:
             guarding.touched.add(record.project)
 
-    fleet = Fleet(settings, FleetAccess(stored, index, guarding.guard.check), savings, index.leaves)
-    index.upstream.exchange = fleet.exchange
-    index.peer_files += [core.peer_downloads.stored_files, fleet.stored_files]
+    shared = PeerAccess(stored, index, guarding.guard.check, core.access.allowed_nodes)
+    peers = PeerExchange(
+        core.peers,
+        shared,
+        recipes,
+        traffic=core.traffic,
+        folder=Home(settings.home).fleet,
+        leaves=index.leaves,
+    )
+    server = PeerServer(core.peers, peers.contents, shared, recipes, core.access.is_reading_peer)
+    index.upstream.exchange = peers.if_connected
+    index.peer_files.append(peers.stored_files)
+    origin = OriginSource(index.files, settings.offline)
     downloader = Downloader(
-        upstream=index.files,
-        peers=core.peer_downloads,
-        fleet=fleet,
-        traffic=savings.traffic,
-        offline=settings.offline,
+        sources=[BucketSource(stored.contents.files, index.is_private), peers, origin],
+        traffic=core.traffic,
         archives=stored.contents.files,
         catalog=stored.catalog,
         now=time.time,
@@ -230,7 +241,6 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         check_delay=CHECK_DELAY,
         on_stored=on_stored,
         on_invalid=index.forget_page,
-        is_private=index.is_private,
     )
     used: set[str] = set()
     files = Files(
@@ -242,33 +252,24 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         rebuild_archive=partial(rebuild_archive, stored.contents),
         on_use=used.add,
         on_new_hashes=index.forget_page,
+        share_metadata=peers.metadata,
     )
     index.filtered.files = files
-    return _DownloadParts(files, downloader, fleet, provenances, used)
+    return _DownloadParts(files, downloader, origin, server, recipes, provenances, used)
 
 
-def _build_monitoring(core: _CoreParts, fleet: Fleet) -> _MonitoringParts:
+def _build_monitoring(core: _CoreParts) -> _MonitoringParts:
     """Build the supervisor of background tasks, the request statistics and the web page."""
-    supervisor, stats = Supervisor(), RequestStats()
+    supervisor, stats = Supervisor(), RequestStats(traffic=core.traffic)
     readiness = Readiness(core.settings, core.index, supervisor)
-    traffic = core.totals.savings.traffic
-
-    def peer_activity() -> dict[str, PeerActivity]:
-        return fleet.report() | core.peer_downloads.scores.report(
-            core.graph.ordered_peers(None), core.koi_node.unreachable_urls()
-        )
-
     web = WebSite(
         core.settings,
         core.stored,
         core.index,
         readiness,
         core.guarding,
-        traffic=traffic,
-        history=TrafficHistory(
-            SyncQueue(core.stored.catalog), partial(sample, traffic, stats), time.time
-        ),
-        peers=peer_activity,
+        traffic=core.traffic,
+        peers=core.peer_list,
         identify=partial(identify, core.access, core.owner),
     )
     return _MonitoringParts(supervisor, stats, readiness, web)
@@ -285,7 +286,7 @@ def _package_mounts(
         downloads.files,
         access=core.access,
         provenances=downloads.provenances,
-        traffic=core.totals.savings.traffic,
+        traffic=core.traffic,
         guarding=core.guarding,
     )
     return {
@@ -330,7 +331,7 @@ def _gateway_mounts(core: _CoreParts) -> dict[str, Application]:
     full, public = gateway(core.stored.leaves), gateway(access.public_blocks)
     return {
         "ipfs": blocked.before(
-            access.blocks(CompressedBlocks(full), CompressedBlocks(public), public.forget),
+            access.blocks(full, public, public.forget),
             full.forget,
             public.forget,
         ),
@@ -344,9 +345,8 @@ def _monitoring_mounts(
     """Build the health checks, the metrics and the paths of the web page."""
     status = Status(
         core.settings,
-        savings=core.totals.savings,
-        peers=lambda: core.koi_node.known_nodes + len(downloads.fleet.urls()),
-        fleet=downloads.fleet.report,
+        traffic=core.traffic,
+        peers=core.peer_list,
         upstream=lambda: core.index.upstream.url,
         readiness=monitoring.readiness,
         is_owner=core.is_owner,
@@ -359,10 +359,10 @@ def _monitoring_mounts(
             settings=core.settings,
             catalog=core.stored.catalog,
             index=core.index,
-            downloader=downloads.downloader,
-            savings=core.totals.savings,
+            origin=downloads.origin,
+            traffic=core.traffic,
             stats=monitoring.stats,
-            peers=monitoring.web.peers,
+            peers=core.peer_list,
             supervisor=monitoring.supervisor,
             guarding=core.guarding,
             readiness=monitoring.readiness,

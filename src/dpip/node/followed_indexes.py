@@ -11,8 +11,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
+from dpip.home import Home
 from dpip.ipfs.errors import IpfsError
-from dpip.settings import CONFIG_NAME, from_file, load
+from dpip.settings import from_file, load
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.published.merged import MergedFiles
     from dpip.mirror.published.subscribed import PublishedIndex
-    from dpip.peers.downloads.peer_blocks import PeerBlockstore
+    from dpip.peers.peer_blocks import PeerBlockstore
     from dpip.settings import Settings
 
     Urls = Callable[[Sequence[str]], Sequence[str]]
@@ -48,7 +49,7 @@ class IndexSetting:
     """Watches the setting `index`, which `dpip index` changes under a running node."""
 
     def __init__(self, home: Path) -> None:
-        self._path = home / CONFIG_NAME
+        self._path = Home(home).config
         self._next_check = 0.0
         self._version: tuple[int, int] | None = None
         self._was_set = False
@@ -210,7 +211,7 @@ def open_followed_indexes(
     from dpip.mirror.published.subscribed import PublishedIndex, SubscribedIndex
     from dpip.node.background.refresh_heads import linked_root
     from dpip.node.ipfs_content import records
-    from dpip.peers.downloads.peer_blocks import PeerBlockstore
+    from dpip.peers.peer_blocks import PeerBlockstore
 
     subscriptions = [Subscription.parse(text) for text in settings.index]
     addresses = dict.fromkeys(url for one in subscriptions for url in one.urls)

@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from dpip.node.monitoring.supervisor import Supervisor
     from dpip.node.stores import Stores
     from dpip.peers.access import RequestSignatures
-    from dpip.peers.downloads.choose_peers import PeerGraph
+    from dpip.peers.discovery.koi import PeerGraph
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Receive, Scope, Send
     from koinode import NodeInterface

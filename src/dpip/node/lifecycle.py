@@ -12,20 +12,21 @@ from dpip.mirror.catalog.totals import totals
 from dpip.mirror.check.rebuild import compute_missing_cids
 from dpip.mirror.files.content_store import ipfs_errors
 from dpip.mirror.pages.sources import PRIVATE
+from dpip.mirror.sync.queue import SyncQueue
 from dpip.node import ipfs_content
 from dpip.node.background.republish import RENEWAL_INTERVAL, renew
 from dpip.node.background.store_maintenance import MAINTENANCE_INTERVAL, StoreMaintenance
 from dpip.node.followed_indexes import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.node.http import server
 from dpip.node.index import PRIVATE_AGE
-from dpip.node.monitoring.history import SAMPLE_INTERVAL
 from dpip.node.monitoring.status import CHECK_INTERVAL
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from dpip.mirror.files.downloads import Downloader
-    from dpip.node.background.fleet import Fleet
+    from dpip.mirror.files.traffic import Traffic
     from dpip.node.background.kubo import KuboConnection
+    from dpip.node.background.peer_port import PeerPort
     from dpip.node.endpoints.extra_indexes import ExtraIndexes
     from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
@@ -33,11 +34,11 @@ if TYPE_CHECKING:
     from dpip.node.ipfs_content import ContentRouting
     from dpip.node.monitoring.status import Readiness
     from dpip.node.monitoring.supervisor import Supervisor
-    from dpip.node.peer_savings import SavedTotals
     from dpip.node.stores import Stores
     from dpip.node.web.site import WebSite
-    from dpip.peers.downloads.peer_downloads import PeerDownloader
     from dpip.peers.koi_node import KoiNode
+    from dpip.peers.network import PeerNetwork
+    from dpip.peers.transfer.deltas import Recipes
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -46,6 +47,7 @@ RELOAD_INTERVAL = 2.0
 KUBO_HINT = "Start the IPFS daemon, or check the setting kubo_api. Its jobs stay in the queue."
 SAVE_INTERVAL = 3.0
 """Seconds between writes of statistics to disk."""
+TRAFFIC_MARK = "traffic"
 
 
 @dataclass(slots=True)
@@ -70,9 +72,10 @@ class Node:
     downloader: Downloader
     koi_node: KoiNode
     guarding: Guarding
-    peer_downloads: PeerDownloader
-    fleet: Fleet
-    totals: SavedTotals
+    peers: PeerNetwork
+    peer_port: PeerPort
+    recipes: Recipes
+    traffic: Traffic
     routing: ContentRouting
     used: set[str]
     """The archives that were served since their use was last written."""
@@ -99,7 +102,7 @@ class Node:
         self.web.stop = stop
         if self.settings.tls_certificate:
             start("HTTPS", lambda: server.serve_tls(self.application, self.settings, stop))
-        start("fleet", self.fleet.run)
+        start("peer discovery", self.peer_port.run)
         start("peers", lambda: self._join_network(url))
         self.supervisor.include(lambda: self.koi_node.problems)
         self.guarding.start(self.supervisor)
@@ -114,8 +117,7 @@ class Node:
             longest_pause=60.0,
         )
         start("usage records", self._save_uses, every=SAVE_INTERVAL)
-        start("peer statistics", self._save_totals, every=SAVE_INTERVAL)
-        start("traffic history", self.web.history.save, every=SAMPLE_INTERVAL)
+        start("traffic statistics", self._save_traffic, every=SAVE_INTERVAL)
         start("IPNS renewal", self._renew_records, every=RENEWAL_INTERVAL)
         start("self-check", self.readiness.log_changes, every=CHECK_INTERVAL)
         if not self.settings.offline:
@@ -133,8 +135,9 @@ class Node:
         await self.web.aclose()
         await self.index.cancel_requests()
         await self.downloader.close()
-        await self.peer_downloads.aclose()
-        self.totals.save()
+        await self.peers.aclose()
+        self.recipes.close()
+        await self._save_traffic()
         await self.index.aclose()
         await self.extra_indexes.aclose()
         if self.kubo is not None:
@@ -170,7 +173,7 @@ class Node:
         if self.kubo is not None:
             await asyncio.to_thread(self.kubo.follow, self.index.following.settings)
         self.index.reload_rules()
-        self.fleet.reload()
+        self.peer_port.reload()
         self._forget_changed_pages()
         with ipfs_errors():
             await asyncio.to_thread(self.index.private_files.scan_blocks)
@@ -202,5 +205,6 @@ class Node:
                 await asyncio.to_thread(self.stored.contents.touch, now)
             self.used.difference_update(now)
 
-    async def _save_totals(self) -> None:
-        self.totals.save()
+    async def _save_traffic(self) -> None:
+        if self.traffic.has_changed:
+            SyncQueue(self.stored.catalog).set_statistics(TRAFFIC_MARK, self.traffic.encode())

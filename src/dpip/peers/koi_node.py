@@ -118,13 +118,13 @@ class KoiNode:
             return 0
         return sum(rid != self.node.identity.rid for rid, _ in self.node.graph.profiles())
 
-    def unreachable_urls(self) -> set[str]:
-        """Return the base URLs of the peers to which events cannot be delivered."""
+    def delivery_problems(self) -> dict[str, str]:
+        """Return the other nodes by RID, each with why it gets no events, or an empty string."""
         if self.node is None:
-            return set()
-        failing = self.node.network.unreachable
-        urls = (one.base_url for rid, one in self.node.graph.profiles() if str(rid) in failing)
-        return {url.removesuffix(PREFIX) for url in urls if url}
+            return {}
+        failing, own = self.node.network.unreachable, self.node.identity.rid
+        rids = (str(rid) for rid, _ in self.node.graph.profiles() if rid != own)
+        return {rid: "events cannot be delivered" if rid in failing else "" for rid in rids}
 
     def untrusted_peer(self, name: str) -> str | None:
         """Return the peer that has reported a project, if it is not trusted."""

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, NoReturn
 from dpip.peers.discovery.addresses import PeerAddresses
 from dpip.peers.discovery.dns import DnsDiscovery
 from dpip.peers.discovery.multicast import MulticastDiscovery
-from dpip.peers.peer import LocalNode
+from dpip.peers.peer import LocalNode, PeerStatus
 from dpip.peers.table import PeerTable
 from dpip.peers.transfer.client import PeerClient
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from dpip.peers.discovery.koi import PeerGraph, StoredPeers
     from dpip.peers.peer import Discovery
@@ -27,8 +27,8 @@ TIMEOUT = 3.0
 """Seconds for a peer to respond. A silent laptop is probably closed, a silent server busy."""
 JOIN_TIMEOUT = 3.0
 """Seconds for which the first downloads wait for peers to be found."""
-GREETING_WAIT = 0.5
-"""Seconds for which later downloads wait for a peer that has just been found."""
+GREETING_WAIT = 1.0
+"""Seconds for which downloads wait for a new node of the KOI network, which may be long gone."""
 REFRESH_INTERVAL = 0.25
 SEARCH_INTERVAL = 15.0
 
@@ -67,11 +67,11 @@ class PeerNetwork:
             cluster = DnsDiscovery(settings.cluster, settings.peer_port, self.addresses)
             self._discoveries.append(cluster)
         try:
-            pause = 1.0
+            pause, wait = 1.0, JOIN_TIMEOUT if settings.lan or settings.cluster else GREETING_WAIT
             while True:
                 await asyncio.gather(*(discovery.search() for discovery in self._discoveries))
                 self.refresh()
-                await self.table.wait_greeted(JOIN_TIMEOUT)
+                await self.table.wait_greeted(wait)
                 self._has_searched.set()
                 await asyncio.sleep(pause)
                 pause = min(2 * pause, SEARCH_INTERVAL)
@@ -104,6 +104,15 @@ class PeerNetwork:
         self.refresh()
         self.table.greet_silent()
         await self.table.wait_greeted(self.client.timeout)
+
+    def report(self, koi_nodes: Mapping[str, str]) -> list[PeerStatus]:
+        """Return the list of peers. `koi_nodes`, problems by RID, adds those without a server."""
+        self.refresh()
+        lines = self.table.report()
+        lines += [PeerStatus(rid=rid) for rid in koi_nodes.keys() - {one.rid for one in lines}]
+        for line in lines:
+            line.problem = line.problem or koi_nodes.get(line.rid, "")
+        return lines
 
     async def aclose(self) -> None:
         """Close all connections."""

@@ -1,7 +1,7 @@
 """The one table of peers, with their failures.
 
-A location from discovery, from a peer's list or from an incoming greeting is a candidate. It is used
-once it answers this node's greeting. A new node greets all others, so an idle network needs no
+A location from discovery, from a peer's list or from an incoming greeting is a candidate. It is
+used once it answers this node's greeting. A new node greets all others, so an idle network needs no
 heartbeats: each node checks just two peers a minute, whatever the network's size.
 """
 
@@ -42,7 +42,9 @@ class PeerTable:
         self._greetings: dict[Peer, asyncio.Task[None]] = {}
         self._checked_at = time.monotonic()
 
-    def usable(self, keys: Container[str] | None = None, *, even_failed: bool = False) -> list[Peer]:
+    def usable(
+        self, keys: Container[str] | None = None, *, even_failed: bool = False
+    ) -> list[Peer]:
         """Return the peers that can be asked now, one for each URL.
 
         With `keys`, only those with these key hashes. `even_failed` adds all that still answer.
@@ -78,7 +80,9 @@ class PeerTable:
             line.size += peer.size
             line.failures += peer.failures
             if where.url not in usable and peer.id != self._local.id:
-                line.problem = peer.problem or (peer.id and "other nodes at its address have failed")
+                line.problem = peer.problem or (
+                    peer.id and "other nodes at its address have failed"
+                )
         return lines
 
     @property

@@ -1,8 +1,9 @@
 """Download archives: one transfer per file for all clients, verified by SHA-256.
 
-The bytes come from an ordered list of sources (`sources.py`, `file_transfer.py`). A file with a wrong
-hash is deleted, and never stored. If no client has received a byte of it, it is downloaded again at
-once; otherwise it gets a new edition (`partial_download.py`), so that no client resumes a wrong file.
+The bytes come from an ordered list of sources (`sources.py`, `file_transfer.py`). A file with a
+wrong hash is deleted, and never stored. If no client has received a byte of it, it is downloaded
+again at once; otherwise it gets a new edition (`partial_download.py`), so that no client resumes a
+wrong file.
 """
 
 from __future__ import annotations

@@ -22,7 +22,6 @@ from dpip.simple.repository import (
     FileNotFound,
     FileNotListed,
     FileUnreadable,
-    NotStored,
     UpstreamInvalid,
     UpstreamUnavailable,
     WholeFile,
@@ -34,7 +33,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.mirror.catalog.catalog import Catalog, FileRecord
     from dpip.mirror.files.downloads import Downloader
-    from dpip.mirror.files.partial_download import Editions, PartialDownload
+    from dpip.mirror.files.partial_download import Editions
     from dpip.mirror.protocols import FileFetcher
     from dpip.simple.client.upstream import FileStream
 

@@ -1,6 +1,6 @@
 """The one rule for when a source is too slow. Pure.
 
-A fixed rate cannot decide it: peers that pass on a running download are exactly as slow as upstream,
+A fixed rate cannot decide it: peers that pass on a running download are as slow as upstream,
 and must not be left for it. So a source below a floor is only under suspicion. The hedge is a small
 sample from the next source, requested while the first keeps its place. The download moves, at the
 byte at which it stands, only if the sample was several times faster.

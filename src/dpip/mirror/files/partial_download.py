@@ -242,7 +242,7 @@ class PartState(enum.Enum):
 
 
 class PartWriter:
-    """Appends to a partial file and hashes it. Calls `advanced` with the size of its trusted part."""
+    """Appends to a partial file and hashes it. `advanced` gets the size of its trusted part."""
 
     def __init__(self, part: Path, advanced: Callable[[int], None]) -> None:
         self._path = part

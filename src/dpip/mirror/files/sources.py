@@ -1,8 +1,8 @@
 """The sources of a file's bytes. `file_transfer.py` asks them in order.
 
 A `BlobSource` lives as long as the node, and opens one `BlobReader` for each download. A reader
-appends to a `Sink` from wherever the previous one stopped. The bucket and the origin are here, peers
-in `peers/transfer/exchange.py`.
+appends to a `Sink` from wherever the previous one stopped. The bucket and the origin are here,
+peers in `peers/transfer/exchange.py`.
 """
 
 from __future__ import annotations

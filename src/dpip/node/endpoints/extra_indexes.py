@@ -26,10 +26,12 @@ import msgspec
 from dpip.errors import DpipError
 from dpip.guard.rules import PackageBlocked
 from dpip.guard.serving import GuardedFiles, GuardedPages
+from dpip.home import Home
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.files.content_store import extra_index_archives, extra_index_folder
 from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
 from dpip.mirror.files.files import Files
+from dpip.mirror.files.sources import OriginSource
 from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
@@ -83,7 +85,7 @@ class ExtraIndex:
         """Open or create the cache. Raises HomeNotWritable and DiskFull."""
         folder, offline = extra_index_folder(settings.home, url), settings.offline
         archives = extra_index_archives(folder)
-        self.catalog = catalog = Catalog(folder / "catalog.sqlite3")
+        self.catalog = catalog = Catalog(Home(folder).catalog)
         self._client = client = Upstream(
             url, connection, timeout=settings.upstream_timeout, max_page_size=settings.max_page_size
         )
@@ -103,13 +105,12 @@ class ExtraIndex:
             available=AvailableFiles(catalog, time.time, None),
         )
         self._downloader = Downloader(
-            upstream=client,
+            sources=[OriginSource(client, offline)],
             archives=archives,
             catalog=catalog,
             now=time.time,
             max_size=settings.max_file_size,
             check_delay=CHECK_DELAY,
-            offline=offline,
         )
         files = Files(
             archives=archives,

@@ -12,9 +12,8 @@ from dpip.guard.serving import GuardedFiles
 from dpip.mirror.pages.sources import PRIVATE
 from dpip.node.access.private_packages import ProjectAccessControl, PublicPages
 from dpip.node.endpoints.as_upstream import AsUpstream, UpstreamHosts
+from dpip.node.endpoints.stored_files import StoredFiles, counting_hits
 from dpip.node.http.mounts import LazyApplication
-from dpip.node.peer_savings import counting_hits
-from dpip.peers.downloads.serve_stored import StoredFiles
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.integrity import IntegrityApplication
 from dpip.simple.server.server import SimpleApplication

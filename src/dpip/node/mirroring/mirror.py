@@ -7,30 +7,30 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import time
 import tomllib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from dpip import toml_files
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
-from dpip.home import prepare
+from dpip.home import Home, prepare
 from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.files import content_store
 from dpip.mirror.files.content_store import open_archives
 from dpip.mirror.files.downloads import Downloader
 from dpip.mirror.files.files import Files
 from dpip.mirror.files.provenance import ProvenanceStore
+from dpip.mirror.files.sources import BucketSource, OriginSource
+from dpip.mirror.files.traffic import Traffic
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.filters import MirrorScope, decode_closure, encode_closure, fingerprint
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.mirror.sync.sync import Sync, SyncLimits
+from dpip.node.mirroring.sync_peers import open_peers
 from dpip.node.routes import routes_of
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
-from dpip.peers.downloads.scores import Savings
-from dpip.settings import MIRROR_NAME
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -41,10 +41,8 @@ if TYPE_CHECKING:
     from dpip.mirror.rules.filters import Closure, FindClosure
     from dpip.mirror.sync.queue import Coverage
     from dpip.mirror.sync.sync import SyncRound
-    from dpip.peers.downloads.peer_downloads import PeerDownloader
     from dpip.settings import Settings
 
-CATALOG, LOCK = "catalog.sqlite3", "mirror.lock"
 BEFORE = ".toml.before"
 """Suffix of the previous configuration after `dpip mirror init`."""
 CLOSURE = "closure"
@@ -72,7 +70,7 @@ class ConfiguredMirror:
 
 def read(home: Path) -> ConfiguredMirror:
     """Return the configuration of a home. Raises NoMirror, and UsageError naming the key."""
-    path = home / MIRROR_NAME
+    path = Home(home).mirror_config
     try:
         whole = tomllib.loads(path.read_text("utf-8"))
     except FileNotFoundError:
@@ -107,9 +105,8 @@ def write(home: Path, table: dict[str, Any]) -> Path:
     HomeNotWritable.
     """
     parse_config(table, lambda name: _requirements(home / name))
-    path = home / MIRROR_NAME
-    lines = "".join(f"{key} = {_toml(value)}\n" for key, value in table.items())
-    text = f"[mirror]\n{lines}".encode()
+    path = Home(home).mirror_config
+    text = _edited(path, table)
     prepare(home)
     try:
         before = path.read_bytes() if path.is_file() else text
@@ -123,11 +120,17 @@ def write(home: Path, table: dict[str, Any]) -> Path:
     return path
 
 
-def _toml(value: object) -> str:
-    """Convert a value to TOML; strings and lists are the same as in JSON."""
-    if isinstance(value, dict):
-        return f"{{ {', '.join(f'{json.dumps(k)} = {_toml(v)}' for k, v in value.items())} }}"
-    return json.dumps(value, ensure_ascii=False)
+def _edited(path: Path, table: dict[str, Any]) -> bytes:
+    """Return the file with this configuration and its old comments; an invalid one is replaced."""
+    try:
+        document = toml_files.read(path)
+    except UsageError:
+        return toml_files.encode({"mirror": table})
+    if document.keys() != {"mirror"} or not isinstance(document["mirror"], dict):
+        document.clear()
+        document["mirror"] = {}
+    toml_files.replace_values(document["mirror"], table)
+    return toml_files.encode(document)
 
 
 def scope_of(configured: ConfiguredMirror, worklist: SyncQueue) -> MirrorScope:
@@ -148,7 +151,7 @@ class LiveScope:
     def __init__(self, home: Path, worklist: SyncQueue) -> None:
         self._home = home
         self._worklist = worklist
-        self._files: tuple[Path, ...] = (home / MIRROR_NAME,)
+        self._files: tuple[Path, ...] = (Home(home).mirror_config,)
         self._seen: tuple[object, ...] | None = None
         self._scope: MirrorScope | None = None
 
@@ -157,7 +160,7 @@ class LiveScope:
         seen = self.state()
         if self._scope is None or seen != self._seen:
             configured = read(self._home)
-            self._files = (self._home / MIRROR_NAME, *configured.files)
+            self._files = (Home(self._home).mirror_config, *configured.files)
             self._seen = self.state()
             self._scope = scope_of(configured, self._worklist)
         return self._scope
@@ -181,7 +184,7 @@ def sync_lock(home: Path) -> Iterator[None]:
     """Lock a home for one sync. Raises AlreadyRunning and HomeNotWritable."""
     from filelock import FileLock, Timeout
 
-    lock = FileLock(home / LOCK, timeout=0)
+    lock = FileLock(Home(home).mirror_lock, timeout=0)
     try:
         lock.acquire()
     except Timeout:
@@ -203,26 +206,26 @@ async def opened(
     limits: SyncLimits,
     progress: Callable[[SyncRound], object],
     find_closure: FindClosure | None = None,
-    savings: Savings | None = None,
+    traffic: Traffic | None = None,
 ) -> AsyncIterator[Sync]:
-    """Open the sync of a home. `savings` collects statistics of downloads from peers."""
+    """Open the sync of a home. `traffic` counts where files came from."""
     configured = read(settings.home)
     upstream = ConfiguredUpstream(settings)
     async with contextlib.AsyncExitStack() as until_done:
-        catalog = until_done.enter_context(contextlib.closing(Catalog(settings.home / CATALOG)))
+        catalog = until_done.enter_context(contextlib.closing(Catalog(Home(settings.home).catalog)))
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
-        peers = await until_done.enter_async_context(_open_peers(settings, savings or Savings()))
-        is_own = _own_names(settings.home, catalog)
+        is_own, traffic = _own_names(settings.home, catalog), traffic or Traffic()
+        peers = await until_done.enter_async_context(open_peers(settings, is_own, traffic))
+        bucket = BucketSource(archives, lambda name: not is_own(name))
         downloader = Downloader(
-            upstream=upstream,
+            sources=[bucket, peers, OriginSource(upstream, settings.offline)],
             archives=archives,
             catalog=catalog,
             now=time.time,
             max_size=settings.max_file_size,
-            peers=peers,
+            traffic=traffic,
             on_stored=ProvenanceStore(catalog, upstream).prefetch,
-            is_private=lambda name: not is_own(name),
         )
         until_done.push_async_callback(downloader.close)
         files = Files(
@@ -231,6 +234,7 @@ async def opened(
             downloader=downloader,
             upstream=upstream,
             offline=False,
+            share_metadata=peers.metadata,
         )
         queue = SyncQueue(catalog)
         scope, problems = await _with_closure(configured, queue, find_closure)
@@ -253,38 +257,18 @@ async def opened(
         yield sync
 
 
-@contextlib.asynccontextmanager
-async def _open_peers(settings: Settings, savings: Savings) -> AsyncIterator[PeerDownloader | None]:
-    """Yield downloads from the peers that the node of the home knew last, if there are any."""
-    directory = settings.home / "koi"
-    if not (directory / "koi.sqlite3").is_file():
-        yield None
-        return
-    from dpip.ipfs.disk.leaves import ArchiveBlockstore
-    from dpip.node.peer_savings import build_peer_downloader
-    from dpip.peers.known_peers import KnownPeers
-
-    known = KnownPeers(directory, settings.peer_networks, settings.first_contact)
-    with content_store.opened(settings.home) as contents:
-        found = build_peer_downloader(known, ArchiveBlockstore(contents), savings, offline=False)
-        try:
-            yield found
-        finally:
-            await found.aclose()
-
-
 async def sync(
     settings: Settings, *, limits: SyncLimits, progress: Callable[[SyncRound], object]
 ) -> tuple[SyncRound, Coverage]:
     """Sync once; return what was done, and how complete the mirror is."""
     from dpip.node.mirroring.dependency_closure import closure_finder
 
-    find, savings = closure_finder(settings), Savings()
+    find, traffic = closure_finder(settings), Traffic()
     async with opened(
-        settings, limits=limits, progress=progress, find_closure=find, savings=savings
+        settings, limits=limits, progress=progress, find_closure=find, traffic=traffic
     ) as work:
         done = await work.run()
-        done.from_peers, done.bytes_saved = savings.total.files, savings.total.saved
+        done.from_peers, done.bytes_saved = traffic.total["peer_files"], traffic.saved_by_deltas
         coverage = work.coverage()
     if key := read(settings.home).selection.publish:
         from dpip.node.mirroring.published_index import publish_mirror
@@ -299,7 +283,7 @@ async def sync(
 def unknown_projects(home: Path) -> list[str]:
     """Return the names in `allow` that upstream did not have at the last sync: often typos."""
     names = sorted(read(home).selection.filters.names.allow)
-    with contextlib.closing(Catalog(home / "catalog.sqlite3")) as catalog:
+    with contextlib.closing(Catalog(Home(home).catalog)) as catalog:
         return [name for name in names if (page := catalog.page_record(name)) and page.absent]
 
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
 from dpip.errors import DpipError
+from dpip.home import Home
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.sync import queue
 from dpip.node.access.visitors import WITHHELD, may_describe
@@ -21,7 +22,6 @@ from dpip.node.web.network import PeerView, arrange, read_peers
 from dpip.node.web.readme import ReadmeRenderer
 from dpip.node.web.releases import ReleaseReader
 from dpip.node.web.search import SearchIndex
-from dpip.settings import MIRROR_NAME
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 
@@ -85,7 +85,7 @@ class Views:
             values |= {
                 "recent": recent,
                 "alarms": alarms,
-                "week": plot_week(site.history.hours(), time.time()),
+                "week": plot_week(site.traffic.hours, time.time()),
                 "savings": site.traffic.summary(time.time()),
                 "totals": await self.run(totals, self._catalog),
                 "disk": await self.run(shutil.disk_usage, site.settings.home),
@@ -154,7 +154,7 @@ class Views:
             "picture": arrange(peers),
             "upstream": site.index.upstream.url,
             "upstream_fails": site.index.upstream.failure is not None,
-            "week": plot_week(site.history.hours(), time.time()),
+            "week": plot_week(site.traffic.hours, time.time()),
         }
 
     async def mirror(self, visitor: Visitor) -> View:
@@ -163,7 +163,7 @@ class Views:
         return "mirror", await self.run(self._mirror)
 
     def _mirror(self) -> dict[str, Any]:
-        if not (self._site.settings.home / MIRROR_NAME).exists():
+        if not Home(self._site.settings.home).mirror_config.exists():
             return {"coverage": None}
         began = time.monotonic()
         if self._coverage is None or self._coverage[0] < began:

@@ -52,4 +52,3 @@ class PeerAddresses:
             return False
         is_on_link = any(address in one.network for one in self.interfaces)
         return is_on_link or (self.is_cluster and not address.is_link_local)
-

@@ -31,7 +31,7 @@ CONTACT_TIMEOUT = 2.0
 
 
 class PeerGraph:
-    """A `Discovery` of the full nodes in the graph of the KOI node that `node` returns once it runs.
+    """A `Discovery` of the full nodes in the graph of a KOI node, which `node` returns.
 
     `networks` are the private networks in which peers may be called, and `dial` connects only to
     allowed addresses. `is_trusted` returns whether the settings list a node.

@@ -40,7 +40,7 @@ def local_interfaces() -> list[ipaddress.IPv4Interface]:
 
 
 class MulticastDiscovery:
-    """A `Discovery` for the setting `lan`. It adds the machine's networks to the allowed addresses."""
+    """A `Discovery` for the setting `lan`. It allows the `addresses` of the local networks."""
 
     def __init__(self, local: LocalNode, addresses: PeerAddresses, table: PeerTable) -> None:
         self._local = local

@@ -69,8 +69,8 @@ class SharingRules(Protocol):
         """Return whether a peer may have upstream's page of a project."""
         ...
 
-    async def listed_files(self, project: str) -> tuple[Collection[str], bool]:
-        """Return the keys of the files of a project, and whether one of them is stored here."""
+    async def listed_files(self, project: str) -> tuple[Collection[str], Collection[str]]:
+        """Return the keys of the files of a project, and those of the stored ones."""
         ...
 
 
@@ -158,10 +158,10 @@ class PeerExchange:
         """Return the hashes of the files that peers claim to have of the project of a file."""
         if await self.if_connected() is None or self._audience(record) is not None:
             return set()
-        listed, has_stored = await self._rules.listed_files(record.project)
+        listed, stored = await self._rules.listed_files(record.project)
         by_prefix = {one[:PREFIX_LENGTH]: one for one in listed}
         peers = self._table.usable()
-        if self._network.addresses.is_lan and not has_stored:
+        if self._network.addresses.is_lan and not stored:
             # The page would list only what peers claim, so a stranger could choose the release.
             peers = [peer for peer in peers if peer.location.rid]
 
@@ -261,7 +261,10 @@ class PeerExchange:
             async with asyncio.timeout(seconds):
                 while await follower.read(sink):
                     data = content.path.read_bytes() if sink.position else b""
-                    if data and (body := await asyncio.to_thread(verifier.unpack, data)) is not None:
+                    if (
+                        data
+                        and (body := await asyncio.to_thread(verifier.unpack, data)) is not None
+                    ):
                         self._retain(content)
                         return body
                     follower.reject()
@@ -307,7 +310,9 @@ class _PeerReader(BlobReader):
     name = "peer"
     is_trusted = False
 
-    def __init__(self, network: PeerNetwork, follower: Follower, end: Callable[[bool], None]) -> None:
+    def __init__(
+        self, network: PeerNetwork, follower: Follower, end: Callable[[bool], None]
+    ) -> None:
         self._network = network
         self._follower = follower
         self._end = end

@@ -207,7 +207,9 @@ class PeerServer:
 
     async def _send_arriving(self, scope: Scope, send: Send, caller: Caller) -> bool:
         content = self._contents.get(scope["path"])
-        if content is None or not (caller.knows(content.id.key) and await content.is_shared(caller)):
+        if content is None or not (
+            caller.knows(content.id.key) and await content.is_shared(caller)
+        ):
             return False
         if scope["method"] == "GET":
             await self._wait_for_piece(content, _number(scope, b"dpip-offset"))
@@ -221,7 +223,9 @@ class PeerServer:
             await send_whole(send, 200, _headers(content.stage, 0, 0))
             return True
         with file:
-            await _send_piece(scope, send, file, (content.stage, content.available()), is_local=True)
+            await _send_piece(
+                scope, send, file, (content.stage, content.available()), is_local=True
+            )
         return True
 
     async def _wait_for_piece(self, content: SharedContent, offset: int) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 import aiohttp
 import pytest
-from tests.peers.fleet.lab import CountingIndex
+from tests.peers.transfer.lab import CountingIndex
 from tests.simple.fixture_index import wheel
 
 from dpip.cli.main import main

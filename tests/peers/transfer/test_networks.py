@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests.node.nodes import dpip
-from tests.peers.fleet.lab import CLUSTER, Lab, Machine, inside, is_supported
+from tests.peers.transfer.lab import CLUSTER, Lab, Machine, inside, is_supported
 from tests.peers.processes import until
 from tests.programs import absent
 from tests.simple.fixture_index import wheel
