@@ -10,6 +10,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 
 from dpip.errors import UsageError
+from dpip.home import Home
 
 DEFAULT_HOST = "127.0.0.1"
 DEFAULT_PORT = 4747

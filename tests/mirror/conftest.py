@@ -10,6 +10,7 @@ from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.files.downloads import Downloader
 from dpip.mirror.files.files import Files
+from dpip.mirror.files.sources import OriginSource
 from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
@@ -33,6 +34,7 @@ class Mirror:
     archives: LocalArchives
     downloader: Downloader
     home: Path
+    origin: OriginSource
 
     def pages(
         self,
@@ -56,6 +58,7 @@ class Mirror:
         )
 
     def files(self, *, offline: bool = False) -> Files:
+        self.origin.offline |= offline
         return Files(
             archives=self.archives,
             catalog=self.catalog,
@@ -70,13 +73,13 @@ def mirror(tmp_path: Path) -> Iterator[Mirror]:
     index, clock = FakeIndex(), Clock()
     catalog = Catalog(tmp_path / "catalog.sqlite3")
     archives = LocalArchives(tmp_path / "archives")
+    origin = OriginSource(index, retry_delay=0.001)
     downloader = Downloader(
-        upstream=index,
+        sources=[origin],
         archives=archives,
         catalog=catalog,
         now=clock,
         max_size=200 * 2**20,
-        retry_delay=0.001,
     )
-    yield Mirror(index, clock, catalog, archives, downloader, tmp_path)
+    yield Mirror(index, clock, catalog, archives, downloader, tmp_path, origin)
     catalog.close()

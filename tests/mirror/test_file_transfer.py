@@ -1,291 +1,219 @@
-"""Parallel downloads from peers and upstream: the first valid file wins."""
+"""One file from several sources: an untrusted one first, then the origin."""
 
 from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
-from pathlib import Path
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field, replace
 
 import pytest
 from tests.mirror.conftest import Mirror
 from tests.mirror.fakes import BASE
-from tests.mirror.test_downloads import DATA, NAME, SHA256, listed, receive
+from tests.mirror.test_downloads import DATA, NAME, SHA256, collect, listed, receive
 
-from dpip.mirror.catalog.catalog import FileRecord
-from dpip.mirror.files import hedging
-from dpip.mirror.files.hedging import PeerDownload, PeerProgress
-from dpip.simple.repository import ArrivingFile, FileNotFound, UpstreamUnavailable
+from dpip.mirror.files import file_transfer
+from dpip.mirror.files.sources import BlobReader, FileRequest, Sink
+from dpip.simple.client.upstream import Range
+from dpip.simple.repository import ArrivingFile, FileNotFound, UpstreamInvalid, UpstreamUnavailable
 
-Play = Callable[[Path, PeerProgress], Awaitable[bool]]
+Behavior = Callable[[Sink], Awaitable[bool]]
 HALF = len(DATA) // 2
 
 
-@dataclass
-class FakePeer:
-    """Plays one scenario per request; the last one is repeated."""
+@dataclass(eq=False)
+class FakePeer(BlobReader):
+    """Has one behavior for each request; the last one is repeated."""
 
-    plays: list[Play]
+    behaviors: tuple[Behavior, ...]
     asked: list[bool] = field(default_factory=list)
-    downloads: list[PeerDownload] = field(default_factory=list)
-    wasted: int = 0
-    from_upstream: int = 0
-    ended: asyncio.Event = field(default_factory=asyncio.Event)
+    """Whether each request was a last resort."""
+    name = "peer"
+    is_trusted = False
 
-    async def fetch(
-        self, record: FileRecord, path: Path, progress: PeerProgress, *, exhaustive: bool = False
-    ) -> PeerDownload | None:
-        play = self.plays[min(len(self.asked), len(self.plays) - 1)]
-        self.asked.append(exhaustive)
-        try:
-            given = await play(path, progress)
-        finally:
-            self.ended.set()
-        return PeerDownload(path.stat().st_size, "whole") if given else None
+    def open(self, request: FileRequest) -> BlobReader | None:
+        return self if request.shareable else None
 
-    async def metadata(self, record: FileRecord) -> bytes | None:
-        return None
-
-    def record(
-        self, download: PeerDownload | None, progress: PeerProgress, from_upstream: int
-    ) -> None:
-        if download is None:
-            self.wasted += progress.received
-        else:
-            self.downloads.append(download)
-            self.from_upstream += from_upstream
+    async def read(self, sink: Sink, *, last_resort: bool) -> bool:
+        self.asked.append(last_resort)
+        return await self.behaviors[min(len(self.asked), len(self.behaviors)) - 1](sink)
 
 
-async def gives(place: Path, progress: PeerProgress) -> bool:
-    progress.offered, progress.received = True, len(DATA)
-    place.write_bytes(DATA)
-    return True
+def sends(content: bytes, *, is_complete: bool = True) -> Behavior:
+    async def behavior(sink: Sink) -> bool:
+        await sink.write(content[sink.position :])
+        return is_complete
+
+    return behavior
 
 
-async def has_nothing(place: Path, progress: PeerProgress) -> bool:
+async def has_nothing(_: Sink) -> bool:
     return False
 
 
-async def stalls_midway(place: Path, progress: PeerProgress) -> bool:
-    progress.offered, progress.received, progress.fraction = True, HALF, 0.5
-    place.write_bytes(DATA[:HALF])
-    await asyncio.Event().wait()
-    return True
+async def stalls_midway(sink: Sink) -> bool:
+    await sink.write(bytes(HALF))
+    return await asyncio.Event().wait()
 
 
-async def dies_midway(place: Path, progress: PeerProgress) -> bool:
-    progress.offered, progress.received, progress.fraction = True, HALF, 0.5
-    place.write_bytes(DATA[:HALF])
-    await asyncio.sleep(0)
-    place.unlink()
-    return False
+def with_peer(mirror: Mirror, *behaviors: Behavior) -> FakePeer:
+    peer = FakePeer(behaviors)
+    mirror.downloader._sources = [peer, mirror.origin]
+    return peer
 
 
-def gives_after(event: asyncio.Event) -> Play:
-    async def play(place: Path, progress: PeerProgress) -> bool:
-        await event.wait()
-        return await gives(place, progress)
+def download(mirror: Mirror, *, clients: int = 1) -> tuple[str, int]:
+    """Download the file; return its origin in the catalog, and the requests to upstream."""
 
-    return play
-
-
-@asynccontextmanager
-async def beside(mirror: Mirror, *plays: Play) -> AsyncIterator[FakePeer]:
-    peer = FakePeer(list(plays))
-    mirror.downloader._peers = peer
-    try:
-        yield peer
-    finally:
-        await mirror.downloader.close()
-        assert list((mirror.home / "archives/arriving").glob("making-*")) == []
-
-
-def upstream_transfers(mirror: Mirror) -> int:
-    return mirror.index.asked[BASE + NAME]
-
-
-def test_upstream_is_not_asked_while_a_peer_is_fast(mirror: Mirror) -> None:
     async def story() -> None:
-        files = await listed(mirror)
-        async with beside(mirror, gives) as peer:
-            assert await asyncio.gather(*(receive(files) for _ in range(20))) == [DATA] * 20
-        assert peer.asked == [False]
-        assert (peer.downloads, peer.from_upstream) == (
-            [PeerDownload(len(DATA), "whole")],
-            0,
-        )
-        assert peer.wasted == 0
+        files = mirror.files()
+        assert await asyncio.gather(*(receive(files) for _ in range(clients))) == [DATA] * clients
+        await mirror.downloader.wait_idle()
 
     asyncio.run(story())
-    assert upstream_transfers(mirror) == 0
-    archive = mirror.catalog.archive(SHA256)
-    assert archive is not None
-    assert archive.origin == "peer"
+    stored, record = mirror.archives.find(SHA256, NAME), mirror.catalog.archive(SHA256)
+    assert stored is not None
+    assert record is not None
+    assert stored.read() == DATA
+    assert not list(mirror.archives.scratch.iterdir())
+    return record.origin, mirror.index.asked[BASE + NAME]
 
 
-@pytest.mark.parametrize("play", [stalls_midway, dies_midway, has_nothing])
-def test_failing_peer_only_costs_time(mirror: Mirror, play: Play) -> None:
+@pytest.fixture(autouse=True)
+def page(mirror: Mirror) -> None:
+    asyncio.run(listed(mirror))
+
+
+@pytest.fixture
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(file_transfer, "PREVIEW_AFTER", 0.0)
+    monkeypatch.setattr(file_transfer, "PREVIEW_INTERVAL", 0.001)
+
+
+def test_later_sources_are_not_asked_if_the_first_has_the_file(mirror: Mirror) -> None:
+    peer = with_peer(mirror, sends(DATA))
+    assert download(mirror, clients=20) == ("peer", 0)
+    assert peer.asked == [False]
+
+
+def test_next_source_continues_where_one_has_stopped(mirror: Mirror) -> None:
+    with_peer(mirror, sends(DATA[:HALF], is_complete=False))
+    assert download(mirror) == ("upstream", 1)
+    total = mirror.downloader._traffic.total
+    assert (total["peers"], total["upstream"]) == (HALF, len(DATA) - HALF)
+
+
+@pytest.mark.parametrize("is_complete", [True, False])
+@pytest.mark.parametrize("wrong", [b"", bytes(HALF), bytes(len(DATA)), DATA + b"?"], ids=len)
+def test_wrong_bytes_reach_no_client(mirror: Mirror, wrong: bytes, is_complete: bool) -> None:
+    with_peer(mirror, sends(wrong, is_complete=is_complete))
+    assert download(mirror)[0] == "upstream"
+    assert mirror.downloader.editions.get(SHA256) == 0
+    assert mirror.downloader._traffic.total["peers"] == 0
+
+
+@pytest.mark.usefixtures("impatient")
+def test_stalled_source_is_given_up_before_clients_time_out(mirror: Mirror) -> None:
+    with_peer(mirror, stalls_midway)
+    assert download(mirror)[0] == "upstream"
+    assert mirror.downloader._traffic.total["SLOW"] == len(DATA)
+
+
+@pytest.mark.usefixtures("impatient")
+def test_wrong_preview_is_never_completed(mirror: Mirror, monkeypatch: pytest.MonkeyPatch) -> None:
+    read_range = mirror.index.read_range
+
+    async def wrong_range(url: str, offset: int, length: int) -> Range:
+        return replace(await read_range(url, offset, length), data=bytes(length))
+
     async def story() -> None:
-        files = await listed(mirror)
-        async with beside(mirror, play) as peer:
-            assert await receive(files) == DATA
-            await peer.ended.wait()
-        assert peer.downloads == []
-        assert peer.wasted == (0 if play is has_nothing else HALF)
+        opened = await mirror.files().open(SHA256, NAME)
+        assert isinstance(opened, ArrivingFile)
+        with pytest.raises(UpstreamInvalid, match="range"):
+            await collect(opened, [])
 
+    monkeypatch.setattr(mirror.index, "read_range", wrong_range)
+    with_peer(mirror, stalls_midway)
     asyncio.run(story())
-    assert upstream_transfers(mirror) == 1
-    archive = mirror.catalog.archive(SHA256)
-    assert archive is not None
-    assert archive.origin == "upstream"
+    assert mirror.downloader.editions.get(SHA256) == 1
 
 
-def test_upstream_is_asked_if_a_peer_is_slower(mirror: Mirror) -> None:
-    async def crawls(place: Path, progress: PeerProgress) -> bool:
-        while True:
-            progress.offered, progress.received = True, progress.received + 1
-            progress.fraction = min(0.9, progress.fraction + 0.0001)
-            await asyncio.sleep(0.01)
+def test_untrusted_bytes_of_a_stopped_download_are_not_resumed(mirror: Mirror) -> None:
+    part = mirror.archives.scratch / f"{SHA256}.part"
 
     async def story() -> None:
-        files = await listed(mirror)
-        mirror.downloader._rate = 50e6
-        async with beside(mirror, crawls) as peer:
-            assert await receive(files) == DATA
-        assert peer.wasted > 0
-
-    asyncio.run(story())
-    assert upstream_transfers(mirror) == 1
-
-
-def test_peer_replaces_a_stalled_upstream(mirror: Mirror) -> None:
-    async def story() -> None:
-        files = await listed(mirror)
-        ready = asyncio.Event()
-        mirror.index.gate = asyncio.Event()
-        async with beside(mirror, gives_after(ready)) as peer:
-            opened = await files.open(SHA256, NAME)
-            assert isinstance(opened, ArrivingFile)
-            beginning = await anext(opened.chunks)
-            ready.set()
-            rest = [chunk async for chunk in opened.chunks]
-            assert beginning + b"".join(rest) == DATA
-        assert peer.downloads == [PeerDownload(len(DATA), "whole")]
-        assert 0 < peer.from_upstream < len(DATA), "upstream's traffic is counted once"
-
-    asyncio.run(story())
-    assert files_are_right(mirror)
-
-
-def test_peers_are_asked_again_if_upstream_is_unreachable(mirror: Mirror) -> None:
-    async def story() -> None:
-        files = await listed(mirror)
-        mirror.index.down = True
-        async with beside(mirror, has_nothing, gives) as peer:
-            assert await receive(files) == DATA
-        assert peer.asked == [False, True]
-
-    asyncio.run(story())
-    assert files_are_right(mirror)
-
-
-def test_peers_complete_a_download_after_upstream_fails(mirror: Mirror) -> None:
-    async def story() -> None:
-        files = await listed(mirror)
         mirror.index.break_after, mirror.index.ranges = 1_000_000, False
-        async with beside(mirror, has_nothing, gives) as peer:
-            assert await receive(files) == DATA
-        assert peer.from_upstream >= 1_000_000
+        with_peer(mirror, has_nothing, stalls_midway)
+        mirror.downloader.fetch(mirror.catalog.files("thing")[0])
+        while not part.exists() or part.stat().st_size < 2 * 10**6:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        await mirror.downloader.close()
 
     asyncio.run(story())
-    assert files_are_right(mirror)
+    left = part.read_bytes()
+    assert left
+    assert DATA.startswith(left)
 
 
-def test_file_deleted_upstream_comes_from_peers(mirror: Mirror) -> None:
-    async def story() -> None:
-        files = await listed(mirror)
+@pytest.mark.parametrize("fault", ["down", "breaks", "deleted", "offline"])
+def test_sources_are_asked_again_if_the_origin_fails(mirror: Mirror, fault: str) -> None:
+    mirror.index.down, mirror.origin.offline = fault == "down", fault == "offline"
+    if fault == "breaks":
+        mirror.index.break_after, mirror.index.ranges = 1_000_000, False
+    if fault == "deleted":
         del mirror.index.files[BASE + NAME]
-        async with beside(mirror, has_nothing, gives):
-            assert await receive(files) == DATA
+    peer = with_peer(mirror, has_nothing, sends(DATA))
+    assert download(mirror)[0] == "peer"
+    assert peer.asked == [False, True]
 
-    asyncio.run(story())
 
-
-def test_error_of_upstream_is_raised_if_no_peer_has_the_file(mirror: Mirror) -> None:
-    async def story() -> None:
-        files = await listed(mirror)
-        async with beside(mirror, has_nothing) as peer:
-            mirror.index.down = True
-            with pytest.raises(UpstreamUnavailable, match="down"):
-                await receive(files)
-            mirror.index.down = False
-            del mirror.index.files[BASE + NAME]
-            with pytest.raises(FileNotFound):
-                await receive(files)
-        assert peer.asked == [False, True] * 2
-
-    asyncio.run(story())
+def test_error_of_the_origin_is_raised_if_no_source_has_the_file(mirror: Mirror) -> None:
+    with_peer(mirror, sends(bytes(HALF), is_complete=False))
+    mirror.index.down = True
+    with pytest.raises(UpstreamUnavailable, match="down"):
+        download(mirror)
+    mirror.index.down = False
+    del mirror.index.files[BASE + NAME]
+    with pytest.raises(FileNotFound):
+        download(mirror)
+    assert not list(mirror.archives.scratch.iterdir())
 
 
 @pytest.mark.parametrize("left", [DATA[:HALF], b"?" * HALF, DATA + b"?"], ids=len)
-def test_partial_file_does_not_affect_a_peer_download(mirror: Mirror, left: bytes) -> None:
+def test_any_partial_file_is_completed_by_a_peer(mirror: Mirror, left: bytes) -> None:
+    (mirror.archives.scratch / f"{SHA256}.part").write_bytes(left)
+    with_peer(mirror, sends(DATA))
+    assert download(mirror) == ("peer", 0)
+
+
+def test_file_that_is_not_shareable_comes_from_the_origin(mirror: Mirror) -> None:
     async def story() -> None:
-        files = await listed(mirror)
-        (mirror.archives.scratch / f"{SHA256}.part").write_bytes(left)
-        async with beside(mirror, gives):
-            assert await receive(files) == DATA
+        [record] = mirror.catalog.files("thing")
+        await mirror.downloader.fetch(record, shareable=False).wait_finished()
 
+    peer = with_peer(mirror, sends(DATA))
     asyncio.run(story())
-    assert files_are_right(mirror)
+    assert not peer.asked
 
 
-def test_only_peers_are_asked_when_offline(mirror: Mirror) -> None:
-    async def story() -> None:
-        await listed(mirror)
-        mirror.downloader._offline = True
-        async with beside(mirror, has_nothing, gives) as peer:
-            with pytest.raises(UpstreamUnavailable, match="not stored"):
-                await receive(mirror.files())
-            assert await receive(mirror.files()) == DATA
-        assert peer.asked == [True, True]
-
-    asyncio.run(story())
-    assert upstream_transfers(mirror) == 0
-
-
-def test_any_order_of_events_gives_the_right_file(
-    mirror: Mirror, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Both sides have random speeds and interruptions."""
-    monkeypatch.setattr(hedging, "STALL_TIME", 0.005)
+@pytest.mark.usefixtures("impatient")
+def test_any_order_of_events_gives_the_right_file(mirror: Mirror) -> None:
     chance = random.Random(5)
 
-    def at_random() -> Play:
-        pause, good = chance.random() * 0.02, chance.random() < 0.7
-
-        async def play(place: Path, progress: PeerProgress) -> bool:
-            progress.offered = True
-            await asyncio.sleep(pause)
-            return good and await gives(place, progress)
-
-        return play
+    async def at_random(sink: Sink) -> bool:
+        content = chance.choice([DATA, DATA, bytes(len(DATA))])
+        end = chance.choice([HALF, len(DATA) - 1, len(DATA)])
+        await asyncio.sleep(chance.random() * 0.02)
+        return await sends(content[:end], is_complete=end == len(DATA))(sink)
 
     async def story() -> None:
-        files = await listed(mirror)
-        for _ in range(40):
-            mirror.index.break_after = chance.choice([None, 200_000, 1_500_000])
-            mirror.index.delay = chance.random() * 0.005
-            async with beside(mirror, at_random(), gives):
-                got = await asyncio.gather(*(receive(files) for _ in range(2)))
-                assert got == [DATA, DATA]
+        for _ in range(20):
+            mirror.index.break_after = chance.choice([None, 400_000, 1_500_000])
+            files = mirror.files()
+            assert await asyncio.gather(receive(files), receive(files)) == [DATA, DATA]
+            await mirror.downloader.wait_idle()
             mirror.archives.delete(SHA256)
             await asyncio.wrap_future(mirror.catalog.drop_archive(SHA256))
 
+    with_peer(mirror, at_random)
     asyncio.run(story())
-
-
-def files_are_right(mirror: Mirror) -> bool:
-    whole = mirror.archives.find(SHA256, NAME)
-    return whole is not None and whole.read() == DATA

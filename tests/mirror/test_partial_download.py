@@ -41,6 +41,7 @@ def test_unreadable_file_is_a_temporary_error(
         part.write_bytes(b"data")
         download = PartialDownload("key")
         download.start(part, 4)
+        download.advance(4)
         assert await download.wait_started() is None
         if reason == "removed":
             stored = local_archive(part, "0" * 64)

@@ -6,7 +6,6 @@ mirror are made up. Archives are filler around the metadata of packages that dpi
 
 from __future__ import annotations
 
-import asyncio
 import importlib.metadata
 import math
 import random
@@ -21,11 +20,10 @@ from tests.peers.processes import fetch, until
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, zip_bytes
 
 from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.files.traffic import MissReason
+from dpip.mirror.files.traffic import HOUR, MissReason, Traffic
 from dpip.mirror.sync.queue import SyncQueue
+from dpip.node.lifecycle import TRAFFIC_MARK
 from dpip.node.mirroring import mirror
-from dpip.node.monitoring.history import HOUR, TrafficHistory, TrafficSample, add_up
-from dpip.node.peer_savings import SavedTotals
 
 MIRRORED = ("attrs", "cffi", "docutils", "idna", "markupsafe", "multidict", "platformdirs", "yarl")
 SHARED = ("zstandard", "uvloop", "filelock", "aiohttp", "cryptography", "msgspec", "jinja2")
@@ -80,23 +78,17 @@ def download(running: NodeProcess, index: FixtureIndex, name: str) -> None:
 
 
 def _record_week(home: Path) -> None:
-    chance, counters, now = random.Random(1), TrafficSample(), time.time() - 7 * 24 * HOUR
+    chance, traffic, now = random.Random(1), Traffic(), time.time() - 7 * 24 * HOUR
     with closing(Catalog(home / "catalog.sqlite3")) as catalog:
-        history = TrafficHistory(SyncQueue(catalog), lambda: counters, lambda: now)
-        totals = SavedTotals(catalog)
-        traffic = totals.savings.traffic
         for _ in range(7 * 24):
             now += HOUR
             moment = time.gmtime(now)
             office = math.exp(-(((moment.tm_hour - 13) / 5) ** 2)) * (moment.tm_wday < 5 or 0.15)
             load = (0.1 + office) * chance.uniform(0.6, 1.3)
             sizes = [int(load * chance.uniform(0.5, 1.5) * mean) for mean in (9e7, 3e7, 2e7)]
-            counters = add_up([counters, TrafficSample._make([*sizes, int(load * 400), 0])])
-            traffic.count_response("", sizes[0], now)
-            traffic.count_download(sum(sizes[1:]), sizes[1], MissReason.ABSENT, now)
-            history.hours()
-        totals.save()
-        asyncio.run(history.save())
+            traffic.add(now, cache=sizes[0], requests=int(load * 400))
+            traffic.count_download({"peer": sizes[1], "upstream": sizes[2]}, MissReason.ABSENT, now)
+        SyncQueue(catalog).set_statistics(TRAFFIC_MARK, traffic.encode()).result(60)
 
 
 @contextmanager

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from unittest import mock
@@ -25,9 +25,7 @@ from tests.node.uploading import token, upload
 from tests.peers.processes import until
 from tests.simple.fixture_index import FixtureIndex
 
-from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.sync.queue import SyncQueue
-from dpip.node.monitoring.history import HOUR, TrafficHistory, TrafficSample
+from dpip.mirror.files.traffic import HOUR, Traffic
 from dpip.node.web.application import MAX_STREAMS
 from dpip.node.web.display import plot_week
 from dpip.node.web.markup import to_html
@@ -250,14 +248,12 @@ def test_only_fields_of_core_metadata_are_parsed() -> None:
     parse.assert_called_once_with(body)
 
 
-def test_the_history_books_growth_by_hour_and_survives_a_restart(tmp_path: Path) -> None:
-    counters, now = TrafficSample(cache=1000), 100 * 24 * HOUR
-    for grown in (TrafficSample(1005, 2, 1), TrafficSample(1015, 2, 4)):
+def test_traffic_is_counted_by_hour_and_survives_a_restart() -> None:
+    traffic, now = Traffic(), 100 * 24 * HOUR
+    for amounts in ({"cache": 5, "peers": 2, "upstream": 1}, {"cache": 10, "upstream": 3}):
         now += 24 * HOUR
-        with closing(Catalog(tmp_path / "catalog")) as catalog:
-            history = TrafficHistory(SyncQueue(catalog), lambda: counters, lambda: now)  # noqa: B023
-            counters = grown
-            asyncio.run(history.save())
-    week = plot_week(history.hours(), now)
+        traffic.add(now, **amounts)
+        traffic = Traffic.decode(traffic.encode())
+    week = plot_week(traffic.hours, now)
     assert [day.size for _, day in week.days] == [0, 0, 0, 0, 0, 8, 13]
     assert week.saved[-1] == week.total.saved == 17

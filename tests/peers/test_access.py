@@ -1,13 +1,12 @@
-"""Signed requests between nodes, and which nodes are asked for private packages."""
+"""Signed requests between nodes, and the keys of the nodes that KOI-net finds."""
 
 from __future__ import annotations
 
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from dpip.mirror.catalog.catalog import FileRecord
 from dpip.peers.access import HEADER, MAX_AGE, RequestSignatures
-from dpip.peers.downloads.choose_peers import PeerGraph
+from dpip.peers.discovery.koi import PeerGraph
 from koinode.testing import Ring
 
 if TYPE_CHECKING:
@@ -66,15 +65,10 @@ def test_no_signatures_before_the_node_has_started() -> None:
     assert passes.signer(scope({HEADER: "a 0 b"})) is None
 
 
-def test_only_allowed_nodes_are_asked_for_private_packages(tmp_path: Path) -> None:
+def test_nodes_are_found_with_their_keys(tmp_path: Path) -> None:
     with Ring(4, tmp_path) as ring:
-        friends = frozenset({ring[2].identity.rid.id})
-        circles = {"acme-tool": friends, "mine": frozenset[str]()}
-        directory = PeerGraph(lambda: ring[1], allowed_keys=circles.get)
-
-        def near(project: str) -> list[str]:
-            return sorted(directory.peers_for(FileRecord("a", "a-1.tar.gz", project, "http://x/")))
-
-        assert near("acme-tool") == ["http://node2"]
-        assert near("mine") == []
-        assert near("demo") == ["http://node0", "http://node2", "http://node3"]
+        friend = ring[2].identity.rid
+        graph = PeerGraph(lambda: ring[1], is_trusted=lambda node: node == friend)
+        assert sorted(graph.ordered_peers(None)) == ["http://node0", "http://node2", "http://node3"]
+        assert graph.ordered_peers(None, {friend.id}) == ["http://node2"]
+        assert [one.key for one in graph.locations() if one.is_trusted] == [friend.id]

@@ -14,10 +14,8 @@ from typing import TYPE_CHECKING
 import pytest
 from msgspec import structs
 from tests.peers.mirrors import LIAR, RELAY, SOURCE, Mirrors
-from tests.peers.stores import Stores
 
 from dpip.simple.model import Project
-from dpip.simple.repository import UpstreamUnavailable
 from koinode.network.upkeep import LONGEST
 
 if TYPE_CHECKING:
@@ -110,39 +108,6 @@ def test_untrusted_node_changes_nothing(tmp_path: Path, count: int) -> None:
         await mirrors.look(LIAR, NAMES[0])
         await mirrors.converge()
         same_everywhere(mirrors)
-
-    story(told, tmp_path, count)
-
-
-@pytest.mark.parametrize("count", MANY)
-def test_files_from_peers_in_a_partitioned_network(tmp_path: Path, count: int) -> None:
-    """Without upstream, and with a peer that serves wrong content in one half."""
-
-    async def told(mirrors: Mirrors) -> None:
-        release(mirrors, NAMES[0], 1)
-        await mirrors.look(SOURCE, NAMES[0])
-        await mirrors.converge()
-        [right] = mirrors.index.files.values()
-        stores = Stores(mirrors)
-        one, other = range(RELAY, count // 2), range(count // 2, count)
-        assert await stores.get(SOURCE, NAMES[0]) == right
-        mirrors.index.down = True
-        stores.forge(LIAR, NAMES[0], b"forged")
-        apart = [f"node{number}" for number in (SOURCE, *one)]
-        mirrors.network.part(apart)
-        for number in one:
-            assert await stores.get(number, NAMES[0]) == right
-        for number in other:
-            with pytest.raises(UpstreamUnavailable):
-                await stores.get(number, NAMES[0])
-            assert stores[number].savings.total.refused > 0, "the wrong content was offered"
-        mirrors.network.heal()
-        assert await stores.get(other[0], NAMES[0]) == right
-        mirrors.network.part(apart)
-        for number in other:
-            assert await stores.get(number, NAMES[0]) == right
-        assert all(stores[number].savings.total.files == 1 for number in (*one, *other))
-        await stores.close()
 
     story(told, tmp_path, count)
 

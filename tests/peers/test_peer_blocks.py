@@ -6,8 +6,8 @@ import pytest
 
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import InvalidArgument, NotFound
-from dpip.peers.downloads import peer_blocks
-from dpip.peers.downloads.peer_blocks import PeerBlockstore
+from dpip.peers import peer_blocks
+from dpip.peers.peer_blocks import PeerBlockstore
 
 if TYPE_CHECKING:
     from dpip.ipfs.connections import Dial

@@ -165,8 +165,8 @@ def test_hash_does_not_give_access_to_private_files(tmp_path: Path) -> None:
                 take_apart(b.home, made)
             health = json.loads(fetch(f"{b.url}/healthz"))
     assert health["files_from_peers"] == 2
-    assert health["bytes_from_recipes"] == len(releases[1].content)
-    assert health["bytes_moved_for_them"] < 1.4 * len(releases[0].content)
+    assert health["bytes_from_deltas"] == len(releases[1].content)
+    assert health["peer_bytes_received"] < 1.4 * len(releases[0].content)
 
 
 def refused(url: str, **headers: str) -> int:

@@ -115,8 +115,7 @@ def test_files_from_peers_are_stored_and_counted(
                 said = dpip("node", "status", "--json", "--home", str(tmp_path / "b"))
                 text = dpip("node", "status", "--home", str(tmp_path / "b")).stdout
     assert health["bytes_from_peers"] == len(archive.content)
-    assert health["bytes_from_peers_since_start"] == 0
-    assert f"dpip_peer_bytes {float(len(archive.content))}" in metrics
+    assert f"dpip_peer_received_bytes {float(len(archive.content))}" in metrics
     assert json.loads(said.stdout)["bytes_from_peers"] == len(archive.content)
     assert f"downloaded from peers: 1 files, {len(archive.content):,} bytes (" in text
 
@@ -144,9 +143,9 @@ def test_next_release_only_transfers_changed_blocks(tmp_path: Path) -> None:
                 assert _get(b.url, releases[1]) == releases[1].content
                 health = json.loads(fetch(f"{b.url}/healthz"))
     assert health["bytes_from_peers"] == len(releases[1].content)
-    assert health["bytes_moved_for_them"] < 0.35 * len(releases[1].content)
-    assert health["bytes_from_recipes"] == len(releases[1].content)
-    assert health["bytes_saved"] > 0.65 * len(releases[1].content)
+    assert health["peer_bytes_received"] < 0.35 * len(releases[1].content)
+    assert health["bytes_from_deltas"] == len(releases[1].content)
+    assert health["bytes_saved_by_deltas"] > 0.65 * len(releases[1].content)
 
 
 def _prose(words: random.Random, size: int) -> bytes:

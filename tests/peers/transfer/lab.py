@@ -34,7 +34,7 @@ CLUSTER = "nodes.test"
 PIECE = 2**16
 LIAR = """
 import io, runpy
-from dpip.peers.fleet import server
+from dpip.peers.transfer import server
 honest = server._send_piece
 def lie(scope, send, file, holding, is_local):
     return honest(scope, send, io.BytesIO(bytes(holding[1])), holding, is_local=False)

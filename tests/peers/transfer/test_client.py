@@ -3,24 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 
 import pytest
-from tests.node.nodes import node
-from tests.peers.processes import fetch
-from tests.peers.test_peer_downloads import RECORD
-from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.mirror.catalog.catalog import FileRecord
-from dpip.mirror.files.hedging import PeerProgress
-from dpip.peers.downloads.http_transfer import HttpTransfer
-from dpip.peers.downloads.peer_downloads import Attempt, Offer, PeerFailed
+from dpip.peers.peer import LocalNode, Location, Peer, PeerFailed
+from dpip.peers.transfer.client import ContentKey, PeerClient
+from dpip.peers.transfer.rules import Kind, PeerHolding
 from koinode.network.address import AddressPolicy
-
-pytestmark = pytest.mark.process
 
 OUTSIDE = AddressPolicy.for_node("https://node.example/koi-net")
 INSIDE = AddressPolicy.for_node("http://127.0.0.1:1/koi-net")
@@ -49,6 +42,7 @@ class Answers(BaseHTTPRequestHandler):
         self.send_response(302 if moved else 200)
         if moved:
             self.send_header("Location", f"http://127.0.0.1:{self.server.port}/inside")
+        self.send_header("dpip-holding", "complete 1")
         self.send_header("Content-Length", "0")
         self.end_headers()
 
@@ -69,13 +63,11 @@ def inner() -> Iterator[Inner]:
         server.server_close()
 
 
-def ask(addresses: AddressPolicy, url: str) -> Offer | None:
-    async def work() -> Offer | None:
-        whole = HttpTransfer(addresses)
-        try:
-            return await whole.ask(url, RECORD)
-        finally:
-            await whole.aclose()
+def ask(addresses: AddressPolicy, url: str) -> PeerHolding | None:
+    async def work() -> PeerHolding | None:
+        client = PeerClient(LocalNode(), addresses, lambda _url, _path: {}, timeout=60)
+        async with contextlib.aclosing(client):
+            return await client.ask(Peer(Location(url, "rid")), ContentKey(Kind.FILE, "0" * 64))
 
     return asyncio.run(work())
 
@@ -96,28 +88,3 @@ def test_allowed_private_address(inner: Inner) -> None:
 def test_redirect_is_not_followed(inner: Inner) -> None:
     assert ask(INSIDE, f"http://127.0.0.1:{inner.port}/moved") is None
     assert [path.startswith("/moved") for path in inner.asked] == [True]
-
-
-def test_partial_file_is_resumed_from_a_node(tmp_path: Path) -> None:
-    made = wheel("demo", "1.0", size=300_000)
-    with FixtureIndex() as index:
-        index.add("demo", made)
-        with node(tmp_path / "home", DPIP_INDEX_URL=index.url) as running:
-            fetch(f"{running.simple}demo/")
-            fetch(f"{running.url}/files/{made.sha256}/{made.filename}")
-            record = FileRecord(
-                made.sha256, made.filename, "demo", "", made.sha256, len(made.content)
-            )
-            attempt = Attempt(record, tmp_path / "place", PeerProgress(), written=200_000)
-            attempt.path.write_bytes(made.content[:200_000])
-
-            async def work() -> bool:
-                whole = HttpTransfer()
-                try:
-                    return await whole.fetch(Offer(running.url), attempt)
-                finally:
-                    await whole.aclose()
-
-            assert asyncio.run(work())
-    assert attempt.path.read_bytes() == made.content
-    assert attempt.progress.received == len(made.content) - 200_000

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from tests.node.nodes import dpip
-from tests.peers.transfer.lab import CLUSTER, Lab, Machine, inside, is_supported
 from tests.peers.processes import until
+from tests.peers.transfer.lab import CLUSTER, Lab, Machine, inside, is_supported
 from tests.programs import absent
 from tests.simple.fixture_index import wheel
 
@@ -45,7 +45,7 @@ def test_two_laptops_need_one_setting(lab: Lab) -> None:
     with inside(second.pid):
         status = dpip("status", DPIP_HOME=str(second.home)).stdout
         peers = dpip("peers", DPIP_HOME=str(second.home)).stdout
-    assert f"http://{first.address}:4749\n  member of the fleet; has sent 1 file" in peers
+    assert f"http://{first.address}:4749\n  has sent 1 file" in peers
     assert "100 % from peers or the cache, 1 MB saved this month\n" in status
     assert b"dpip_savings_ratio 1.0" in second.get("/metrics")
     assert b"1 file, 1 MB" in second.get("/network")

@@ -13,18 +13,19 @@ import pytest
 from dpip.cli.commands.packages.pip import mention_lan
 from dpip.errors import UsageError
 from dpip.mirror.files.traffic import MissReason, Traffic
-from dpip.node.access.fleet_access import FleetAddresses
-from dpip.peers.fleet.rules import ancestors, ranked_before
-from dpip.peers.fleet.verification import DocumentVerifier, page_verifier
-from dpip.settings import cluster_address, coerce
+from dpip.peers.discovery.addresses import PeerAddresses
+from dpip.peers.peer import Location, Peer
+from dpip.peers.transfer.rules import ancestors, ranked_before
+from dpip.peers.transfer.verification import DocumentVerifier, page_verifier
+from dpip.settings import Settings, cluster_address, coerce
 from dpip.simple.client.upstream import PageVersion, Validators
 
 
 def test_nodes_agree_on_one_tree_for_each_file() -> None:
-    nodes = {str(number): str(number) for number in range(50)}
+    nodes = [Peer(Location.at("10.0.0.1", number), str(number)) for number in range(50)]
     roots = set()
     for key in "abcdef":
-        paths = {node: ancestors(ranked_before(key, node, nodes)) for node in nodes}
+        paths = {node: ancestors(ranked_before(key, node.id, nodes)) for node in nodes}
         (root,) = (node for node, path in paths.items() if not path)
         assert all(path[1:] == paths[path[0]] and len(path) <= 4 for path in paths.values() if path)
         roots.add(root)
@@ -58,8 +59,9 @@ def test_a_signature_is_valid_for_one_version_of_one_page() -> None:
         coerce("fleet_secret", "secret")
 
 
-def test_addresses_of_members() -> None:
-    lan, cluster = FleetAddresses((), is_cluster=False), FleetAddresses((), is_cluster=True)
+def test_addresses_of_peers() -> None:
+    assert not PeerAddresses(Settings(peer_networks=("10.0.0.0/8",))).is_allowed("10.0.0.1")
+    lan, cluster = PeerAddresses(Settings(lan=True)), PeerAddresses(Settings(cluster="nodes"))
     lan.interfaces = [ipaddress.IPv4Interface(text) for text in ("192.168.1.2/24", "8.8.8.1/24")]
     assert lan.is_allowed("192.168.1.9")
     assert not lan.is_allowed("10.0.0.1")
@@ -83,7 +85,7 @@ def test_the_setting_cluster() -> None:
 def test_low_savings_name_the_reason_that_cost_most(reason: MissReason) -> None:
     traffic = Traffic()
     for one in (*MissReason, reason):
-        traffic.count_download(2 * 10**9, 10**9, one, 0)
+        traffic.count_download({"peer": 10**9, "upstream": 10**9}, one, 0)
     assert traffic.summary(0).text == (
         f"50 % from peers or the cache, 5 GB saved this month; main reason: {reason} (2 GB)"
     )
@@ -99,6 +101,13 @@ def test_savings_survive_a_restart_and_start_again_each_month() -> None:
     assert traffic.summary(february).percent is None
     traffic.count_response("stored", 2, february)
     assert (traffic.summary(february).saved_bytes, traffic.total["cache"]) == (2, 7)
+
+
+@pytest.mark.parametrize(
+    "text", ["", "no", "[1]", '["", {"cache": "many"}, {}]', '["", {}, {}, 1]']
+)
+def test_invalid_statistics_count_as_zero(text: str) -> None:
+    assert Traffic.decode(text).encode() == Traffic().encode()
 
 
 def test_lan_is_mentioned_once_on_a_terminal(

@@ -26,7 +26,7 @@ class DnsDiscovery:
 
     def locations(self) -> list[Location]:
         """Return the addresses of the last lookup that worked."""
-        return [Location.at(address, self._port) for address in self._addresses.named]
+        return [Location.at(address, self._port) for address in self._addresses.named if self._port]
 
     async def search(self) -> None:
         """Look the name up. If it has both kinds of addresses, those of IPv4 count."""

@@ -1,0 +1,23 @@
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+from tests.peers.transfer.local import LocalNetwork, Run
+
+from dpip.mirror.files import file_transfer
+from dpip.peers import network
+
+
+@pytest.fixture
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
+    monkeypatch.setattr(network, "TIMEOUT", 30.0)
+    monkeypatch.setattr(file_transfer, "PREVIEW_AFTER", 100.0)
+
+    async def within(scenario: Callable[[LocalNetwork], Awaitable[None]]) -> None:
+        async with LocalNetwork(tmp_path) as local:
+            await scenario(local)
+
+    return lambda scenario: asyncio.run(within(scenario))
