@@ -90,7 +90,7 @@ groups:
           description: "node.log names the file. Run `dpip fsck`, and check the disk."
 
       - alert: DpipWrongHash
-        expr: increase(dpip_faults_total{fault="wrong-hash"}[1h]) > 0 or delta(dpip_peer_refused_files[1h]) > 0
+        expr: increase(dpip_faults_total{fault="wrong-hash"}[1h]) > 0 or delta(dpip_peer_hash_mismatches[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "A download had a wrong hash and was refused."

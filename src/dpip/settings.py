@@ -169,7 +169,7 @@ class Settings:
     cluster: Cluster = ""
     """Share public files with the nodes behind a DNS name, or with all that use one node's URL."""
     fleet_secret: FleetSecret = ""
-    """Peers of `lan` and `cluster` with this secret are trusted to pass on upstream's pages."""
+    """Peers with this secret are trusted to pass on pages; `lan` and `cluster` admit no others."""
     peer_port: Port = 4749
     """Port for the peers of `lan` and `cluster`, on all addresses. If it is taken, a free one."""
     first_contact: TextList = ()

@@ -33,6 +33,8 @@ async def start(local: LocalNetwork, way: str, count: int) -> list[str]:
         settings: dict[str, Any] = {"cluster": "", "first_contact": tuple(local.urls[:1])}
         await local.start(**(settings if way == "first_contact" else {}))
     await local.wait_connected()
+    koi_nodes = [one.koi_node.node for one in local.nodes.values() if one.koi_node.node]
+    await until(lambda: not any(node.network.delivery.busy for node in koi_nodes))
     return local.urls
 
 
