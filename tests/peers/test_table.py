@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from dpip.peers.peer import LocalNode, Location, Peer
+from dpip.peers.peer import LocalNode, Peer, PeerLocation
 from dpip.peers.table import MAX_PEERS, PeerTable
 from dpip.peers.transfer.client import PeerClient
 
@@ -25,14 +25,14 @@ def with_table(check: Callable[[PeerTable], None]) -> None:
     asyncio.run(run())
 
 
-def add(table: PeerTable, location: Location, node_id: str) -> Peer:
+def add(table: PeerTable, location: PeerLocation, node_id: str) -> Peer:
     return table.known.setdefault(location, Peer(location, node_id))
 
 
 def test_more_ports_do_not_escape_a_penalty() -> None:
     def check(table: PeerTable) -> None:
-        liars = [add(table, Location.at("10.0.0.1", port), str(port)) for port in range(9)]
-        add(table, Location.at("10.0.0.2", 1), "honest")
+        liars = [add(table, PeerLocation.at("10.0.0.1", port), str(port)) for port in range(9)]
+        add(table, PeerLocation.at("10.0.0.2", 1), "honest")
         for liar, left in zip(liars, (9, 8, 1), strict=False):
             table.exclude(liar, "wrong hash", 600)
             assert len(table.usable()) == left
@@ -42,8 +42,8 @@ def test_more_ports_do_not_escape_a_penalty() -> None:
 
 def test_a_few_addresses_cannot_keep_others_out() -> None:
     def check(table: PeerTable) -> None:
-        hostile = [Location.at(f"10.0.1.{port % 4}", port) for port in range(1, 400)]
-        honest = [Location.at(f"10.0.0.{number}", 4749) for number in range(200)]
+        hostile = [PeerLocation.at(f"10.0.1.{port % 4}", port) for port in range(1, 400)]
+        honest = [PeerLocation.at(f"10.0.0.{number}", 4749) for number in range(200)]
         table.update([*hostile, *honest, *hostile])
         assert len(table.known) == MAX_PEERS
         assert sum(one.port == 4749 for one in table.known) == len(honest)
@@ -53,8 +53,8 @@ def test_a_few_addresses_cannot_keep_others_out() -> None:
 
 def test_strangers_cannot_keep_a_trusted_node_out() -> None:
     def check(table: PeerTable) -> None:
-        office = Location("http://office", "office", "key", is_trusted=True)
-        table.update([*(Location("http://office", str(rid)) for rid in range(400)), office])
+        office = PeerLocation("http://office", "office", "key", is_trusted=True)
+        table.update([*(PeerLocation("http://office", str(rid)) for rid in range(400)), office])
         assert office in table.known
 
     with_table(check)
@@ -62,9 +62,9 @@ def test_strangers_cannot_keep_a_trusted_node_out() -> None:
 
 def test_only_peers_with_an_allowed_key_are_asked_for_private_files() -> None:
     def check(table: PeerTable) -> None:
-        allowed = add(table, Location("http://office", "office", "key"), "1")
-        add(table, Location("http://stranger", "stranger", "other key"), "2")
-        add(table, Location.at("10.0.0.1", 4749), allowed.id)
+        allowed = add(table, PeerLocation("http://office", "office", "key"), "1")
+        add(table, PeerLocation("http://stranger", "stranger", "other key"), "2")
+        add(table, PeerLocation.at("10.0.0.1", 4749), allowed.id)
         assert table.usable({"key"}) == [allowed]
         assert len(table.usable()) == 3
 
@@ -73,8 +73,8 @@ def test_only_peers_with_an_allowed_key_are_asked_for_private_files() -> None:
 
 def test_a_node_has_one_line_that_hides_no_address() -> None:
     def check(table: PeerTable) -> None:
-        add(table, Location.at("10.0.0.1", 4749), "1").files = 2
-        add(table, Location("http://office", "office", "key"), "1").files = 1
+        add(table, PeerLocation.at("10.0.0.1", 4749), "1").files = 2
+        add(table, PeerLocation("http://office", "office", "key"), "1").files = 1
         [line] = table.report()
         assert (line.url, line.rid, line.files) == ("http://office", "office", 3)
         assert line.other_urls == ["http://10.0.0.1:4749"]

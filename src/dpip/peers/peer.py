@@ -1,6 +1,6 @@
 """A peer, and what this node tells peers about itself. Pure.
 
-There is one kind of peer. How it was found decides only how it is called (`Location`), and what it
+There is one kind of peer. How it was found decides only how it is called (`PeerLocation`). What it
 may have depends on its key.
 """
 
@@ -31,7 +31,7 @@ class PeerFailed(DpipError):
 
 
 @dataclass(frozen=True, slots=True)
-class Location:
+class PeerLocation:
     """Where another node may be.
 
     With a `rid`, `url` is the base URL of a node of the KOI network, and `key` the hash of its key,
@@ -50,7 +50,7 @@ class Location:
         object.__setattr__(self, "host", urlsplit(self.url).hostname or "")
 
     @classmethod
-    def at(cls, address: str, port: int) -> Location:
+    def at(cls, address: str, port: int) -> PeerLocation:
         """Return the location for an IP address and a port."""
         return cls(f"http://[{address}]:{port}" if ":" in address else f"http://{address}:{port}")
 
@@ -68,7 +68,7 @@ class Location:
 class Discovery(Protocol):
     """A way to find peers."""
 
-    def locations(self) -> Iterable[Location]:
+    def locations(self) -> Iterable[PeerLocation]:
         """Return what is found so far, without waiting."""
         ...
 
@@ -85,7 +85,7 @@ class Discovery(Protocol):
 class Peer:
     """Another node. `id` is empty while it does not answer greetings. Times are monotonic."""
 
-    location: Location
+    location: PeerLocation
     id: str = ""
     nonce: str = ""
     """What the peer wants proofs to cover; see `LocalNode.nonce`."""

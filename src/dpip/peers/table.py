@@ -14,7 +14,7 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from dpip.peers.peer import LONGEST_PAUSE, Location, Peer, PeerFailed, PeerStatus
+from dpip.peers.peer import LONGEST_PAUSE, Peer, PeerFailed, PeerLocation, PeerStatus
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Container
@@ -35,7 +35,7 @@ class PeerTable:
     """The nodes that this one knows. IP addresses are contacted only if `is_allowed` agrees."""
 
     def __init__(self, client: PeerClient, is_allowed: Callable[[str], bool]) -> None:
-        self.known: dict[Location, Peer] = {}
+        self.known: dict[PeerLocation, Peer] = {}
         self._client = client
         self._local = client.local
         self._is_allowed = is_allowed
@@ -91,7 +91,7 @@ class PeerTable:
         others = [one for one in self.known.values() if one.id != self._local.id]
         return any(one.problem for one in others) and not any(one.id for one in others)
 
-    def add(self, location: Location) -> None:
+    def add(self, location: PeerLocation) -> None:
         """Greet a candidate if it is new."""
         is_allowed = location.rid or self._is_allowed(location.host)
         if location not in self.known and is_allowed and self._make_room(location):
@@ -101,7 +101,7 @@ class PeerTable:
     def add_address(self, address: str, port: int) -> None:
         """Greet a candidate at an address that another node has named."""
         if 0 < port < 2**16 and self._is_allowed(address):
-            self.add(Location.at(address, port))
+            self.add(PeerLocation.at(address, port))
 
     def greeted_by(self, url: str, claimed_id: str) -> None:
         """Greet a known node again that has come back with a greeting of its own."""
@@ -109,7 +109,7 @@ class PeerTable:
             if peer.location.url == url and peer.id != claimed_id:
                 self._greet(peer)
 
-    def _make_room(self, location: Location) -> bool:
+    def _make_room(self, location: PeerLocation) -> bool:
         """Drop a silent node or one of a crowded host if needed; return False if full."""
         if location.is_trusted:
             return True
@@ -138,7 +138,7 @@ class PeerTable:
         peer.paused_until = max(peer.paused_until, now + max(seconds, peer.pause))
         peer.penalized_until = max(peer.penalized_until, now + seconds)
 
-    def update(self, discovered: Collection[Location]) -> None:
+    def update(self, discovered: Collection[PeerLocation]) -> None:
         """Greet new candidates and those that are due; forget nodes that are gone."""
         now = time.monotonic()
         for location, peer in list(self.known.items()):

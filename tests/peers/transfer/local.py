@@ -17,15 +17,15 @@ from dpip.node.compose import build
 from dpip.node.http.server import serve
 from dpip.node.lifecycle import Node
 from dpip.peers.transfer.client import HELLO, ContentKey
-from dpip.peers.transfer.rules import Kind, proof
+from dpip.peers.transfer.rules import ContentKind, proof
 from dpip.settings import Settings
 from dpip.simple.server.asgi import Scope, Send, header, send_whole
 
 DEMO = wheel("demo", "1.0", size=2 * 10**6)
 SIZE = len(DEMO.content)
 FILE = f"/files/{DEMO.sha256}/{DEMO.filename}"
-PIECES = ContentKey(Kind.FILE, DEMO.sha256).path
-SIBLINGS = ContentKey(Kind.STORED, DEMO.sha256).path
+PIECES = ContentKey(ContentKind.FILE, DEMO.sha256).path
+SIBLINGS = ContentKey(ContentKind.STORED, DEMO.sha256).path
 SECRET = "s" * 32
 
 

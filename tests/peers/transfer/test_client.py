@@ -10,9 +10,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from dpip.peers.peer import LocalNode, Location, Peer, PeerFailed
+from dpip.peers.peer import LocalNode, Peer, PeerFailed, PeerLocation
 from dpip.peers.transfer.client import ContentKey, PeerClient
-from dpip.peers.transfer.rules import Kind, PeerHolding
+from dpip.peers.transfer.rules import ContentKind, PeerHolding
 from koinode.network.address import AddressPolicy
 
 OUTSIDE = AddressPolicy.for_node("https://node.example/koi-net")
@@ -67,7 +67,9 @@ def ask(addresses: AddressPolicy, url: str) -> PeerHolding | None:
     async def work() -> PeerHolding | None:
         client = PeerClient(LocalNode(), addresses, lambda _url, _path: {}, timeout=60)
         async with contextlib.aclosing(client):
-            return await client.ask(Peer(Location(url, "rid")), ContentKey(Kind.FILE, "0" * 64))
+            return await client.ask(
+                Peer(PeerLocation(url, "rid")), ContentKey(ContentKind.FILE, "0" * 64)
+            )
 
     return asyncio.run(work())
 

@@ -14,7 +14,7 @@ from dpip.cli.commands.packages.pip import mention_lan
 from dpip.errors import UsageError
 from dpip.mirror.files.traffic import MissReason, Traffic
 from dpip.peers.discovery.addresses import PeerAddresses
-from dpip.peers.peer import Location, Peer
+from dpip.peers.peer import Peer, PeerLocation
 from dpip.peers.transfer.rules import ancestors, ranked_before
 from dpip.peers.transfer.verification import DocumentVerifier, page_verifier
 from dpip.settings import Settings, cluster_address, coerce
@@ -22,7 +22,7 @@ from dpip.simple.client.upstream import PageVersion, Validators
 
 
 def test_nodes_agree_on_one_tree_for_each_file() -> None:
-    nodes = [Peer(Location.at("10.0.0.1", number), str(number)) for number in range(50)]
+    nodes = [Peer(PeerLocation.at("10.0.0.1", number), str(number)) for number in range(50)]
     roots = set()
     for key in "abcdef":
         paths = {node: ancestors(ranked_before(key, node.id, nodes)) for node in nodes}

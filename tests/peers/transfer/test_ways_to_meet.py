@@ -21,9 +21,12 @@ from tests.simple.fixture_index import Archive, wheel
 
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
+from dpip.mirror.sync.sync import SyncLimits
+from dpip.node.mirroring import mirror
 from dpip.peers.transfer.client import HELLO, ContentKey
 from dpip.peers.transfer.deltas import Recipes
-from dpip.peers.transfer.rules import Kind
+from dpip.peers.transfer.rules import ContentKind
+from dpip.settings import Settings
 
 WAYS = pytest.mark.parametrize("way", ["cluster", "first_contact"])
 
@@ -55,6 +58,17 @@ def test_cold_nodes_take_one_copy(run: Run, way: str, count: int) -> None:
         for node in local.nodes.values():
             assert len(node.peers.report(node.koi_node.delivery_problems())) == count - 1
             assert bool(node.peers.local.port) == (way == "cluster"), "only then is the port open"
+
+    run(scenario)
+
+
+def test_a_sync_without_a_node_downloads_from_the_cluster(run: Run) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        await local.install(url := await local.node())
+        mirror.write(home := local.folder / "mirror", {"changelog": False})
+        settings = Settings(home=home, index_url=local.index.url, cluster=url)
+        done, _ = await mirror.sync(settings, limits=SyncLimits(), progress=lambda _: None)
+        assert (done.files, done.from_peers, local.index.downloaders) == (1, 1, ["127.0.0.1"])
 
     run(scenario)
 
@@ -113,7 +127,7 @@ def test_a_file_gives_access_to_its_own_blocks_only(run: Run) -> None:
         stored.blocks.put([Block(other, b"private")])
         archive = stored.contents.find(new.sha256)
         assert archive is not None
-        path = url + ContentKey(Kind.BLOCKS, new.sha256).path
+        path = url + ContentKey(ContentKind.BLOCKS, new.sha256).path
         for cid, key, is_sent in (
             (archive.recipe, new.sha256, True),
             (other, new.sha256, False),

@@ -178,15 +178,15 @@ class Downloader:
     async def _download(self, request: FileRequest, download: PartialDownload) -> StoredArchive:
         readers = [reader for source in self._sources if (reader := source.open(request))]
         transfer = FileTransfer(request, readers, download, self.editions, self._check_delay)
-        stored = None
+        stored, sizes = None, transfer.sizes
         try:
             stored = await self._transfer(request.record, download, transfer)
+            # What an earlier download has left counts for the source that completed it.
+            sizes[transfer.source] += stored.size - sizes.total()
         finally:
             for reader in readers:
-                await reader.close(is_stored=stored is not None)
-        # What an earlier download has left counts for the source that completed it.
-        sizes, reason = transfer.sizes, transfer.miss_reason
-        sizes[transfer.source] += stored.size - sizes.total()
+                await reader.close(None if stored is None else sizes[reader.name])
+        reason = transfer.miss_reason
         self._traffic.count_download(sizes, reason, self._now())
         log.debug("%s: bytes by source: %s; %s", request.record.filename, dict(sizes), reason)
         return stored

@@ -110,8 +110,8 @@ class BlobReader(abc.ABC):
     def reject(self) -> None:  # noqa: B027 - optional
         """Note that the file had a wrong hash, and that untrusted bytes are dropped."""
 
-    async def close(self, *, is_stored: bool) -> None:  # noqa: B027 - optional
-        """End the download. Never raises."""
+    async def close(self, used: int | None) -> None:  # noqa: B027 - optional
+        """End the download. `used` bytes of the file are from here; None if it was not stored."""
 
 
 class BlobSource(Protocol):
@@ -149,19 +149,17 @@ class _BucketReader(BlobReader):
         self._bucket = bucket
         self._request = request
         self._sha256 = sha256
-        self._is_adopted = False
 
     async def read(self, sink: Sink, *, last_resort: bool) -> bool | StoredCopy:
+        del sink
         if last_resort:
             return False
-        del sink
         filename, max_size = self._request.record.filename, self._request.max_size
         found = await asyncio.to_thread(self._bucket.adopt, self._sha256, filename, max_size)
-        self._is_adopted = found is not None
         return found is not None and StoredCopy(found[0], str(found[1]))
 
-    async def close(self, *, is_stored: bool) -> None:
-        if is_stored and not self._is_adopted:
+    async def close(self, used: int | None) -> None:
+        if used == 0:
             await asyncio.to_thread(self._bucket.share, self._sha256)
 
 

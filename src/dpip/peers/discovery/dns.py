@@ -7,7 +7,7 @@ import logging
 import socket
 from typing import TYPE_CHECKING
 
-from dpip.peers.peer import Location
+from dpip.peers.peer import PeerLocation
 from dpip.settings import cluster_address
 
 if TYPE_CHECKING:
@@ -24,9 +24,11 @@ class DnsDiscovery:
         self._port = port or default_port
         self._addresses = addresses
 
-    def locations(self) -> list[Location]:
+    def locations(self) -> list[PeerLocation]:
         """Return the addresses of the last lookup that worked."""
-        return [Location.at(address, self._port) for address in self._addresses.named if self._port]
+        return [
+            PeerLocation.at(address, self._port) for address in self._addresses.named if self._port
+        ]
 
     async def search(self) -> None:
         """Look the name up. If it has both kinds of addresses, those of IPv4 count."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from dpip.peers.commands import contact_url
 from dpip.peers.news.rids import IpnsName
-from dpip.peers.peer import Location
+from dpip.peers.peer import PeerLocation
 from dpip.peers.status import KoiState, NoNetworkState
 from koinode import KoiError
 from koinode.errors import ForbiddenAddress
@@ -56,13 +56,13 @@ class PeerGraph:
         node = self._node()
         return (node.identity.profile.base_url or "").removesuffix(PREFIX) if node else ""
 
-    def locations(self) -> list[Location]:
+    def locations(self) -> list[PeerLocation]:
         """Return the nodes that have a server at an allowed address."""
         if (node := self._node()) is None:
             return []
         addresses = self._addresses(node)
         return [
-            Location(url, str(rid), rid.id if rid.names_key else "", self._is_trusted(rid))
+            PeerLocation(url, str(rid), rid.id if rid.names_key else "", self._is_trusted(rid))
             for rid, profile in node.graph.profiles()
             if rid != node.identity.rid
             and (url := _callable_url(profile.node_type, profile.base_url, addresses))
@@ -123,9 +123,9 @@ class StoredPeers:
             _own_url(directory), allowed=tuple(networks), named=named
         )
         self.check_address = self._addresses.check_address
-        self._found: list[Location] = []
+        self._found: list[PeerLocation] = []
 
-    def locations(self) -> list[Location]:
+    def locations(self) -> list[PeerLocation]:
         """Return the nodes that have a server at an allowed address."""
         return self._found
 
@@ -136,7 +136,7 @@ class StoredPeers:
         except NoNetworkState:
             rows = []
         self._found = [
-            Location(url, row["rid"])
+            PeerLocation(url, row["rid"])
             for row in rows
             if (url := _callable_url(row["type"], row["url"], self._addresses))
         ]

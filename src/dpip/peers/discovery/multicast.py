@@ -9,7 +9,7 @@ import asyncio
 import ipaddress
 from typing import TYPE_CHECKING, Any
 
-from dpip.peers.peer import Location
+from dpip.peers.peer import PeerLocation
 from dpip.peers.table import MAX_PEERS
 
 if TYPE_CHECKING:
@@ -48,10 +48,12 @@ class MulticastDiscovery:
         self._table = table
         self._service: _Service | None = None
 
-    def locations(self) -> list[Location]:
+    def locations(self) -> list[PeerLocation]:
         """Return what is announced now."""
         found = self._service.found if self._service else ()
-        return [Location.at(*one) for one in found if one[1] and self._addresses.is_allowed(one[0])]
+        return [
+            PeerLocation.at(*one) for one in found if one[1] and self._addresses.is_allowed(one[0])
+        ]
 
     async def search(self) -> None:
         """Start again if the machine is in another network now."""

@@ -12,7 +12,7 @@ import aiohttp
 import msgspec
 
 from dpip.peers.peer import PeerFailed
-from dpip.peers.transfer.rules import PREFIX_LENGTH, Kind, PeerHolding, Stage, proof
+from dpip.peers.transfer.rules import PREFIX_LENGTH, ContentKind, PeerHolding, Stage, proof
 from koinode import KoiError
 from koinode.network.transport import CheckedResolver
 
@@ -48,7 +48,7 @@ class Hello(msgspec.Struct):
 class ContentKey:
     """What a request is about. Requests for private content are signed with this node's key."""
 
-    kind: Kind
+    kind: ContentKind
     key: str
     is_private: bool = False
 
@@ -96,13 +96,13 @@ class PeerClient:
 
     async def stored(self, peer: Peer, key: str) -> list[str]:
         """Return the prefixes of the files that a peer has of the project of a file."""
-        content = ContentKey(Kind.STORED, key)
+        content = ContentKey(ContentKind.STORED, key)
         async with self._request("GET", peer, content, {}, self.timeout) as response:
             return (await _body(response, MAX_ANSWER)).decode().split()
 
     async def blocks(self, peer: Peer, file: ContentKey, cids: Sequence[CID]) -> bytes:
         """Return blocks of a file's recipe as `deltas.py` packs them; empty if it has none."""
-        content = ContentKey(Kind.BLOCKS, file.key, file.is_private)
+        content = ContentKey(ContentKind.BLOCKS, file.key, file.is_private)
         headers = {"dpip-blocks": " ".join(map(str, cids))}
         async with self._request("GET", peer, content, headers, 10 * self.timeout) as response:
             return await _body(response, MAX_BLOCKS_ANSWER)

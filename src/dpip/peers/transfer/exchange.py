@@ -22,7 +22,7 @@ from dpip.mirror.files.traffic import MissReason
 from dpip.peers.peer import PeerFailed
 from dpip.peers.transfer.client import ContentKey
 from dpip.peers.transfer.follow import SLOW_PENALTY, Follower, Wanted
-from dpip.peers.transfer.rules import PREFIX_LENGTH, Kind, Stage
+from dpip.peers.transfer.rules import PREFIX_LENGTH, ContentKind, Stage
 from dpip.peers.transfer.server import SharedContent
 from dpip.peers.transfer.verification import DigestVerifier, page_verifier
 
@@ -122,7 +122,7 @@ class PeerExchange:
         if keys is not None and not keys:
             return _NotShared()
         content = SharedContent(
-            ContentKey(Kind.FILE, record.key, keys is not None),
+            ContentKey(ContentKind.FILE, record.key, keys is not None),
             request.path,
             partial(self._rules.shares_file, record.key, record.filename),
         )
@@ -133,11 +133,12 @@ class PeerExchange:
         follower = Follower(self._network, content, wanted)
         return _PeerReader(self._network, follower, partial(self._end_file, content, follower))
 
-    def _end_file(self, content: SharedContent, follower: Follower, is_stored: bool) -> None:
+    def _end_file(self, content: SharedContent, follower: Follower, size: int) -> None:
         self.contents.pop(content.id.path, None)
-        size, delta = follower.kept if is_stored else 0, follower.delta_received
+        delta = follower.delta_received
         used = size if delta is None or not size else delta
-        counts = {"peer_wasted": follower.received - used, "hash_mismatches": follower.mismatches}
+        wasted = max(0, follower.received - used)
+        counts = {"peer_wasted": wasted, "hash_mismatches": follower.mismatches}
         if size and follower.source is not None:
             follower.source.peer.files += 1
             follower.source.peer.size += size
@@ -204,7 +205,7 @@ class PeerExchange:
 
     def _page(self, project: str, verifier: DocumentVerifier) -> SharedContent:
         is_shared = partial(self._rules.shares_page, project)
-        return self._new_document(ContentKey(Kind.PAGE, verifier.key), is_shared)
+        return self._new_document(ContentKey(ContentKind.PAGE, verifier.key), is_shared)
 
     async def metadata(
         self, record: FileRecord, download: Callable[[], Awaitable[bytes | None]]
@@ -213,9 +214,9 @@ class PeerExchange:
         keys, sha256 = self._audience(record), record.metadata_sha256 or ""
         if keys == frozenset() or not is_sha256(sha256) or await self.if_connected() is None:
             return await download()
-        verifier = DigestVerifier(Kind.METADATA, sha256)
+        verifier = DigestVerifier(ContentKind.METADATA, sha256)
         document = self._new_document(
-            ContentKey(Kind.METADATA, record.key, keys is not None),
+            ContentKey(ContentKind.METADATA, record.key, keys is not None),
             partial(self._rules.shares_file, record.key, record.filename),
         )
         async with self._document(document, verifier, keys) as from_peer:
@@ -311,7 +312,7 @@ class _PeerReader(BlobReader):
     is_trusted = False
 
     def __init__(
-        self, network: PeerNetwork, follower: Follower, end: Callable[[bool], None]
+        self, network: PeerNetwork, follower: Follower, end: Callable[[int], None]
     ) -> None:
         self._network = network
         self._follower = follower
@@ -327,8 +328,8 @@ class _PeerReader(BlobReader):
     def reject(self) -> None:
         self._follower.reject()
 
-    async def close(self, *, is_stored: bool) -> None:
-        self._end(is_stored)
+    async def close(self, used: int | None) -> None:
+        self._end(used or 0)
 
 
 class _NotShared(BlobReader):

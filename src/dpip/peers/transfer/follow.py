@@ -99,15 +99,13 @@ class Follower:
         self._deltas_tried: set[Peer] = set()
         self._leaves: list[Extent] | None = None
         self._verifier: LeafVerifier | None = None
-        self._stalls = 0
+        self._kept = self._stalls = 0
         self._broken_offers: Counter[Peer] = Counter()
         self._sample_rate: float | None = None
         self.source: PeerHolding | None = None
         """The peer that is followed, or was followed last."""
         self.received = 0
         """Bytes from peers over the network, including wrong ones."""
-        self.kept = 0
-        """Bytes in the sink that came from peers."""
         self.delta_received: int | None = None
         """Bytes over the network for the delta, if the file was rebuilt from one."""
         self.mismatches = 0
@@ -119,6 +117,8 @@ class Follower:
         As a last resort, peers that have failed before are asked too, but only for a whole copy.
         """
         self._sink, self._suspect, self._is_last_resort = sink, None, last_resort
+        if not sink.position:
+            self._forget_bytes()
         if last_resort:
             self._skipped &= self._liars
         elif self._table.is_cut_off:
@@ -131,7 +131,7 @@ class Follower:
                 self.source = source
                 if await self._rebuild(source) or await self._follow(source):
                     is_only = self._senders <= {(source.peer, Stage.COMPLETE)}
-                    self._suspect = source.peer if is_only and self.kept == sink.position else None
+                    self._suspect = source.peer if is_only and self._kept == sink.position else None
                     return True
                 use_tree = not last_resort and source.peer not in self._candidates()
             return False
@@ -146,7 +146,7 @@ class Follower:
         self._forget_bytes()
 
     def _forget_bytes(self) -> None:
-        self.kept, self.delta_received = 0, None
+        self._kept, self.delta_received = 0, None
         self._senders.clear()
 
     def _candidates(self) -> list[Peer]:
@@ -225,7 +225,7 @@ class Follower:
             self._senders.add((peer, Stage.COMPLETE))
             self.delta_received = delta.received
             while data := await asyncio.to_thread(file.read, READ_SIZE):
-                self.kept += len(data)
+                self._kept += len(data)
                 await self._sink.write(data)
         return True
 
@@ -338,7 +338,7 @@ class Follower:
             raise PeerFailed(str(error)) from None
         finally:
             if verified := b"".join(pieces):
-                self.kept += len(verified)
+                self._kept += len(verified)
                 await self._sink.write(verified)
 
     async def _gives_up(self, source: PeerHolding, meter: hedging.RateMeter, progress: int) -> bool:

@@ -29,7 +29,7 @@ CHILDREN = 3
 PREFIX_LENGTH = 16
 
 
-class Kind(enum.StrEnum):
+class ContentKind(enum.StrEnum):
     """What a request asks for. All but pages have the SHA-256 of a file as their key."""
 
     FILE = "file"

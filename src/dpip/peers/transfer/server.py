@@ -26,10 +26,10 @@ from typing import TYPE_CHECKING, BinaryIO, Protocol
 import msgspec
 
 from dpip.errors import DpipError
-from dpip.peers.peer import Location
+from dpip.peers.peer import PeerLocation
 from dpip.peers.table import MAX_PEERS
 from dpip.peers.transfer.client import HELLO, ROOT, Hello
-from dpip.peers.transfer.rules import PREFIX_LENGTH, Kind, Stage, proof
+from dpip.peers.transfer.rules import PREFIX_LENGTH, ContentKind, Stage, proof
 from dpip.simple.server.asgi import ZEROCOPY, header, send_whole
 
 if TYPE_CHECKING:
@@ -170,11 +170,11 @@ class PeerServer:
             body = self._hello(scope, audience)
         elif len(prefix) != PREFIX_LENGTH:
             pass
-        elif kind == Kind.STORED:
+        elif kind == ContentKind.STORED:
             async with self._listing:
                 keys = await self._archives.siblings(prefix, caller)
             body = " ".join(key[:PREFIX_LENGTH] for key in keys).encode()
-        elif kind == Kind.BLOCKS:
+        elif kind == ContentKind.BLOCKS:
             body = await self._blocks(prefix, caller, header(scope, b"dpip-blocks") or "")
         elif await self._send_arriving(scope, with_nonce, caller) or await self._send_stored(
             scope, with_nonce, caller, kind
@@ -188,7 +188,7 @@ class PeerServer:
         hello = Hello(local.id, local.port)
         if url is None:
             address, port = scope["client"][0], _number(scope, b"dpip-port")
-            url = Location.at(address, port).url
+            url = PeerLocation.at(address, port).url
             table.add_address(address, port)
             hello.proof = local.secret and proof(local.secret, "answer", audience, caller_id)
             # Candidates too: otherwise two nodes that start together would miss each other.
@@ -238,11 +238,11 @@ class PeerServer:
 
     async def _send_stored(self, scope: Scope, send: Send, caller: Caller, kind: str) -> bool:
         prefix = scope["path"][-PREFIX_LENGTH:]
-        if kind == Kind.METADATA and (body := await self._archives.metadata(prefix, caller)):
+        if kind == ContentKind.METADATA and (body := await self._archives.metadata(prefix, caller)):
             holding = Stage.COMPLETE, len(body)
             await _send_piece(scope, send, io.BytesIO(body), holding, is_local=False)
             return True
-        if kind != Kind.FILE or (found := await self._archives.find(prefix, caller)) is None:
+        if kind != ContentKind.FILE or (found := await self._archives.find(prefix, caller)) is None:
             return False
         sha256, size = found
         if scope["method"] == "HEAD":
