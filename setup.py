@@ -11,15 +11,13 @@ from setuptools import Extension, setup
 
 DEPENDENCIES = [
     "aiohttp>=3.14",
+    "cachetools>=7",
     "cryptography>=45",
     "dnspython>=2.7",
-    "docutils>=0.22",
     "filelock>=3.20",
     "ifaddr>=0.2",
     "jinja2>=3.1.6",
-    "markdown-it-py>=3",
     "msgspec>=0.20",
-    "nh3>=0.3",
     "packaging>=26.3",
     "pip>=22.3",  # run with --python for environments that have no pip
     "platformdirs>=4.3",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import importlib
 import json
 import os
 import socket
@@ -74,7 +75,7 @@ def test_a_coordinator_and_a_partial_node(tmp_path: Path) -> None:
     ],
 )
 @pytest.mark.parametrize("module", ["basic_coordinator_node", "basic_partial_node"])
-def test_what_cannot_be_is_said_in_a_line(
+def test_invalid_argument_causes_no_traceback(
     tmp_path: Path, module: str, arguments: list[str], says: str
 ) -> None:
     command = [sys.executable, "-m", f"examples.{module}", "--home", str(tmp_path), *arguments]
@@ -90,8 +91,6 @@ def test_what_cannot_be_is_said_in_a_line(
 def test_the_full_template_behind_fastapi(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(ROOT))
-    import importlib
-
     template = importlib.import_module("examples.full_node_template")
     with served(template.app) as port:
         until(lambda: template.node.cache.exists(template.node.identity.rid))

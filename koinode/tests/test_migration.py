@@ -9,10 +9,11 @@ from uuid import UUID
 
 import pytest
 
-from koinode import RID, Bundle, Cache, NodeInterface, RIDType
+from koinode import RID, Bundle, Cache, KnowledgeSource, NodeInterface, RIDType
 from koinode.errors import UnreadableKey
 from koinode.protocol.node import NodeProfile, NodeProvides, NodeType
 from koinode.rid import KoiNetNode
+from koinode.schema import IMPORTED
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -69,7 +70,7 @@ def started(home: Path) -> NodeInterface:
     )
 
 
-def test_identity_cache_and_queues_are_taken_over(home: Path) -> None:
+def test_identity_cache_and_queues_are_imported(home: Path) -> None:
     before = {path: path.read_bytes() for path in home.rglob("*") if path.is_file()}
     node = started(home)
     node.start()
@@ -89,7 +90,7 @@ def test_identity_cache_and_queues_are_taken_over(home: Path) -> None:
     assert {path.name for path in kept} == {path.name for path in before}
 
 
-def test_it_is_taken_once(home: Path) -> None:
+def test_state_is_imported_once(home: Path) -> None:
     first = started(home)
     first.cache.delete(OWN.rid)
     first.close()
@@ -105,23 +106,36 @@ def test_it_is_taken_once(home: Path) -> None:
     later.close()
 
 
-def test_who_may_change_what_was_taken_over(home: Path) -> None:
+def test_sources_of_imported_objects(home: Path) -> None:
     """What the node provides is its own; the rest is anybody's, as it was there."""
     node = started(home)
     assert isinstance(node.cache, Cache)
     records = [node.cache.record(bundle.rid) for bundle in (OWN, OTHERS)]
-    assert [record.source for record in records if record] == [None, ""]
+    assert [record.source for record in records if record] == [None, IMPORTED]
     assert all(record.verified for record in records if record)
     node.close()
 
 
-def test_a_cache_alone_shows_what_is_there(home: Path) -> None:
+def test_first_node_that_changes_an_imported_object_becomes_its_source(home: Path) -> None:
+    node = started(home)
+    for version, name in enumerate(["sensor", "stranger"]):
+        bundle = Bundle.generate(OTHERS.rid, {"version": version})
+        sender = KoiNetNode(name, "a" * 64)
+        node.processor.handle(bundle=bundle, source=KnowledgeSource.External, sender=sender)
+    node.processor.flush_kobj_queue()
+    found = node.cache.read(OTHERS.rid)
+    assert found is not None
+    assert found.contents == {"version": 0}
+    node.close()
+
+
+def test_cache_imports_without_a_node(home: Path) -> None:
     cache = Cache(home / "rid_cache")
     assert set(cache.list_rids()) == {OWN.rid, OTHERS.rid}
     cache.store.close()
 
 
-def test_queues_that_nobody_can_read_stop_nothing(home: Path) -> None:
+def test_unreadable_queue_file_is_ignored(home: Path) -> None:
     (home / "event_queues.json").write_text('{"poll": 1}')
     node = started(home)
     node.start()
@@ -150,7 +164,7 @@ def test_a_keyless_node_is_made_as_the_original_makes_it(tmp_path: Path) -> None
     assert not (tmp_path / "identity.pem").exists()
 
 
-def test_a_node_that_lost_its_key_says_so(tmp_path: Path) -> None:
+def test_missing_key_is_an_error(tmp_path: Path) -> None:
     place = tmp_path / "identity.json"
     cache = tmp_path / "rid_cache"
     profile = NodeProfile(node_type=NodeType.PARTIAL)

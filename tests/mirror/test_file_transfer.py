@@ -210,7 +210,7 @@ def test_any_order_of_events_gives_the_right_file(mirror: Mirror) -> None:
         for _ in range(20):
             mirror.index.break_after = chance.choice([None, 400_000, 1_500_000])
             files = mirror.files()
-            assert await asyncio.gather(receive(files), receive(files)) == [DATA, DATA]
+            assert set(await asyncio.gather(receive(files), receive(files))) == {DATA}
             await mirror.downloader.wait_idle()
             mirror.archives.delete(SHA256)
             await asyncio.wrap_future(mirror.catalog.drop_archive(SHA256))

@@ -79,7 +79,7 @@ def download(running: NodeProcess, index: FixtureIndex, name: str) -> None:
 
 def _record_week(home: Path) -> None:
     chance, traffic, now = random.Random(1), Traffic(), time.time() - 7 * 24 * HOUR
-    with closing(Catalog(home / "catalog.sqlite3")) as catalog:
+    with closing(Catalog(home / "cache.db")) as catalog:
         for _ in range(7 * 24):
             now += HOUR
             moment = time.gmtime(now)
@@ -106,7 +106,7 @@ def seeded(
         synced = dpip("mirror", "sync", DPIP_HOME=str(home), DPIP_INDEX_URL=index.url)
         assert synced.returncode == 0, synced.stderr
         mirror.write(home, {"allow": [*index.projects, "fresh"]})
-        with closing(Catalog(home / "catalog.sqlite3")) as catalog:
+        with closing(Catalog(home / "cache.db")) as catalog:
             SyncQueue(catalog).mark_failed("cffi", 2, time.time(), "upstream answered 503")
         _record_week(home)
 

@@ -6,6 +6,7 @@ In `Cache`, a listing is an index look-up, a write is atomic, and RIDs may be of
 
 from __future__ import annotations
 
+import logging
 from datetime import datetime
 from pathlib import Path
 from time import time
@@ -15,15 +16,18 @@ import msgspec
 
 from .bundle import Bundle, Manifest
 from .canonical import numberless_form, wire_form
-from .migration import import_cache
+from .migration import CACHE_IMPORTED, bundle_files, is_imported, mark_imported
 from .model import decode
-from .rid import RID
+from .rid import RID, KoiNetNode
+from .schema import IMPORTED, SOURCE_TABLE
 from .store import Store
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from .rid import KoiNetNode, RIDType
+    from .rid import RIDType
+
+logger = logging.getLogger(__name__)
 
 FILE_NAME = "koi.sqlite3"
 PAGE = 1000
@@ -57,11 +61,20 @@ class BundleCache(Protocol):
 
 
 class Record(msgspec.Struct, frozen=True, gc=False):
-    """A bundle's row without its contents. `source`: None is this node, '' unknown."""
+    """A bundle's row without its contents.
+
+    `source` is the node that introduced it: None is this node, '' an unsigned message.
+    """
 
     manifest: Manifest
     source: str | None
     verified: bool
+
+    @property
+    def source_node(self) -> KoiNetNode | None:
+        """The other node that introduced the object, if it is known."""
+        node = RID.from_string(self.source) if self.source and self.source != IMPORTED else None
+        return node if isinstance(node, KoiNetNode) else None
 
 
 class Cache:
@@ -81,11 +94,30 @@ class Cache:
         self.store = store or Store(self.directory_path / FILE_NAME, sync=sync)
         if store is None:
             try:
-                import_cache(self)
+                self._import_files()
             except BaseException:
                 # An open transaction would lock the database for the next attempt.
                 self.store.abandon()
                 raise
+
+    def _import_files(self) -> None:
+        """Import the bundle files of the original package, once.
+
+        They do not say which node introduced an object; see `migration.claim`.
+        """
+        if is_imported(self.store, CACHE_IMPORTED):
+            return
+        count = 0
+        with self.store.change():
+            for bundle in bundle_files(self.directory_path):
+                cached = self.record(bundle.rid)
+                if cached is None or cached.manifest.timestamp < bundle.manifest.timestamp:
+                    self.put(bundle, source=IMPORTED, verified=bundle.verified)
+                    count += 1
+            if count:
+                mark_imported(self.store, CACHE_IMPORTED)
+        if count:
+            logger.info("imported %d bundles from the files in %s", count, self.directory_path)
 
     def read(self, rid: RID) -> Bundle | None:
         """Return the bundle, or None."""
@@ -146,7 +178,7 @@ class Cache:
 
         `durable`: only committed rows, for answers to other nodes.
         """
-        read = self.store.look if durable else self.store.rows
+        read = self.store.committed_rows if durable else self.store.rows
         for kind in [None] if rid_types is None else sorted({str(kind) for kind in rid_types}):
             clause, first = ("rid>?", ("",)) if kind is None else ("type=? AND rid>?", (kind, ""))
             query = f"SELECT {columns}, rid FROM bundle WHERE {clause} ORDER BY rid LIMIT {page}"
@@ -156,11 +188,11 @@ class Cache:
                     yield row[:-1]
                 rows = read(query, (*first[:-1], rows[-1][-1]))
 
-    def pick(self, columns: str, rids: Iterable[RID]) -> Iterator[tuple[RID, Any]]:
+    def rows_by_rid(self, columns: str, rids: Iterable[RID]) -> Iterator[tuple[RID, Any]]:
         """Yield each RID with its committed row, or with None."""
         query = f"SELECT {columns} FROM bundle WHERE rid=?"
         for rid in rids:
-            rows = self.store.look(query, (str(rid),))
+            rows = self.store.committed_rows(query, (str(rid),))
             yield rid, rows[0] if rows else None
 
 
@@ -169,6 +201,71 @@ def store_of(cache: BundleCache, file_path: Path | str, *, sync: bool = False) -
     if isinstance(cache, Cache):
         return cache.store
     return Store(Path(file_path).with_suffix(".sqlite3"), sync=sync)
+
+
+class Records(Protocol):
+    """The operations of `Cache` that know which node introduced an object."""
+
+    def record(self, rid: RID) -> Record | None:
+        """Return the metadata of a bundle."""
+        ...
+
+    def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> list[RID]:
+        """Return the RIDs of some types that a node introduced."""
+        ...
+
+    def put(
+        self, bundle: Bundle, *, source: str | None, verified: bool, later: bool = False
+    ) -> Bundle:
+        """Store the bundle; the source of a RID is the node that introduced it first."""
+        ...
+
+    def delete(self, rid: RID, *, later: bool = False) -> None:
+        """Delete the bundle, if there is one."""
+        ...
+
+
+def records_of(cache: BundleCache, store: Store) -> Records:
+    """Return a `Cache` itself; for any other cache, keep the sources of its objects in `store`."""
+    return cache if isinstance(cache, Cache) else _SeparateRecords(cache, store)
+
+
+class _SeparateRecords:
+    """Objects without a row in the table `source` are this node's own."""
+
+    def __init__(self, cache: BundleCache, store: Store) -> None:
+        self._cache = cache
+        self._store = store
+        with store.change() as connection:
+            connection.execute(SOURCE_TABLE)
+
+    def record(self, rid: RID) -> Record | None:
+        bundle = self._cache.read(rid)
+        if bundle is None:
+            return None
+        row = self._store.row("SELECT node FROM source WHERE rid=?", (str(rid),))
+        return Record(bundle.manifest, row[0] if row else None, verified=True)
+
+    def introduced_by(self, source: RID, rid_types: Sequence[RIDType]) -> list[RID]:
+        rows = self._store.rows("SELECT rid FROM source WHERE node=?", (str(source),))
+        rids = (RID.from_string(rid) for (rid,) in rows)
+        return [rid for rid in rids if type(rid) in rid_types]
+
+    def put(
+        self, bundle: Bundle, *, source: str | None, verified: bool, later: bool = False
+    ) -> Bundle:
+        del verified, later  # the cache commits by itself, and hashes are checked when it is read
+        if not self._cache.exists(bundle.rid):
+            with self._store.change(later=True) as connection:
+                connection.execute("REPLACE INTO source VALUES (?, ?)", (str(bundle.rid), source))
+            # First, because after a crash an object without a source would count as this node's.
+            self._store.commit()
+        return self._cache.write(bundle)
+
+    def delete(self, rid: RID, *, later: bool = False) -> None:
+        self._cache.delete(rid)
+        with self._store.change(later=later) as connection:
+            connection.execute("DELETE FROM source WHERE rid=?", (str(rid),))
 
 
 class Tombstones:
@@ -213,9 +310,10 @@ class Tombstones:
         return mine, latest
 
 
-_PUT = """
+_PUT = f"""
 INSERT INTO bundle (rid, type, source, verified, manifest, contents, at)
 VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT (rid) DO UPDATE SET id=excluded.id,
+source=iif(source='{IMPORTED}', excluded.source, source),
 verified=excluded.verified, manifest=excluded.manifest, contents=excluded.contents, at=excluded.at
 """
 

@@ -19,29 +19,33 @@ from dpip.mirror.files.traffic import Traffic
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node import ipfs_content
 from dpip.node.access.access_control import AccessControl
-from dpip.node.access.owner import OpenPage, Owner, is_owner
+from dpip.node.access.owner import OpenPage, Owner, is_admin, is_owner
 from dpip.node.access.peer_access import PeerAccess
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.visitors import identify
-from dpip.node.background.peer_port import PeerPort
+from dpip.node.admin.application import AdminApplication
+from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_changes
+from dpip.node.admin.settings import Launch, LiveSettings
+from dpip.node.background.peer_port import LIVE_SETTINGS, PeerPort
 from dpip.node.endpoints.extra_indexes import ExtraIndexes
 from dpip.node.endpoints.package_routes import packages
 from dpip.node.guarding import GuardApplication, Guarding, PeerQuestions
 from dpip.node.http.mounts import Dispatcher, LazyApplication
 from dpip.node.index import Index
 from dpip.node.lifecycle import TRAFFIC_MARK, Node
+from dpip.node.mirroring.node_sync import NodeSync
 from dpip.node.monitoring.metrics import Metrics, RequestMonitor, RequestStats
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import Readiness, Status
 from dpip.node.monitoring.supervisor import Supervisor
 from dpip.node.network_settings import peer_config
-from dpip.node.stores import open_home, save_index_url
+from dpip.node.stores import Stores, save_index_url
 from dpip.node.web.site import WEB_PATHS, WebSite
 from dpip.peers.access import PeerPrivateNames, PeerPrivatePages, RequestSignatures
 from dpip.peers.discovery.koi import PeerGraph
 from dpip.peers.koi_node import KoiNode
 from dpip.peers.network import PeerNetwork
-from dpip.peers.state import PeerDatabase, recover_guardians
+from dpip.peers.state import PeerDatabase
 from dpip.peers.transfer.deltas import Recipes
 from dpip.peers.transfer.exchange import PeerExchange
 from dpip.peers.transfer.server import PeerServer
@@ -52,9 +56,9 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.node.admin.application import Operations
     from dpip.node.background.kubo import KuboConnection
     from dpip.node.http.mounts import Application
-    from dpip.node.stores import Stores
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Scope
@@ -91,6 +95,7 @@ class _DownloadParts:
     downloader: Downloader
     origin: OriginSource
     peer_server: PeerServer
+    peer_port: PeerPort
     recipes: Recipes
     provenances: ProvenanceStore
     used: set[str]
@@ -106,15 +111,18 @@ class _MonitoringParts:
     web: WebSite
 
 
-def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
-    """Build the node of a home. Raises UsageError and the errors of `open_home`."""
-    core = _build_core(settings, open_home(settings.home, archives))
+def build(
+    settings: Settings, archives: ArchiveStore | None = None, launch: Launch | None = None
+) -> Node:
+    """Build the node of a home. Raises UsageError and the errors of `Stores`."""
+    core = _build_core(settings, Stores(settings.home, archives))
     downloads = _build_downloads(core)
     monitoring = _build_monitoring(core)
     extra_indexes = ExtraIndexes(settings, core.index.routes, core.is_owner, core.guarding.guards)
     mounts: dict[str, Application] = {
         "koi-net": core.koi_node,
         "peer": downloads.peer_server,
+        "admin": _admin(core, downloads, monitoring, launch or Launch()),
         **_package_mounts(core, downloads, extra_indexes),
         **_ipfs_mounts(core),
         **_monitoring_mounts(core, downloads, monitoring),
@@ -122,9 +130,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
     monitoring.stats.routes = frozenset(mounts)
     return Node(
         settings=settings,
-        application=RequestMonitor(
-            AccessControl(Dispatcher(mounts), settings), monitoring.stats, core.index.refresh
-        ),
+        application=RequestMonitor(AccessControl(Dispatcher(mounts), settings), monitoring.stats),
         stored=core.stored,
         index=core.index,
         extra_indexes=extra_indexes,
@@ -132,7 +138,7 @@ def build(settings: Settings, archives: ArchiveStore | None = None) -> Node:
         koi_node=core.koi_node,
         guarding=core.guarding,
         peers=core.peers,
-        peer_port=PeerPort(settings, core.peers, downloads.peer_server.on_peer_port),
+        peer_port=downloads.peer_port,
         recipes=downloads.recipes,
         traffic=core.traffic,
         routing=core.routing,
@@ -154,9 +160,8 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         is_trusted=lambda node: network.trust.is_listed(node),  # noqa: PLW0108
         has_contact=bool(settings.first_contact),
     )
-    database = PeerDatabase(Home(settings.home).peer_database, repair=True)
-    recover_guardians(database, Home(settings.home).koi)
-    private_names = PeerPrivateNames(database)
+    database = PeerDatabase(Home(settings.home).peer_database)
+    private_names = PeerPrivateNames(stored.state)
     peer_pages = PeerPrivatePages(lambda: koi_node.cache, private_names)
     remote_blocks = kubo.remote_blocks if kubo else None
     index = Index(
@@ -167,7 +172,7 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         remote_blocks,
         dial=graph.dial,
     )
-    network = peer_config(settings, index, database, private_names)
+    network = peer_config(settings, index, stored.state, private_names)
     signatures = RequestSignatures(lambda: koi_node.node, time.time)
     owner = Owner(settings.home)
     access = PackageAccess(
@@ -255,7 +260,8 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         share_metadata=peers.metadata,
     )
     index.filtered.files = files
-    return _DownloadParts(files, downloader, origin, server, recipes, provenances, used)
+    port = PeerPort(settings, core.peers, server.on_peer_port)
+    return _DownloadParts(files, downloader, origin, server, port, recipes, provenances, used)
 
 
 def _build_monitoring(core: _CoreParts) -> _MonitoringParts:
@@ -294,9 +300,49 @@ def _package_mounts(
         "upstream": extra_indexes.before(mounts["upstream"]),
         "extra": extra_indexes,
         "flush": partial(extra_indexes.flush, core.stored.catalog),
-        "guard": GuardApplication(core.guarding, core.access, downloads.provenances, core.is_owner),
+        "guard": GuardApplication(core.guarding, core.access),
         "osv": LazyApplication(core.guarding.audit),
     }
+
+
+def _admin(
+    core: _CoreParts, downloads: _DownloadParts, monitoring: _MonitoringParts, launch: Launch
+) -> Application:
+    """Build the admin API, for the owner's commands."""
+    guarding = core.guarding
+    refusals = Refusals(
+        monitoring.stats.recent,
+        core.index,
+        untrusted_peer=core.koi_node.untrusted_peer,
+        withheld=guarding.withheld,
+    )
+    live = LiveSettings(
+        core.settings,
+        launch,
+        {("index",): core.index.follow, LIVE_SETTINGS: downloads.peer_port.apply},
+    )
+    sync = NodeSync(
+        core.settings,
+        core.stored,
+        core.index,
+        downloader=downloads.downloader,
+        files=downloads.files,
+        traffic=core.traffic,
+    )
+    questions: Operations = {
+        "launch": live.launch,
+        "upstream": sync.upstream,
+        "refusal": refusals.latest,
+        **GuardQuestions(guarding, core.access, downloads.provenances).questions,
+    }
+    changes: Operations = {
+        "reload_settings": live.reload_settings,
+        "sync": sync.sync,
+        "set_locked_hashes": guarding.set_locked_hashes,
+        **StateOperations(core.stored, core.index, guarding).changes,
+        **peer_changes(core.koi_node),
+    }
+    return AdminApplication(questions, changes, partial(is_admin, core.owner))
 
 
 def _ipfs_mounts(core: _CoreParts) -> dict[str, Application]:
@@ -366,13 +412,6 @@ def _monitoring_mounts(
             supervisor=monitoring.supervisor,
             guarding=core.guarding,
             readiness=monitoring.readiness,
-        ),
-        "refusals": Refusals(
-            monitoring.stats.recent,
-            core.index,
-            is_owner=core.is_owner,
-            untrusted_peer=core.koi_node.untrusted_peer,
-            withheld=core.guarding.withheld,
         ),
         "open": OpenPage(core.owner),
         **dict.fromkeys(WEB_PATHS, monitoring.web),

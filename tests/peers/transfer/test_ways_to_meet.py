@@ -67,7 +67,9 @@ def test_a_sync_without_a_node_downloads_from_the_cluster(run: Run) -> None:
         await local.install(url := await local.node())
         mirror.write(home := local.folder / "mirror", {"changelog": False})
         settings = Settings(home=home, index_url=local.index.url, cluster=url)
-        done, _ = await mirror.sync(settings, limits=SyncLimits(), progress=lambda _: None)
+        done, _ = await asyncio.to_thread(
+            mirror.sync, settings, limits=SyncLimits(), progress=lambda _: None
+        )
         assert (done.files, done.from_peers, local.index.downloaders) == (1, 1, ["127.0.0.1"])
 
     run(scenario)

@@ -7,13 +7,12 @@ import time
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ..bundle import utc_now
-from ..cache import Cache, store_of
+from ..cache import Cache, Tombstones, records_of, store_of
 from ..errors import KoiError, UnreachablePeer
 from ..journal import Cursors, Journal
 from ..migration import claim, import_queues
 from ..model import decode
 from ..outbox import Outbox
-from ..processor.old_spool import import_spool
 from ..protocol.api_models import (
     BundlesPayload,
     EventsPayload,
@@ -28,10 +27,12 @@ from ..protocol.event import Event, EventType, ReceivedEvent
 from ..protocol.node import NodeType
 from ..protocol.wire import Envelopes
 from ..rid import RID, KoiNetNode, RIDType
+from ..successors import Successors
 from .address import AddressPolicy
+from .background import Background
 from .caller import RECEIVED_HEADER, SEQUENCE_HEADER, Caller, Endpoint
 from .catch_up import CatchUp
-from .contact import Contact, contact_successor, introduce
+from .contact import Contact, contact_successor, join
 from .delivery import Delivery
 from .graph import NetworkGraph
 from .request_handler import RequestHandler
@@ -46,22 +47,16 @@ if TYPE_CHECKING:
     from ..bundle import Bundle, Manifest
     from ..cache import BundleCache
     from ..identity import NodeIdentity
-    from ..processor.knowledge_object import KnowledgeObject
+    from ..knowledge import KnowledgeObject
     from .background import Runner
     from .transport import Transport
     from .upkeep import Upkeep
 
 T = TypeVar("T")
-LONGEST_SPAN = 200
+MAX_SEQUENCE_LENGTH = 200
 START_PAUSE = 0.3
 
 logger = logging.getLogger(__name__)
-
-
-def _background() -> Runner:
-    from .background import Background  # imports asyncio, which takes a fifth of the import time
-
-    return Background()
 
 
 class NetworkInterface:
@@ -97,20 +92,21 @@ class NetworkInterface:
         self.cache = cache
         self.event_queues_file_path = file_path
         self.store = store_of(cache, file_path, sync=sync)
+        self.records = records_of(cache, self.store)
+        self.successors = Successors()
         self.graph = NetworkGraph(cache, identity)
         self.envelopes = Envelopes(identity, self.graph, allow_unsigned=allow_unsigned)
         self.outbox = Outbox(self.store)
         claim(self.store, identity.profile)
         import_queues(file_path, self.store, self.outbox)
-        import_spool(self.store)
-        self.runner = runner or _background()
+        self.runner = runner or Background()
         self.transport = transport or HttpTransport(
             AddressPolicy.for_node(identity.profile.base_url, allowed=tuple(allowed_networks))
         )
         self.caller = Caller(identity, self.graph, self.envelopes, self.transport, self.runner)
         self.peers = self.caller.peers
         self.caller.on_replaced = self._rediscover
-        self._looking = False
+        self._rediscovering = False
         self.first_contact = None
         self.contact: Contact | None = None
         if first_contact is not None:
@@ -119,8 +115,8 @@ class NetworkInterface:
         self.request_handler = RequestHandler(
             cache, self.graph, caller=self.caller, runner=self.runner
         )
-        kept_here = isinstance(cache, Cache) and cache.store is self.store
-        self.response_handler = ResponseHandler(cache, Journal(self.store) if kept_here else None)
+        has_journal = isinstance(cache, Cache) and cache.store is self.store
+        self.response_handler = ResponseHandler(cache, Journal(self.store) if has_journal else None)
         self.cursors = Cursors(self.store)
         self.undated: frozenset[RIDType] = frozenset()
         self.on_found: Callable[[list[KnowledgeObject]], None] | None = None
@@ -138,25 +134,38 @@ class NetworkInterface:
             self.transport.policy = self.transport.policy.naming(self.contact.url)
 
     def start(self) -> None:
-        """Deliver events of an earlier run; without peers, call the first contact."""
+        """Deliver events of an earlier run, and call the first contact unless it is a neighbour."""
         self.delivery.wake_all()
         if self.contact is not None or self.graph.get_neighbors():
             self.runner.spawn(self._prepare())
-        if self.contact is not None and not self.graph.get_neighbors():
-            self.runner.spawn(introduce(self.contact, self.caller, self.runner))
+        if self.contact is not None and not self._is_contact_connected():
+            self.runner.spawn(join(self.contact, self.caller, self._is_contact_connected))
+
+    def _is_contact_connected(self) -> bool:
+        """Return whether the first contact is a neighbour, or this node itself."""
+        if self.contact is None:
+            return False
+        found = self.peers.get(self.contact.url)  # the URL need not be the one in its profile
+        node = self.contact.rid or (found.rid if found else None)
+        if node is None:
+            is_own = self.identity.rid in self.graph.nodes_at(self.contact.url)
+            return is_own or self._has_neighbor_at(self.contact.url)
+        return node == self.identity.rid or node in self.graph.get_neighbors()
 
     def _rediscover(self, url: str) -> None:
         """Contact the node that replaced the first contact, if only a URL was configured."""
         contact = self.contact
-        if contact is None or contact.rid is not None or contact.url != url or self._looking:
+        if contact is None or contact.rid is not None or contact.url != url or self._rediscovering:
             return
-        if not self._successor(url):
-            self._looking = True
+        if not self._has_neighbor_at(url):
+            self._rediscovering = True
             self.runner.spawn(self._contact_successor(url))
 
-    def _successor(self, url: str | None) -> bool:
-        """Return whether another node is known at the URL of an unreachable node."""
-        return bool(url) and self.caller.node_at(str(url)) is not None
+    def _has_neighbor_at(self, url: str | None) -> bool:
+        """Return whether a neighbour has this URL, and no other node has responded there since."""
+        neighbors = self.graph.get_neighbors()
+        nodes = self.graph.nodes_at(url) if url else []
+        return any(node in neighbors and not self.peers.is_replaced(node) for node in nodes)
 
     async def _contact_successor(self, url: str) -> None:
         try:
@@ -166,7 +175,7 @@ class NetworkInterface:
         except KoiError as error:
             logger.info("cannot contact the new node at %s: %s", url, error)
         finally:
-            self._looking = False
+            self._rediscovering = False
 
     async def _prepare(self) -> None:
         """Import the HTTP client, after a pause in which the node can answer its first requests.
@@ -203,7 +212,7 @@ class NetworkInterface:
 
         They stay queued until the node's next poll, which confirms that they arrived.
         """
-        batch = self.outbox.hand_out(node, limit)
+        batch = self.outbox.poll(node, limit)
         return [] if batch is None else [decode(event, Event) for event in batch.events]
 
     def flush_webhook_queue(self, node: RID) -> None:
@@ -284,15 +293,23 @@ class NetworkInterface:
         """Synchronise some types with a node in the background, and queue the differences."""
         if self.on_found is not None:
             work = CatchUp(
-                self.cache,
+                self.records,
                 self.caller,
                 self.on_found,
                 cursors=self.cursors,
+                tombstones=Tombstones(self.store),
+                is_successor=self._may_be_successor,
                 undated=self.undated,
             )
             self.runner.spawn(self._catch_up(work, node, rid_types, after=after))
         if self.upkeep is not None:
-            self.upkeep.begin()
+            self.upkeep.start()
+
+    def _may_be_successor(self, node: KoiNetNode) -> bool:
+        """Return whether a node was named as a successor, or has the URL of another node."""
+        profile = self.graph.get_node_profile(node)
+        url = profile.base_url if profile else None
+        return node in self.successors or (url is not None and len(self.graph.nodes_at(url)) > 1)
 
     async def _catch_up(
         self, work: CatchUp, node: KoiNetNode, rid_types: Sequence[RIDType], *, after: float
@@ -310,7 +327,7 @@ class NetworkInterface:
             del self._wanted[node]
 
     def poll_neighbors(self) -> list[Event]:
-        """Poll the peers, or else the first contact, and return their events."""
+        """Poll the peers and the first contact, and return their events."""
         return [event for _, events in self.poll() for event in events]
 
     def poll(self) -> list[tuple[KoiNetNode | None, list[Event]]]:
@@ -331,9 +348,9 @@ class NetworkInterface:
             asks = partial or (edge is not None and edge.edge_type == EdgeType.POLL)
             if profile is None or profile.node_type != NodeType.FULL or not asks:
                 continue
-            if not self.peers.is_replaced(node) or not self._successor(profile.base_url):
+            if not self.peers.is_replaced(node) or not self._has_neighbor_at(profile.base_url):
                 found.append((node, None))
-        if not found and self.contact is not None and partial:
+        if partial and self.contact is not None and not (found and self._is_contact_connected()):
             found.append((self.contact.rid, self.contact.url))
         return found
 
@@ -370,6 +387,11 @@ def _span(sequence: str) -> tuple[str, int, int]:
     """Parse `<lane>:<first>-<last>`; the lane is empty if the text is invalid."""
     lane, _, span = sequence.rpartition(":")
     first, _, last = span.partition("-")
-    if not lane or not first.isdecimal() or not last.isdecimal() or len(sequence) > LONGEST_SPAN:
+    if (
+        not lane
+        or not first.isdecimal()
+        or not last.isdecimal()
+        or len(sequence) > MAX_SEQUENCE_LENGTH
+    ):
         return "", 0, 0
     return lane, int(first), int(last)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -45,10 +46,8 @@ class Ring:
         self.nodes: list[NodeInterface] = []
         self.down: set[int] = set()
         """The nodes that were killed and not restarted."""
-        for number in range(count):
-            self._schedulers.append(Scheduler())
-            self.nodes.append(self._make(number))
-            self._begin(number)
+        for _ in range(count):
+            self.add()
             self.settle()
 
     def __getitem__(self, number: int) -> NodeInterface:
@@ -93,6 +92,21 @@ class Ring:
         self.network.join(f"node{number}", Responder(self.nodes[number]))
         self.nodes[number].start()
 
+    def add(self) -> NodeInterface:
+        """Start one more node, and return it; it joins when the network runs."""
+        number = len(self.nodes)
+        self._schedulers.append(Scheduler())
+        self.nodes.append(self._make(number))
+        self._begin(number)
+        return self.nodes[number]
+
+    def rebuild(self, number: int) -> None:
+        """Replace a node by one with the same URL and an empty directory, so with a new RID."""
+        if number not in self.down:
+            self.kill(number)
+        shutil.rmtree(self._directory / f"node{number}")
+        self.restart(number)
+
     def kill(self, number: int) -> None:
         """Stop a node as `kill -9` does, without writing pending changes."""
         self.network.leave(f"node{number}")
@@ -117,7 +131,7 @@ class Ring:
         for number, node in enumerate(self.nodes):
             if number in self.down:
                 continue
-            if self._schedulers[number].turn() or node.processor.queue_size:
+            if self._schedulers[number].run_pending() or node.processor.queue_size:
                 node.processor.flush_kobj_queue()
 
     def settle(self, *, rounds: int = 200) -> None:

@@ -51,12 +51,10 @@ class PeerAccess:
     async def shares_page(self, project: str, caller: Caller) -> bool:
         """Return whether a peer may have upstream's page of a project."""
         del caller
-        self._index.routes.refresh()
         return not self._index.is_private(project)
 
     async def shares_file(self, key: str, filename: str, caller: Caller) -> bool:
         """Return whether a peer may have a file."""
-        self._index.routes.refresh()
         try:
             record = self._stored.catalog.file(key, filename)
             if record is None or record.key != record.sha256:

@@ -12,11 +12,10 @@ import logging
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from dpip.errors import PortTaken, UsageError
-from dpip.home import Home
+from dpip.errors import PortTaken
 from dpip.node.http.limits import Limits
 from dpip.node.http.server import serve
-from dpip.settings import cluster_address, load
+from dpip.settings import cluster_address
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -37,28 +36,13 @@ class PeerPort:
         self._settings = settings
         self._network = network
         self._application = application
-        self._config_time = self._read_config_time()
         self._changed = asyncio.Event()
 
     def apply(self, settings: Settings) -> None:
-        """Apply the `LIVE_SETTINGS`. Downloads that start afterwards wait for the new peers."""
-        if any(getattr(settings, name) != getattr(self._settings, name) for name in LIVE_SETTINGS):
-            self._settings = settings
-            self._network.expect_search()
-            self._changed.set()
-
-    def reload(self) -> None:
-        """Apply the settings if their file has changed."""
-        if self._config_time != (changed := self._read_config_time()):
-            self._config_time = changed
-            with contextlib.suppress(UsageError):
-                self.apply(load({"home": self._settings.home}))
-
-    def _read_config_time(self) -> int:
-        try:
-            return Home(self._settings.home).config.stat().st_mtime_ns
-        except OSError:
-            return 0
+        """Start again, after one of `LIVE_SETTINGS` has changed. Downloads wait for the peers."""
+        self._settings = settings
+        self._network.expect_search()
+        self._changed.set()
 
     async def run(self) -> None:
         """Take part in the network until cancelled."""
