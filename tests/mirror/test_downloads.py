@@ -301,7 +301,9 @@ def test_error_when_the_disk_is_full(mirror: Mirror, monkeypatch: pytest.MonkeyP
 
 
 @settings(
-    max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
+    max_examples=25,
+    deadline=None,
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 @given(data=st.binary(max_size=300_000), cut=st.integers(1, 100_000), ranges=st.booleans())
 def test_any_content_survives_any_interruptions(
