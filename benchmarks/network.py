@@ -81,7 +81,7 @@ def upgrade(old: Release, new: Release) -> float:
             download(b.url, old.project, archives[1])
             health = json.loads(get(f"{b.url}/healthz"))
     assert health["bytes_from_peers"] == len(archives[1].content)
-    return float(health["bytes_moved_for_them"] / health["bytes_from_peers"])
+    return float(health["peer_bytes_received"] / health["bytes_from_peers"])
 
 
 def download(url: str, project: str, archive: Archive) -> None:

@@ -65,6 +65,10 @@ class ContentRouting:
     full: DelegatedRouter
     public: DelegatedRouter
 
+    def router(self, *, for_reader: bool) -> DelegatedRouter:
+        """Return the application for one kind of caller."""
+        return self.full if for_reader else self.public
+
     def set_provider(self, peer: RoutingPeer | None) -> None:
         """Set the address of this node, the provider of its blocks."""
         self.full.peer = self.public.peer = peer

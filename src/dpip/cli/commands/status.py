@@ -47,14 +47,16 @@ def _described(facts: dict[str, Any]) -> str:
         lines.append(f"savings: {facts['savings']['text']}")
     shown = ("url", "upstream", "offline", "name", "version", "pid", "home", "peers")
     lines += [f"{key}: {facts[key]}" for key in shown if key in facts]
-    for what, kind, moved in (
-        ("downloaded from peers", "peers", "bytes_moved_for_them"),
-        ("rebuilt from deltas", "recipes", "bytes_moved_for_recipes"),
+    if failing := facts.get("peers_failing"):
+        lines[-1] += f" ({failing} failing; see `dpip peers`)"
+    for what, kind, received in (
+        ("downloaded from peers", "peers", "peer_bytes_received"),
+        ("rebuilt from deltas", "deltas", "delta_bytes_received"),
     ):
         files, size = facts.get(f"files_from_{kind}", 0), facts.get(f"bytes_from_{kind}", 0)
-        came = f"{facts.get(moved, 0):,} bytes transferred"
+        came = f"{facts.get(received, 0):,} bytes transferred"
         lines.append(f"{what}: {files:,} files, {size:,} bytes ({came})")
-    saved, wasted = facts.get("bytes_saved", 0), facts.get("bytes_wasted", 0)
+    saved, wasted = facts.get("bytes_saved_by_deltas", 0), facts.get("bytes_wasted", 0)
     lines.append(f"saved by deltas: {saved:,} bytes, wasted: {wasted:,} bytes")
     return "\n".join(line.rstrip() for line in [*lines, *_guard_lines(facts)])
 

@@ -24,22 +24,24 @@ from dpip.simple.repository import (
     FileNotFound,
     FileNotListed,
     FileUnreadable,
-    NotStored,
     UpstreamInvalid,
     UpstreamUnavailable,
     WholeFile,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable
+    from collections.abc import AsyncGenerator, Awaitable, Callable
 
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.downloads import Downloader
-    from dpip.mirror.files.partial_download import Editions, PartialDownload
+    from dpip.mirror.files.partial_download import Editions
     from dpip.mirror.protocols import FileFetcher
     from dpip.simple.client.upstream import FileStream
+
+    Metadata = Awaitable[bytes | None]
+    ShareMetadata = Callable[[FileRecord, Callable[[], Metadata]], Metadata]
 
 
 log = logging.getLogger(__name__)
@@ -65,8 +67,13 @@ class Files:
         rebuild_archive: Callable[[str], StoredArchive | None] = lambda _: None,
         on_use: Callable[[str], None] = lambda _: None,
         on_new_hashes: Callable[[str], None] = lambda _: None,
+        share_metadata: ShareMetadata = lambda _, download: download(),
     ) -> None:
-        """`on_new_hashes` is called with a project whose page must be rendered again."""
+        """`on_new_hashes` is called with a project whose page must be rendered again.
+
+        `share_metadata` gets a metadata file from peers, or calls its second argument for it.
+        """
+        self._share_metadata = share_metadata
         self._archives = archives
         self._catalog = catalog
         self._downloader = downloader
@@ -286,8 +293,6 @@ class Files:
         return found if found is not None and found.size == self._size(found) else None
 
     def _fetch(self, record: FileRecord) -> PartialDownload:
-        if self._offline and not self._downloader.has_peers:
-            raise NotStored(f"{record.filename} is not stored, and the node is offline")
         origin, is_own = fetcher_for(self._upstream, record), record.index_url == OWN_INDEX
         return self._downloader.fetch(record, origin=origin, shareable=is_own)
 
@@ -388,7 +393,7 @@ class Files:
             return await self._fetch_sidecar(record) if is_offered else None
 
         is_own = record.index_url == OWN_INDEX
-        body = await (self._downloader.metadata(record, download) if is_own else download())
+        body = await (self._share_metadata(record, download) if is_own else download())
         if body is not None:
             return body
         if self._offline:

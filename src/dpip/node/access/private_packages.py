@@ -20,25 +20,22 @@ from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidCid
 from dpip.mirror.files.restricted_files import PublicCopies
 from dpip.node.access.access_control import CROSS_SITE, Readers
-from dpip.node.access.owner import has_session, is_owner
-from dpip.peers.downloads.peer_downloads import unsigned
-from dpip.peers.downloads.serve_stored import SIDECAR
+from dpip.node.access.owner import has_session, has_token
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.server.asgi import header, send_error, send_whole
+from dpip.simple.server.file_responses import METADATA_SUFFIX
 from dpip.simple.server.page_responses import ONLY_STORED
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
     from dpip.guard.serving import GuardedPages
-    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.restricted_files import PrivateFiles
     from dpip.node.access.owner import Owner
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.stores import Stores
     from dpip.peers.access import PeerPrivateNames, RequestSignatures
-    from dpip.peers.downloads.peer_downloads import Sign
     from dpip.peers.news.trust import Trust
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
@@ -107,21 +104,19 @@ class PackageAccess:
         signer = self._signatures.signer(scope)
         return self._trust.trusts(signer) and signer not in self._trust.blocked
 
+    def is_reading_peer(self, scope: Scope) -> bool:
+        """Return whether a request is signed by a node that may read private packages."""
+        return self._trust.may_read_private(self._signatures.signer(scope))
+
     def allowed_nodes(self, project: str) -> frozenset[str] | None:
         """Return the key hashes of the peers that may see a project; None if it is public."""
         if not self.index.is_private(project):
             return None
         return self._private_names.owners(project) | self._trust.allowed
 
-    def sign(self, url: str, record: FileRecord) -> Sign:
-        """Return a function that signs requests to a peer for a file, if it is private."""
-        if not self.index.is_private(record.project):
-            return unsigned
-        return lambda path: self._signatures.headers(url, path)
-
     def files(self, serve: Application) -> Application:
         """Return `serve`, an application for `/files/<key>/<filename>`, with access control."""
-        files, by_owner = self.index.private_files, partial(is_owner, self._owner)
+        files, by_owner = self.index.private_files, partial(has_token, self._owner)
         return FileAccessControl(serve, files, self.readers, self.copies, by_owner)
 
     def public_files(self, files: FileSource) -> FileSource:
@@ -174,7 +169,7 @@ class FileAccessControl:
         elif not scope.get(CROSS_SITE) and await self._copies.is_public(key):
             await self._serve(scope, receive, send)
         else:
-            name = filename.removesuffix(SIDECAR)
+            name = filename.removesuffix(METADATA_SUFFIX)
             await send_error(send, FileNotFound(f"no page lists a file {name!r} with that hash"))
 
     async def _may_read(self, scope: Scope, key: str) -> bool:

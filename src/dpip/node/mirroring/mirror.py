@@ -17,11 +17,12 @@ from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, 
 from dpip.home import Home, prepare
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.mirror.databases import Databases
-from dpip.mirror.files import content_store
 from dpip.mirror.files.content_store import open_archives
 from dpip.mirror.files.downloads import Downloader
 from dpip.mirror.files.files import Files
 from dpip.mirror.files.provenance import ProvenanceStore
+from dpip.mirror.files.sources import BucketSource, OriginSource
+from dpip.mirror.files.traffic import Traffic
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.filters import MirrorScope, decode_closure, encode_closure, fingerprint
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
@@ -29,13 +30,13 @@ from dpip.mirror.sync.queue import SyncQueue, coverage
 from dpip.mirror.sync.sync import Sync, SyncLimits, SyncRound
 from dpip.node.admin.client import Admin, NodeUnreachable
 from dpip.node.followed_indexes import open_followed_indexes
+from dpip.node.mirroring.sync_peers import open_peers
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
-from dpip.peers.downloads.scores import Savings
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from dpip.ipfs.disk.archive_store import ArchiveStore
@@ -44,7 +45,6 @@ if TYPE_CHECKING:
     from dpip.mirror.rules.config import MirrorConfig as Selection
     from dpip.mirror.rules.filters import FindClosure
     from dpip.mirror.sync.queue import Coverage
-    from dpip.peers.downloads.peer_downloads import PeerDownloader
     from dpip.settings import Settings
 
 BEFORE = ".toml.before"
@@ -244,28 +244,28 @@ async def _sync_here(
     progress: Callable[[SyncRound], object],
 ) -> SyncRound:
     """Sync once in this process."""
-    upstream, savings = ConfiguredUpstream(settings), Savings()
+    upstream, traffic = ConfiguredUpstream(settings), Traffic()
     catalog, routes = databases.catalog, databases.routes()
     async with contextlib.AsyncExitStack() as until_done:
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
-        peers = await until_done.enter_async_context(_open_peers(settings, savings))
         following = _with_followed(settings, upstream, catalog)
         pages, origin = await until_done.enter_async_context(following)
 
         def is_own(name: str) -> bool:
             return routes.source_of(name) == DEFAULT_SOURCE
 
+        peers = await until_done.enter_async_context(open_peers(settings, is_own, traffic))
+        bucket = BucketSource(archives, lambda name: not is_own(name))
         downloader = Downloader(
-            upstream=origin,
+            sources=[bucket, peers, OriginSource(origin)],
             archives=archives,
             catalog=catalog,
             now=time.time,
             max_size=settings.max_file_size,
-            peers=peers,
-            on_stored=ProvenanceStore(catalog, upstream).prefetch,
-            is_private=lambda name: not is_own(name),
+            traffic=traffic,
         )
+        downloader.after_storing(ProvenanceStore(catalog, upstream).prefetch)
         until_done.push_async_callback(downloader.close)
         files = Files(
             archives=archives,
@@ -273,6 +273,7 @@ async def _sync_here(
             downloader=downloader,
             upstream=origin,
             offline=False,
+            share_metadata=peers.metadata,
         )
         done = await build_sync(
             scope,
@@ -286,7 +287,7 @@ async def _sync_here(
             limits=limits,
             progress=progress,
         ).run()
-    done.from_peers, done.bytes_saved = savings.total.files, savings.total.saved
+    done.from_peers, done.bytes_saved = traffic.total["peer_files"], traffic.saved_by_deltas
     return done
 
 
@@ -330,25 +331,6 @@ async def _with_followed(
             yield following.before(upstream, upstream, catalog)
         finally:
             await following.aclose()
-
-
-@contextlib.asynccontextmanager
-async def _open_peers(settings: Settings, savings: Savings) -> AsyncIterator[PeerDownloader | None]:
-    """Yield downloads from the peers that the node of the home knew last, if there are any."""
-    directory = Home(settings.home).koi
-    if not Home(settings.home).koi_database.is_file():
-        yield None
-        return
-    from dpip.node.peer_savings import build_peer_downloader
-    from dpip.peers.known_peers import KnownPeers
-
-    known = KnownPeers(directory, settings.peer_networks, settings.first_contact)
-    with content_store.opened(settings.home) as contents:
-        found = build_peer_downloader(known, ArchiveBlockstore(contents), savings, offline=False)
-        try:
-            yield found
-        finally:
-            await found.aclose()
 
 
 def sync(

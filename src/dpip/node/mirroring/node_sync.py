@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
     from dpip.mirror.files.downloads import Downloader
     from dpip.mirror.files.files import Files
+    from dpip.mirror.files.traffic import Traffic
     from dpip.node.index import Index
     from dpip.node.stores import Stores
-    from dpip.peers.downloads.scores import Savings
     from dpip.settings import Settings
 
 REPORT_INTERVAL = 0.2
@@ -35,14 +35,14 @@ class NodeSync:
         *,
         downloader: Downloader,
         files: Files,
-        savings: Savings,
+        traffic: Traffic,
     ) -> None:
         self._settings = settings
         self._stored = stored
         self._index = index
         self._downloader = downloader
         self._files = files
-        self._savings = savings
+        self._traffic = traffic
 
     async def upstream(self) -> dict[str, Any]:
         """Return the node's settings `offline` and `index_url`."""
@@ -53,7 +53,7 @@ class NodeSync:
 
         The command holds the lock of the sync, and has stored the dependencies of the projects.
         """
-        catalog, totals = self._stored.catalog, self._savings.total
+        catalog, traffic = self._stored.catalog, self._traffic
         configured = await asyncio.to_thread(mirror.read, self._settings.home)
         work = mirror.build_sync(
             mirror.scope_of(configured, SyncQueue(catalog)),
@@ -72,7 +72,8 @@ class NodeSync:
             await work.plan()
             await work.work()
 
-        before, running = (totals.files, totals.saved), asyncio.create_task(run())
+        files, saved = traffic.total["peer_files"], traffic.saved_by_deltas
+        running = asyncio.create_task(run())
         try:
             while not running.done():
                 yield {"round": work.round, "done": False}
@@ -82,7 +83,7 @@ class NodeSync:
             with contextlib.suppress(asyncio.CancelledError):
                 await running
         # What clients got from peers meanwhile is counted too.
-        work.round.from_peers = min(work.round.files, totals.files - before[0])
-        work.round.bytes_saved = max(0, min(work.round.bytes, totals.saved - before[1]))
+        work.round.from_peers = min(work.round.files, traffic.total["peer_files"] - files)
+        work.round.bytes_saved = max(0, min(work.round.bytes, traffic.saved_by_deltas - saved))
         self._index.sources.pages[DEFAULT_SOURCE].clear_cache()
         yield {"round": work.round, "done": True}

@@ -7,13 +7,12 @@ import shlex
 import time
 from dataclasses import dataclass
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.mirror.files.traffic import format_size
-from dpip.node.monitoring.history import HOUR, TrafficSample, add_up
+from dpip.mirror.files.traffic import HOUR, format_size
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
 DAYS = 7
 BAR_HOURS = 3
@@ -24,6 +23,32 @@ _ORIGINS = {
     "disk": "found on disk",
     "pip-cache": "from pip's cache",
 }
+
+
+class TrafficSample(NamedTuple):
+    """The counters of `Traffic` that are plotted."""
+
+    cache: int
+    peers: int
+    upstream: int
+    requests: int
+    failures: int
+
+    @classmethod
+    def of(cls, hours: Iterable[Mapping[str, int]]) -> TrafficSample:
+        """Return the sums over some hours."""
+        counters = list(hours)
+        return cls._make(sum(one.get(name, 0) for one in counters) for name in cls._fields)
+
+    @property
+    def saved(self) -> int:
+        """Bytes that upstream did not have to send."""
+        return self.cache + self.peers
+
+    @property
+    def size(self) -> int:
+        """All bytes."""
+        return self.saved + self.upstream
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +63,7 @@ class WeekPlot:
     width: int = DAYS * 24 // BAR_HOURS
 
 
-def plot_week(hours: Mapping[int, TrafficSample], now: float) -> WeekPlot:
+def plot_week(hours: Mapping[int, Mapping[str, int]], now: float) -> WeekPlot:
     """Return the series for today and the six days before."""
     last = int(now // HOUR)
     first = (last // 24 - DAYS + 1) * 24
@@ -47,14 +72,16 @@ def plot_week(hours: Mapping[int, TrafficSample], now: float) -> WeekPlot:
         return [
             (
                 time.strftime(label, time.gmtime(start * HOUR)),
-                add_up(hours[hour] for hour in range(start, start + step) if hour in hours),
+                TrafficSample.of(hours.get(hour, {}) for hour in range(start, start + step)),
             )
             for start in range(first, last + 1, step)
         ]
 
     bars = series(BAR_HOURS, "%a %H:%M")
     saved = list(accumulate((bar.saved for _, bar in bars), initial=0))
-    return WeekPlot(bars, series(24, "%a"), add_up(bar for _, bar in bars), saved)
+    return WeekPlot(
+        bars, series(24, "%a"), TrafficSample.of(bar._asdict() for _, bar in bars), saved
+    )
 
 
 def axis_top(value: int) -> int:

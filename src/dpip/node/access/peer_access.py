@@ -1,0 +1,126 @@
+"""What peers may have: unblocked content by hash, and private files only if they are readers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+from typing import TYPE_CHECKING
+
+from dpip.errors import DpipError
+from dpip.ipfs.errors import IpfsError
+from dpip.mirror.files.archive_metadata import read_wheel_metadata
+from dpip.mirror.files.content_store import rebuild_archive
+from dpip.peers.transfer.server import Caller
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.disk.archive_store import StoredArchive
+    from dpip.mirror.catalog.file_records import FileRecord
+    from dpip.node.index import Index
+    from dpip.node.stores import Stores
+
+
+class PeerAccess:
+    """The `SharingRules` and the `SharedArchives` of a node.
+
+    `check` raises for a blocked file, by key and name. `allowed_keys` returns the key hashes of the
+    peers that may know of a project, None if it is public.
+    """
+
+    def __init__(
+        self,
+        stored: Stores,
+        index: Index,
+        check: Callable[[str, str], Awaitable[object]],
+        allowed_keys: Callable[[str], frozenset[str] | None],
+    ) -> None:
+        self._stored = stored
+        self._index = index
+        self._check = check
+        self._allowed_keys = allowed_keys
+
+    def audience(self, record: FileRecord) -> frozenset[str] | None:
+        """Return the key hashes of the peers that may know of a file; None if it is public."""
+        keys = self._allowed_keys(record.project)
+        is_private = keys is None and self._index.private_files.is_private(record.key)
+        return frozenset() if is_private else keys
+
+    async def shares_page(self, project: str, caller: Caller) -> bool:
+        """Return whether a peer may have upstream's page of a project."""
+        del caller
+        return not self._index.is_private(project)
+
+    async def shares_file(self, key: str, filename: str, caller: Caller) -> bool:
+        """Return whether a peer may have a file."""
+        try:
+            record = self._stored.catalog.file(key, filename)
+            if record is None or record.key != record.sha256:
+                return False
+            if self.audience(record) is not None and not caller.is_reader():
+                return False
+            await self._check(key, filename)
+        except DpipError:
+            return False
+        return True
+
+    async def listed_files(self, project: str) -> tuple[dict[str, str], set[str]]:
+        """Return the names of the files of a project by their key, and the keys of stored ones."""
+        catalog = self._stored.catalog
+        files = await asyncio.to_thread(catalog.files, project)
+        names = {file.key: file.filename for file in files}
+        return names, await asyncio.to_thread(catalog.stored_keys, names)
+
+    async def find(self, prefix: str, caller: Caller) -> tuple[str, int] | None:
+        """Return hash and size of a shared archive."""
+        for archive in self._stored.catalog.archives_with_prefix(prefix):
+            key = archive.sha256
+            if caller.knows(key) and await self.shares_file(key, archive.filename, caller):
+                return key, archive.size
+        return None
+
+    async def metadata(self, prefix: str, caller: Caller) -> bytes | None:
+        """Return the metadata file of a wheel, if it has the hash that is on the page."""
+        if (record := await self._listed(prefix, caller)) is None:
+            return None
+        body = self._stored.catalog.metadata(record.key)
+        if body is None and (
+            wheel := self._stored.contents.files.find(record.key, record.filename)
+        ):
+            with contextlib.suppress(DpipError):
+                body = await asyncio.to_thread(read_wheel_metadata, record.filename, wheel)
+        # Otherwise the peer would take this node for a liar.
+        is_right = body is not None and hashlib.sha256(body).hexdigest() == record.metadata_sha256
+        return body if is_right else None
+
+    async def siblings(self, prefix: str, caller: Caller) -> list[str]:
+        """Return the hashes of the public archives of the project that lists a file."""
+        for record in await asyncio.to_thread(self._stored.catalog.files_with_prefix, prefix):
+            if caller.knows(record.key) and self.audience(record) is None:
+                names, stored = await self.listed_files(record.project)
+                public = Caller(caller.knows, lambda: False)
+                return [key for key in stored if await self.shares_file(key, names[key], public)]
+        return []
+
+    async def _listed(self, prefix: str, caller: Caller) -> FileRecord | None:
+        for record in await asyncio.to_thread(self._stored.catalog.files_with_prefix, prefix):
+            key = record.key
+            if caller.knows(key) and await self.shares_file(key, record.filename, caller):
+                return record
+        return None
+
+    async def open(self, sha256: str) -> StoredArchive | None:
+        """Return an archive that `find` has returned, rebuilt from chunks if necessary."""
+        contents, record = self._stored.contents, self._stored.catalog.archive(sha256)
+        found = contents.files.find(sha256, record.filename) if record else None
+        return found or await asyncio.to_thread(rebuild_archive, contents, sha256)
+
+    async def recipe(self, sha256: str) -> CID | None:
+        """Return the recipe of an archive that `find` has returned, if it has one."""
+        try:
+            archive = await asyncio.to_thread(self._stored.contents.find, sha256)
+        except IpfsError:
+            return None
+        return archive.recipe if archive else None

@@ -1,0 +1,136 @@
+"""The policy of a node: who may get what, under access control, blocks and the cooldown.
+
+No application decides this by itself. Each route names an `Access` rule, and its application is
+built over a `View`: the pages, files and blocks that one kind of caller may have. There are two,
+for readers of private packages and for everybody else. Neither has what the guard withholds.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dpip.guard.serving import GuardedBlockstore, GuardedFiles
+from dpip.node.access.owner import has_token, is_admin
+from dpip.node.access.private_packages import ProjectAccessControl, PublicPages
+from dpip.node.http.mounts import LazyApplication
+from dpip.simple.repository import FileNotFound
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.guard.serving import GuardedPages
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.node.access.owner import Owner
+    from dpip.node.access.private_packages import PackageAccess
+    from dpip.node.guarding import Guarding
+    from dpip.node.http.mounts import Application
+    from dpip.simple.repository import FileSource
+    from dpip.simple.server.asgi import Receive, Scope, Send
+
+
+class Access(enum.Enum):
+    """The access rule of a route."""
+
+    ANYONE = "it shows no package"
+    OWN_LOGIN = "it has a login of its own: upload tokens, signatures, proofs or the web session"
+    PROJECTS = "private projects exist only for readers"
+    FILE_FACTS = "as PROJECTS, and a private file in /PATH/KEY/FILENAME exists only for readers"
+    FILES = "as FILE_FACTS, and a blocked file is refused"
+    BLOCKS = "blocks of private files exist only for readers, those of blocked files for nobody"
+    PEERS = "only for requests that a known node has signed"
+    OWNER = "only for the owner's token"
+    ADMIN = "only for commands of the owner, with the token for this process"
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class View:
+    """What one kind of caller may have."""
+
+    is_reader: bool
+    pages: GuardedPages | PublicPages
+    files: FileSource
+    blocks: Blockstore
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """The first segment of a path, its access rule, and what builds its application for a view."""
+
+    path: str
+    access: Access
+    build: Callable[[View], Application]
+
+
+class Policy:
+    """Applies access rules. `with_remote` adds the blocks of an IPFS daemon to a store."""
+
+    def __init__(
+        self,
+        access: PackageAccess,
+        guarding: Guarding,
+        owner: Owner,
+        files: FileSource,
+        with_remote: Callable[[Blockstore], Blockstore],
+    ) -> None:
+        self._access = access
+        self._guarding = guarding
+        self._callers: dict[Access, Callable[[Scope], bool]] = {
+            Access.PEERS: access.is_peer,
+            Access.OWNER: partial(has_token, owner),
+            Access.ADMIN: partial(is_admin, owner),
+        }
+        self.is_owner = self._callers[Access.OWNER]
+        self._forget: list[Callable[[], None]] = []
+
+        def guarded(blocks: Blockstore) -> Blockstore:
+            return GuardedBlockstore(with_remote(blocks), guarding.content)
+
+        self.readers = View(True, guarding.pages, files, guarded(access.reader_blocks))
+        self.everybody = View(
+            False,
+            PublicPages(guarding.pages, access.index.is_private),
+            access.public_files(files),
+            guarded(access.public_blocks),
+        )
+
+    def on_hidden_blocks(self, forget: Callable[[], None]) -> None:
+        """Have a cache cleared whenever blocks become private or are blocked."""
+        self._forget.append(forget)
+
+    def protect(self, access: Access, build: Callable[[View], Application]) -> Application:
+        """Return the application of a route under its rule. It is built at its first request."""
+        full = LazyApplication(partial(build, self.readers))
+        public = LazyApplication(partial(build, self.everybody))
+        by_caller = ProjectAccessControl(self._access.readers, full=full, public=public)
+        match access:
+            case Access.ANYONE | Access.OWN_LOGIN:
+                return public
+            case Access.PROJECTS:
+                return by_caller
+            case Access.FILE_FACTS:
+                return self._access.files(by_caller)
+            case Access.FILES:
+                return self._access.files(GuardedFiles(by_caller, self._guarding.guard))
+            case Access.BLOCKS:
+                blocks = self._access.blocks(full, public, self._clear_caches)
+                return self._guarding.content.wrap(blocks, self._clear_caches)
+            case Access.PEERS:
+                return _only_for(self._callers[access], public)
+            case Access.OWNER | Access.ADMIN:
+                return _only_for(self._callers[access], full)
+
+    def _clear_caches(self) -> None:
+        for forget in self._forget:
+            forget()
+
+
+def _only_for(is_allowed: Callable[[Scope], bool], application: Application) -> Application:
+    async def checked(scope: Scope, receive: Receive, send: Send) -> None:
+        if not is_allowed(scope):
+            raise FileNotFound(f"there is nothing at {scope['path'][:200]!r}")
+        await application(scope, receive, send)
+
+    return checked
