@@ -118,6 +118,9 @@ class Home:
 
 
 def _stem(name: str) -> str:
+    if name.startswith("setup."):
+        # A project has files of this name, too.
+        return name
     return name.partition(".")[0] or name
 
 

@@ -88,7 +88,7 @@ def _record_week(home: Path) -> None:
             sizes = [int(load * chance.uniform(0.5, 1.5) * mean) for mean in (9e7, 3e7, 2e7)]
             traffic.add(now, cache=sizes[0], requests=int(load * 400))
             traffic.count_download({"peer": sizes[1], "upstream": sizes[2]}, MissReason.ABSENT, now)
-        SyncQueue(catalog).set_statistics(TRAFFIC_MARK, traffic.encode()).result(60)
+        SyncQueue(catalog).set_mark(TRAFFIC_MARK, traffic.encode()).result(60)
 
 
 @contextmanager

@@ -102,7 +102,7 @@ def test_a_sync_ends_with_its_command() -> None:
     ended: list[bool] = []
     messages = [{"type": "http.request"}, {"type": "http.disconnect"}]
     scope = {"method": "POST", "path": "/admin/sync", "query_string": b""}
-    asyncio.run(AdminApplication({}, {"sync": endless}, lambda _: True)(scope, receive, send))
+    asyncio.run(AdminApplication({}, {"sync": endless})(scope, receive, send))
     assert ended
 
 

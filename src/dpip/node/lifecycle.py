@@ -203,4 +203,4 @@ class Node:
 
     async def _save_traffic(self) -> None:
         if self.traffic.has_changed:
-            SyncQueue(self.stored.catalog).set_statistics(TRAFFIC_MARK, self.traffic.encode())
+            SyncQueue(self.stored.catalog).set_mark(TRAFFIC_MARK, self.traffic.encode())

@@ -156,7 +156,7 @@ class KoiNode:
     @property
     def problems(self) -> dict[str, str]:
         """Errors of the KOI node's background tasks by name; empty strings for tasks that work."""
-        if self.node is None or self.cache is None:
+        if self.node is None or self._connection.cache is None:
             return {}
         return {f"peers: {name}": text for name, text in self.node.problems.items()}
 

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.downloads import Downloader
-    from dpip.mirror.files.partial_download import Editions
+    from dpip.mirror.files.partial_download import Editions, PartialDownload
     from dpip.mirror.protocols import FileFetcher
     from dpip.simple.client.upstream import FileStream
 

@@ -17,6 +17,7 @@ from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, 
 from dpip.home import Home, prepare
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.mirror.databases import Databases
+from dpip.mirror.files import content_store
 from dpip.mirror.files.content_store import open_archives
 from dpip.mirror.files.downloads import Downloader
 from dpip.mirror.files.files import Files
@@ -36,7 +37,7 @@ from dpip.output import OutputFile
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import AsyncIterator, Callable, Iterator
     from pathlib import Path
 
     from dpip.ipfs.disk.archive_store import ArchiveStore

@@ -1,0 +1,97 @@
+"""No route of a node gives away a blocked file, nor a private one to somebody who is no reader."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from pathlib import Path
+
+import pytest
+from tests.guard.records import ask, command
+from tests.node.nodes import node
+from tests.node.uploading import token, upload
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+
+from dpip.node.access.owner import Owner
+from dpip.node.compose import build
+from dpip.settings import Settings
+
+BLOCKED, PRIVATE = wheel("demo", "1.0"), wheel("acme", "7.7")
+PATHS = {
+    "simple": ["NAME/"],
+    "files": ["SHA256/FILE", "SHA256/FILE.metadata", "SHA256/other-1-py3-none-any.whl"],
+    "packages": ["SHA256/FILE"],
+    "pypi": ["NAME/json"],
+    "upstream": ["HOST/simple/NAME/", "HOST/packages/FILE", "HOST/pypi/NAME/json"],
+    "extra": ["HEX/simple/NAME/", "HEX/files/SHA256/FILE"],
+    "integrity": ["SHA256/FILE"],
+    "resolve": ["v1/closure"],
+    "legacy": ["FILE"],
+    "osv": ["v1/vulns/NAME"],
+    "ipfs": ["f01551220SHA256", "f01551220SHA256?format=raw", "f01551220SHA256?format=car"],
+    "ipns": ["f01551220SHA256"],
+    "routing": ["v1/providers/f01551220SHA256"],
+    "koi-net": ["bundles/fetch"],
+    "peer": ["v1/file/SHA256", "v1/stored/SHA256"],
+    "guard": ["has/NAME", "popular"],
+    "admin": ["explain?subject=NAME"],
+    "healthz": [""],
+    "readyz": [""],
+    "metrics": [""],
+    "open": [""],
+    "": [""],
+    "search": ["?q=ac"],
+    "project": ["NAME/"],
+    "network": [""],
+    "mirror": [""],
+    "sign-in": [""],
+    "events": [],  # a stream without an end; tests/node/test_web.py reads it
+    "static": ["../files/SHA256/FILE"],
+}
+
+
+def test_every_route_is_visited(tmp_path: Path) -> None:
+    async def paths() -> set[str]:
+        async with contextlib.aclosing(build(Settings(home=tmp_path, offline=True))) as built:
+            return {route.path for route in built.routes}
+
+    assert asyncio.run(paths()) == PATHS.keys()
+
+
+def paths_to(file: Archive, index: FixtureIndex) -> list[str]:
+    words = {
+        "NAME": file.filename.partition("-")[0],
+        "SHA256": file.sha256,
+        "FILE": file.filename,
+        "HOST": index.origin.removeprefix("http://"),
+        "HEX": index.url.encode().hex(),
+    }
+    found = [f"/{route}/{rest}".replace("//", "/") for route in PATHS for rest in PATHS[route]]
+    for word, value in words.items():
+        found = [path.replace(word, value) for path in found]
+    return found
+
+
+@pytest.mark.process
+def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
+    def leaks(file: Archive, *secrets: bytes | None, **headers: str) -> set[str]:
+        answers = {path: ask(running.url + path, **headers) for path in paths_to(file, index)}
+        return {
+            path.split("/")[1]
+            for path, (status, body) in answers.items()
+            if status < 300 and any(secret and secret in body for secret in secrets)
+        }
+
+    flags = {"DPIP_PRIVATE_READERS": "192.0.2.0/24"}
+    with FixtureIndex() as index, node(tmp_path, "--index-url", index.url, **flags) as running:
+        index.add("demo", BLOCKED)
+        assert upload(running, token(running), PRIVATE)[0] == 200
+        owner = {"authorization": f"Bearer {Owner(tmp_path).token()}"}
+        serving = {"files", "packages", "ipfs"}
+        assert serving | {"upstream", "extra"} <= leaks(BLOCKED, BLOCKED.content, **owner)
+        assert serving <= leaks(PRIVATE, PRIVATE.content, **owner)
+
+        assert not leaks(PRIVATE, PRIVATE.content, PRIVATE.metadata, PRIVATE.filename.encode())
+        command(tmp_path, "block", "demo", "--why", "malware")
+        for headers in (owner, {}):
+            assert not leaks(BLOCKED, BLOCKED.content, BLOCKED.metadata, **headers)
