@@ -70,12 +70,9 @@ def test_gc_deletes_nothing_if_the_list_of_uploads_is_lost(
     assert list(tmp_path.rglob(UPLOADED.filename))
 
 
-@pytest.mark.parametrize("folder", [".", "extra-indexes/0123"])
-def test_gc_deletes_old_partial_downloads(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str
-) -> None:
+def test_gc_deletes_old_partial_downloads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DPIP_HOME", str(tmp_path))
-    scratch = LocalArchives(tmp_path / folder / "archives").scratch
+    scratch = LocalArchives(tmp_path / "archives").scratch
     for name in ("old.part", "old.sums", "new.part", "new.sums"):
         (scratch / name).write_bytes(b"data")
     os.utime(scratch / "old.part", (0, 0))

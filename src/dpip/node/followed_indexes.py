@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.ipfs.errors import IpfsError
+from dpip.mirror.published.indexes import ONLY
+from dpip.simple.repository import ProjectNotFound
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -80,6 +82,7 @@ class FollowedIndexes:
         from dpip.mirror.published.indexes import Subscription
         from dpip.mirror.published.subscribed import SCHEME, OrderedIndexes
 
+        self.publishers.clear()
         files = FilesByScheme(files, SCHEME, self.indexes[0])
         for text, index in zip(self.settings.index[::-1], self.indexes[::-1], strict=True):
             subscription = Subscription.parse(text)
@@ -92,6 +95,15 @@ class FollowedIndexes:
             files = merged.MergedFiles(index, files, saved, timeout)
             self.publishers.append(files)
         return pages, files
+
+    async def has_closed(self, name: str) -> bool:
+        """Return whether a closed index has a project. Raises UpstreamUnavailable."""
+        for text, index in zip(self.settings.index, self.indexes, strict=True):
+            if text.startswith(ONLY):
+                with contextlib.suppress(ProjectNotFound):
+                    await index.fetch(name)
+                    return True
+        return False
 
     async def leaves(self, url: str) -> list[Extent]:
         """Return the leaves of the CID of the file at a URL; none unless an index lists it."""
