@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from dpip.mirror.files.traffic import Traffic
     from dpip.node.background.kubo import KuboConnection
     from dpip.node.background.peer_port import PeerPort
-    from dpip.node.endpoints.extra_indexes import ExtraIndexes
+    from dpip.node.endpoints.relay import Relay
     from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
@@ -64,7 +64,7 @@ class Node:
     application: Application
     stored: Stores
     index: Index
-    extra_indexes: ExtraIndexes
+    relay: Relay
     downloader: Downloader
     koi_node: KoiNode
     guarding: Guarding
@@ -135,7 +135,7 @@ class Node:
         self.recipes.close()
         await self._save_traffic()
         await self.index.aclose()
-        await self.extra_indexes.aclose()
+        await self.relay.aclose()
         if self.kubo is not None:
             await asyncio.to_thread(self.kubo.close)
         await asyncio.to_thread(self.koi_node.close)
@@ -201,4 +201,4 @@ class Node:
 
     async def _save_traffic(self) -> None:
         if self.traffic.has_changed:
-            SyncQueue(self.stored.catalog).set_statistics(TRAFFIC_MARK, self.traffic.encode())
+            SyncQueue(self.stored.catalog).set_mark(TRAFFIC_MARK, self.traffic.encode())

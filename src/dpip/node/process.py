@@ -22,17 +22,31 @@ from dpip.errors import AlreadyRunning, DiskFull, HomeNotWritable
 from dpip.home import Home, prepare
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Mapping
+
+_PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY")
+NETWORK_VARIABLES = (
+    *_PROXIES, *map(str.lower, _PROXIES), "PIP_PROXY",
+    "PIP_CERT", "SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE",
+)  # fmt: skip
+"""Variables without which some machines reach no index at all."""
+_OF_ONE_COMMAND = ("PIP_", "UV_", "POETRY_", "PDM_", "VIRTUAL_ENV", "CONDA_PREFIX")
+STARTED_WITH = "DPIP_STARTED_WITH"
+"""Variable that hands `RunningNode.variables` to a new node, as JSON."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunningNode:
-    """A node's process. `started` tells it from other processes that had the same ID."""
+    """A node's process. `started` tells it from other processes that had the same ID.
+
+    `variables` is None unless a command has started the node for itself, see `control.py`.
+    """
 
     pid: int
     started: str
     url: str
     version: str = __version__
+    variables: dict[str, str] | None = None
 
 
 @contextlib.contextmanager
@@ -41,10 +55,10 @@ def home_lock(home: Path) -> Iterator[None]:
     try:
         prepare(home)
         try:
-            release = _lock(Home(home).node_lock)
+            release = try_lock(Home(home).node_lock)
         except TimeoutError:
             time.sleep(0.05)  # `is_locked` holds the lock for a moment
-            release = _lock(Home(home).node_lock)
+            release = try_lock(Home(home).node_lock)
     except TimeoutError:
         found = read_record(home)
         where = f" at {found.url} (process {found.pid})" if found else ""
@@ -57,18 +71,29 @@ def home_lock(home: Path) -> Iterator[None]:
         release()
 
 
+def user_environment(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return `environ` without the variables of package tools and of the active environment."""
+    return {
+        name: value
+        for name, value in environ.items()
+        if name in NETWORK_VARIABLES
+        or not name.startswith(_OF_ONE_COMMAND)
+        or (name, value) == ("PIP_CONFIG_FILE", os.devnull)
+    }
+
+
 def is_locked(home: Path) -> bool:
     """Return whether a node has locked a home, even one that this process cannot see."""
     path = Home(home).node_lock
     try:
         if path.exists():
-            _lock(path)()
+            try_lock(path)()
     except OSError as error:
         return isinstance(error, TimeoutError)
     return False
 
 
-def _lock(path: Path) -> Callable[[], None]:
+def try_lock(path: Path) -> Callable[[], None]:
     """Lock a file and return the function that releases it. Raises TimeoutError if it is held."""
     if os.name == "posix":
         # Importing filelock would cost each node 20 ms and 0.7 MB.
@@ -93,7 +118,8 @@ def _lock(path: Path) -> Callable[[], None]:
 def node_record(home: Path, url: str) -> Iterator[None]:
     """Write `node.json`, and delete it at the end."""
     path = Home(home).node_record
-    record = RunningNode(*this_process(), url)
+    variables = json.loads(os.environ.get(STARTED_WITH, "null"))
+    record = RunningNode(*this_process(), url, variables=variables)
     temporary = path.with_suffix(".tmp")
     try:
         temporary.write_text(json.dumps(asdict(record)) + "\n")
@@ -118,10 +144,10 @@ def read_record(home: Path) -> RunningNode | None:
         try:
             found = json.loads(Home(place).node_record.read_text())
             # Another version may have more fields.
-            record = RunningNode(*(found[field.name] for field in fields(RunningNode)))
-        except (LookupError, OSError, TypeError, ValueError):
+            record = RunningNode(*(found.get(field.name) for field in fields(RunningNode)))
+        except (AttributeError, OSError, ValueError):
             continue
-        if start_time(record.pid) == record.started:
+        if record.pid and record.started and start_time(record.pid) == record.started:
             return record
     return None
 

@@ -13,10 +13,12 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import AlreadyRunning, HomeNotWritable
 from dpip.home import Home, belongs_to_process, disk_errors
+from dpip.http.urls import without_credentials
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.store import INDEX
 from dpip.mirror.catalog.totals import totals
+from dpip.mirror.check.old_extra_indexes import import_extra_indexes
 from dpip.mirror.check.rebuild import rebuild_catalog
 from dpip.mirror.databases import Databases
 from dpip.mirror.files import disk_reserve
@@ -24,6 +26,7 @@ from dpip.mirror.files.content_store import (
     open_archives,
     open_blocks,
 )
+from dpip.mirror.files.owner_files import OwnerFiles
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node.process import home_lock, is_own_directory, is_read_only, read_record, temporary_home
 
@@ -59,10 +62,12 @@ class Stores(Databases):
         """All archives; complete files are in `contents.files`."""
         self.leaves = ArchiveBlockstore(self.contents)
         """All blocks, including those inside complete archives."""
+        self.owner_files = OwnerFiles(home)
         if remade:
             text = "%s could not be read and was rebuilt"
             log.warning(text, self.home.blocks / INDEX, extra=DAMAGED)
         _restore_catalog(home, self)
+        import_extra_indexes(home, self.catalog, archives, self.owner_files)
         disk_reserve.refill(home, was_full=was_full)
 
 
@@ -78,13 +83,13 @@ def _restore_catalog(home: Path, stored: Stores) -> None:
         )
     elif any(totals(catalog).values()) or next(iter(archives), None) is None:
         return
-    found = rebuild_catalog(catalog, archives, now=time.time())
+    found = rebuild_catalog(catalog, archives, time.time(), stored.owner_files)
     log.warning("%s lacked %d stored archives", Home(home).catalog, found, extra=DAMAGED)
 
 
 def save_index_url(settings: Settings, catalog: Catalog) -> None:
     """Save the upstream that a node was started with, for other commands."""
-    marks, url = SyncQueue(catalog), settings.index_url or ""
+    marks, url = SyncQueue(catalog), without_credentials(settings.index_url or "")
     if not settings.offline and (marks.get_mark(INDEX_URL) or "") != url:
         marks.set_mark(INDEX_URL, url)
 

@@ -29,6 +29,7 @@ from dpip.mirror.published.publish import ProjectChange, Publisher
 from dpip.mirror.published.tree import PublishedFile, put_file
 from dpip.node import ipfs_content
 from dpip.node.access.peer_access import PeerAccess
+from dpip.node.access.private_packages import PackageAccess
 from dpip.node.compose import build
 from dpip.peers.transfer.client import HELLO
 from dpip.settings import Settings
@@ -218,6 +219,22 @@ def test_private_and_blocked_files_are_not_shared(run: Run, command: str) -> Non
     run(scenario)
 
 
+def test_a_reader_gets_no_file_that_is_for_the_owner_only(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        await local.install(url := await local.node())
+        node = local.nodes[url]
+        assert main(["route", "set", "demo", "private", "--home", str(node.settings.home)]) == 0
+        node.index.routes.reload()
+        assert await local.get(url + PIECES, **local.proof(url)) == DEMO.content
+        node.stored.owner_files.add(DEMO.sha256)
+        assert await local.get(url + PIECES, **local.proof(url)) == 404
+
+    monkeypatch.setattr(PackageAccess, "is_reading_peer", lambda *_: True)
+    run(scenario)
+
+
 @pytest.mark.parametrize(
     ("etag", "secret", "pages"), [("gzip", "", 1), ("opaque", SECRET, 1), ("opaque", "", 3)]
 )
@@ -248,11 +265,7 @@ def test_forged_metadata_is_refused(run: Run) -> None:
     run(scenario)
 
 
-def test_a_peer_lists_a_file_whose_page_is_still_queued(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("dpip.mirror.catalog.queued_pages.LONG_QUEUE", 0)
-
+def test_a_peer_lists_a_file_right_after_its_install(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         await local.install(url := await local.node())
         assert await local.get(url + SIBLINGS, **local.proof(url)) == DEMO.sha256[:16].encode()

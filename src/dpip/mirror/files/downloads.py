@@ -17,9 +17,10 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.home import disk_errors
-from dpip.mirror.catalog.catalog import ArchiveRecord, FileRecord
+from dpip.mirror.catalog.catalog import ArchiveRecord
 from dpip.mirror.files.file_transfer import FileTransfer
 from dpip.mirror.files.partial_download import Editions, PartialDownload, delete_part
+from dpip.mirror.files.soundness import is_sound, wrong_hash
 from dpip.mirror.files.sources import FileRequest, StoredCopy
 from dpip.mirror.files.traffic import Traffic
 from dpip.simple.client.upstream import is_retryable
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.catalog.file_records import FileRecord
+    from dpip.mirror.files.owner_files import Audience
     from dpip.mirror.files.sources import BlobSource
     from dpip.mirror.protocols import FileFetcher
 
@@ -82,6 +85,7 @@ class Downloader:
         max_size: int,
         check_delay: float = 0.0,
         traffic: Traffic | None = None,
+        audience: Audience | None = None,
         on_stored: Callable[[FileRecord], Coroutine[None, None, None]] | None = None,
         on_invalid: Callable[[str], None] = lambda _: None,
     ) -> None:
@@ -92,6 +96,7 @@ class Downloader:
         self._max_size = max_size
         self._check_delay = check_delay
         self._traffic = traffic or Traffic()
+        self._audience = audience
         self._on_stored = on_stored
         self._on_invalid = on_invalid
         self.editions = Editions(catalog)
@@ -119,6 +124,8 @@ class Downloader:
         """
         download = self._running.get(record.key)
         if download is None:
+            if self._audience is not None:
+                self._audience.before_download(record)
             part, error = self._part(record.key), self._origin_error(record)
             request = FileRequest(record, part, self._max_size, origin, shareable, error)
             download = self._running[record.key] = PartialDownload(record.key)
@@ -231,7 +238,7 @@ class Downloader:
 
         Its page is expired as well: the file may have been replaced.
         """
-        await asyncio.wrap_future(self._catalog.expire_page_of(record.key, record.filename))
+        await asyncio.wrap_future(self._catalog.expire_page_of(record))
         self._on_invalid(record.project)
         before = self._invalid.pop(record.key, None)
         times = before.times + 1 if before else 1
@@ -258,12 +265,21 @@ class Downloader:
                 retry_after=0,
                 fault="wrong-hash",
             )
-        if record.sha256 is None and not await asyncio.to_thread(_is_sound, part):
+        if record.sha256 is None and not await asyncio.to_thread(is_sound, part):
             raise UpstreamInvalid(
                 f"{record.filename} is damaged, and the index gives no hash; it was not stored",
                 retry_after=0,
             )
+        if record.other_hashes and (name := await asyncio.to_thread(wrong_hash, part, record)):
+            raise UpstreamInvalid(
+                f"{record.filename}: hash mismatch: its {name} differs from the index; the file was"
+                " not stored",
+                retry_after=0,
+                fault="wrong-hash",
+            )
         self._invalid.pop(record.key, None)
+        if self._audience is not None:
+            self._audience.before_storing(record, sha256)
         with disk_errors(part):
             whole = await self._put(record, sha256)
         await self._record(record, whole, cid, origin)
@@ -283,14 +299,4 @@ class Downloader:
         stored = ArchiveRecord(
             file.sha256, record.filename, file.size, cid=cid, origin=origin, stored_at=self._now()
         )
-        await asyncio.wrap_future(self._catalog.put_archive(stored))
-        if record.sha256 is None:
-            updated = self._catalog.set_sha256(record.key, record.filename, file.sha256, file.size)
-            await asyncio.wrap_future(updated)
-
-
-def _is_sound(path: Path) -> bool:
-    # Most indexes give hashes, so most nodes never load zipfile.
-    from dpip.mirror.files.soundness import is_sound
-
-    return is_sound(path)
+        await asyncio.wrap_future(self._catalog.put_archive(stored, record))

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from dpip.errors import DpipError
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.traffic import MissReason
     from dpip.mirror.protocols import FileFetcher
     from dpip.simple.client.upstream import FileStream, Range

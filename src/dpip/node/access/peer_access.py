@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import StoredArchive
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.node.index import Index
     from dpip.node.stores import Stores
 
@@ -57,7 +57,7 @@ class PeerAccess:
         """Return whether a peer may have a file."""
         try:
             record = self._stored.catalog.file(key, filename)
-            if record is None or record.key != record.sha256:
+            if record is None or record.key != record.sha256 or key in self._stored.owner_files:
                 return False
             if self.audience(record) is not None and not caller.is_reader():
                 return False

@@ -15,7 +15,9 @@ from typing import TYPE_CHECKING, Any
 from dpip import toml_files
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.home import Home, prepare
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.mirror.databases import Databases
+from dpip.mirror.files import content_store
 from dpip.mirror.files.content_store import open_archives
 from dpip.mirror.files.downloads import Downloader
 from dpip.mirror.files.files import Files
@@ -28,17 +30,19 @@ from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
 from dpip.mirror.sync.queue import SyncQueue, coverage
 from dpip.mirror.sync.sync import Sync, SyncLimits, SyncRound
 from dpip.node.admin.client import Admin, NodeUnreachable
+from dpip.node.followed_indexes import open_followed_indexes
 from dpip.node.mirroring.sync_peers import open_peers
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import AsyncIterator, Callable, Iterator
     from pathlib import Path
 
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.rules.config import MirrorConfig as Selection
     from dpip.mirror.rules.filters import FindClosure
     from dpip.mirror.sync.queue import Coverage
@@ -201,6 +205,7 @@ def build_sync(
     scope: MirrorScope,
     *,
     upstream: ConfiguredUpstream,
+    pages: PageFetcher,
     catalog: Catalog,
     archives: ArchiveStore,
     downloader: Downloader,
@@ -209,10 +214,15 @@ def build_sync(
     limits: SyncLimits,
     progress: Callable[[SyncRound], object] = lambda _: None,
 ) -> Sync:
-    """Return a sync that works with these parts, which are a node's or a command's."""
+    """Return a sync that works with these parts, which are a node's or a command's.
+
+    `pages` are those of upstream with the followed indexes in front of them.
+    """
     return Sync(
-        upstream=upstream,
-        changelog=upstream.changelog if scope.config.changelog else None,
+        upstream=pages,
+        # Upstream's changelog does not cover followed indexes.
+        changelog=upstream.changelog if scope.config.changelog and pages is upstream else None,
+        index_url=lambda: upstream.root,
         scope=scope,
         rules=scope.fingerprint,
         is_own=is_own,
@@ -240,6 +250,8 @@ async def _sync_here(
     async with contextlib.AsyncExitStack() as until_done:
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
+        following = _with_followed(settings, upstream, catalog)
+        pages, origin = await until_done.enter_async_context(following)
 
         def is_own(name: str) -> bool:
             return routes.source_of(name) == DEFAULT_SOURCE
@@ -247,7 +259,7 @@ async def _sync_here(
         peers = await until_done.enter_async_context(open_peers(settings, is_own, traffic))
         bucket = BucketSource(archives, lambda name: not is_own(name))
         downloader = Downloader(
-            sources=[bucket, peers, OriginSource(upstream)],
+            sources=[bucket, peers, OriginSource(origin)],
             archives=archives,
             catalog=catalog,
             now=time.time,
@@ -260,13 +272,14 @@ async def _sync_here(
             archives=archives,
             catalog=catalog,
             downloader=downloader,
-            upstream=upstream,
+            upstream=origin,
             offline=False,
             share_metadata=peers.metadata,
         )
         done = await build_sync(
             scope,
             upstream=upstream,
+            pages=pages,
             catalog=catalog,
             archives=archives,
             downloader=downloader,
@@ -299,6 +312,26 @@ def _sync_in_node(
             if report["done"]:
                 return state
     return None
+
+
+@contextlib.asynccontextmanager
+async def _with_followed(
+    settings: Settings, upstream: ConfiguredUpstream, catalog: Catalog
+) -> AsyncIterator[tuple[PageFetcher, FileFetcher]]:
+    """Yield upstream with the followed indexes in front of it, as the node has them."""
+    if not settings.index:
+        yield upstream, upstream
+        return
+    with content_store.opened(settings.home) as contents:
+        following = open_followed_indexes(settings, ArchiveBlockstore(contents), lambda _: ())
+        try:
+            # Pages that were stored before this time do not count.
+            following.closed_since()
+            if not settings.offline:
+                await following.refresh()
+            yield following.before(upstream, upstream, catalog)
+        finally:
+            await following.aclose()
 
 
 def sync(

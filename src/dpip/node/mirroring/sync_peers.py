@@ -20,7 +20,7 @@ from dpip.peers.transfer.exchange import PeerExchange
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.traffic import Traffic
     from dpip.settings import Settings
 

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.errors import DpipError
 from dpip.http.connection_settings import ConnectionSettings, from_environment
+from dpip.node.process import user_environment
 from dpip.node.tools.safe_path import with_safe_path
 from dpip.resolve.fetch.cache_directory import default_directory, replace, state
 
@@ -62,6 +63,18 @@ class PipSettings:
             if value := self.values.get(section, {}).get(key):
                 return value
         return None
+
+
+def command_index(own_url: str, environ: Mapping[str, str]) -> str | None:
+    """Return the index that a variable or the active environment names in place of the user's."""
+
+    def named(environ: Mapping[str, str]) -> str | None:
+        return environ.get("PIP_INDEX_URL") or settings_on(["index-url"], environ).get("index-url")
+
+    found = named(environ)
+    if found is None or found.startswith(own_url):
+        return None
+    return None if found == named(user_environment(environ)) else found
 
 
 def environment_python(environ: Mapping[str, str] | None = None) -> Path:
@@ -166,7 +179,16 @@ def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...
 
 def connection_settings() -> ConnectionSettings:
     """Return how the user's pip connects, whichever index is asked."""
-    return _connection(settings_on(_CONNECTION, os.environ), os.environ)
+    found = _connection(settings_on(_CONNECTION, os.environ), os.environ)
+    # The node has another working directory.
+    return found._replace(
+        certificates=tuple(map(_absolute, found.certificates)),
+        client_certificate=_absolute(found.client_certificate),
+    )
+
+
+def _absolute(path: str) -> str:
+    return path and str(Path(path).expanduser().absolute())
 
 
 def settings_on(options: Iterable[str], environ: Mapping[str, str]) -> PipSettings:

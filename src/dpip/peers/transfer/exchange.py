@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.ipfs.unixfs.files import Extent
-    from dpip.mirror.catalog.catalog import FileRecord
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.sources import FileRequest, Sink
     from dpip.mirror.files.traffic import Traffic
     from dpip.peers.network import PeerNetwork
