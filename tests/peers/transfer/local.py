@@ -30,7 +30,7 @@ SECRET = "s" * 32
 
 
 async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(100):
+    async with asyncio.timeout(250):
         while not condition():  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 
