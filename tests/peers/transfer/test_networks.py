@@ -36,7 +36,8 @@ def test_two_laptops_need_one_setting(lab: Lab) -> None:
     first.download([archive])
     assert not open_ports(first)
     for laptop in (first, second):
-        assert dpip("config", "set", "lan", "on", DPIP_HOME=str(laptop.home)).returncode == 0
+        with inside(laptop.pid):
+            assert dpip("config", "set", "lan", "on", DPIP_HOME=str(laptop.home)).returncode == 0
     lab.wait_for_peers()
 
     second.download([archive])
@@ -53,7 +54,8 @@ def test_two_laptops_need_one_setting(lab: Lab) -> None:
     first.download([archive])
     assert first.health()["savings"]["percent"] == 50
     assert open_ports(first) == {4749}
-    dpip("config", "set", "lan", "off", DPIP_HOME=str(first.home))
+    with inside(first.pid):
+        dpip("config", "set", "lan", "off", DPIP_HOME=str(first.home))
     until(lambda: not open_ports(first))
 
 

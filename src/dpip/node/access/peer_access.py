@@ -57,7 +57,7 @@ class PeerAccess:
         """Return whether a peer may have a file."""
         try:
             record = self._stored.catalog.file(key, filename)
-            if record is None or record.key != record.sha256:
+            if record is None or record.key != record.sha256 or key in self._stored.owner_files:
                 return False
             if self.audience(record) is not None and not caller.is_reader():
                 return False
