@@ -106,7 +106,7 @@ def sync(home: Path, projects: int) -> dict[str, float]:
     work = Sync(
         metadata_filter=MetadataFilter(catalog, read_sidecars(upstream)),
         upstream=upstream,
-        scope=MirrorScope(parse_config({}, lambda _: "")),
+        scope=MirrorScope(parse_config({})),
         rules="none",
         is_own=lambda _: True,
         catalog=catalog,

@@ -9,6 +9,7 @@ import pytest
 
 from dpip.cli import arguments
 from dpip.errors import UsageError
+from dpip.resolve import dates
 
 DAY = 86400
 
@@ -21,7 +22,7 @@ DAY = 86400
     ],
 )  # fmt: skip
 def test_an_age_is_a_time_before_now(text: str, days: float) -> None:
-    for read in (arguments.date, arguments.pip_date):
+    for read in (dates.date, dates.pip_date):
         assert 0 <= time.time() - days * DAY - read(text) < 3700
 
 
@@ -29,17 +30,17 @@ def test_a_date_includes_the_day_but_not_for_pip(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
     day = datetime(2026, 11, 20, tzinfo=UTC).timestamp()
-    assert arguments.date("2026-11-20") == day + DAY
-    assert arguments.pip_date("2026-11-20") == day
-    assert arguments.date("2026-11-20T08:00:00+01:00") == day + 7 * 3600
-    assert arguments.package_date("A_b=2026-11-20") == ("a-b", day + DAY)
-    assert arguments.package_date("a=false") == ("a", arguments.NEVER)
+    assert dates.date("2026-11-20") == day + DAY
+    assert dates.pip_date("2026-11-20") == day
+    assert dates.date("2026-11-20T08:00:00+01:00") == day + 7 * 3600
+    assert dates.package_date("A_b=2026-11-20") == ("a-b", day + DAY)
+    assert dates.package_date("a=false") == ("a", dates.NEVER)
 
 
 @pytest.mark.parametrize("text", ["soon", "", "7", "days", "P", "P1M", "-7 days", "2026-13-01"])
 def test_other_texts_are_no_dates(text: str) -> None:
     with pytest.raises(UsageError, match="invalid date"):
-        arguments.date(text)
+        dates.date(text)
 
 
 @pytest.mark.parametrize(

@@ -47,7 +47,7 @@ class Follower:
 
         async def run() -> SyncRound:
             rules = fingerprint(table, (), closure or {})
-            scope = MirrorScope(parse_config(table, lambda _: ""), closure or {}, rules)
+            scope = MirrorScope(parse_config(table), closure or {}, rules)
             work = Sync(
                 upstream=m.index,
                 changelog=find,

@@ -6,13 +6,14 @@ import pytest
 
 from dpip.errors import UsageError
 from dpip.mirror.rules.config import parse_config
+from dpip.mirror.rules.filters import Required
 from dpip.simple.model import File, Project
 
-REQUIREMENTS = {"req.txt": "# wanted\nDjango>=4,<5  # web\n-r other.txt\n\nflask\n"}
+REQUIRED = [Required("django", ">=4,<5", root="django>=4,<5"), Required("flask", root="flask")]
 
 
 def read(table: dict[str, Any]) -> Any:
-    return parse_config(table, REQUIREMENTS.__getitem__)
+    return parse_config(table, lambda files: REQUIRED if files else ())
 
 
 def test_complete_configuration() -> None:
@@ -30,7 +31,7 @@ def test_complete_configuration() -> None:
         }
     )
     assert selection.filters.names.allow == {"small-thing", "zope-*", "django", "flask"}
-    assert selection.roots == ("Small_Thing", "Django<5,>=4", "flask")
+    assert selection.roots == ("Small_Thing", "django>=4,<5", "flask")
     assert selection.with_dependencies
     page = Project("django", tuple(File(f"django-{v}.tar.gz", "") for v in ("3.9", "4.0", "4.1")))
     assert set(selection.filters.excludes(page)) == {"django-3.9.tar.gz", "django-4.1.tar.gz"}
@@ -67,6 +68,8 @@ def test_upload_times_are_normalized(after: str, kept: bool, fraction: str) -> N
         {"pythons": ["three"]},
         {"allow": "flask"},
         {"allow": [""]},
+        {"allow": []},
+        {"requirements": [], "regex": []},
         {"allow": [5]},
         {"pythons": [3.10]},
         {"max-size": -5},
@@ -83,3 +86,8 @@ def test_upload_times_are_normalized(after: str, kept: bool, fraction: str) -> N
 def test_errors_name_the_key(table: dict[str, Any]) -> None:
     with pytest.raises(UsageError, match=next(iter(table))):
         read(table)
+
+
+def test_a_yanked_release_is_not_the_latest() -> None:
+    page = Project("p", (File("p-1.tar.gz", "u"), File("p-2.tar.gz", "u", yanked="")))
+    assert set(read({"latest": 1}).filters.excludes(page)) == {"p-2.tar.gz"}

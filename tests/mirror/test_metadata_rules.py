@@ -215,7 +215,7 @@ def test_rules_apply_to_requests(releases: Releases) -> None:
     m = releases.mirror
 
     async def ask() -> Any:
-        scope = MirrorScope(parse_config(MIT, lambda _: ""))
+        scope = MirrorScope(parse_config(MIT))
         judging = MetadataFilter(m.catalog, read_through(m.files))
         return await FilteredPages(m.index, lambda: scope, m.catalog, judging).fetch("a")
 

@@ -293,7 +293,7 @@ def test_file_yanked_by_news_stays_yanked_until_a_newer_page(mirror: Mirror) -> 
 
 
 def test_pages_of_peers_are_filtered(mirror: Mirror) -> None:
-    scope = MirrorScope(parse_config({"allow": ["a"], "latest": 1}, lambda _: ""), fingerprint="r")
+    scope = MirrorScope(parse_config({"allow": ["a"], "latest": 1}), fingerprint="r")
     judging = MetadataFilter(mirror.catalog, read_through(mirror.files))
     selected = FilteredPages(mirror.index, lambda: scope, mirror.catalog, judging)
     pages = mirror.pages(through=selected)

@@ -97,6 +97,17 @@ def test_prefetch_and_gc_include_extra_indexes(project: Place, extra: FixtureInd
 
 
 @pytest.mark.process
+def test_prefetch_follows_a_source_without_a_lock_file(project: Place, extra: FixtureIndex) -> None:
+    text = PYPROJECT + SOURCES["uv"].replace("URL", extra.url)
+    (project.folder / "pyproject.toml").write_text(text)
+    assert (
+        SPECIAL.filename in json.loads(project.run(*DPIP, "prefetch", "--json", **DIRECT))["files"]
+    )
+    assert project.index.count("/simple/demo") == 0
+    assert extra.count("/simple/needed") == 0
+
+
+@pytest.mark.process
 def test_prefetch_uses_the_extra_index_of_pip_with_its_credentials(
     project: Place, extra: FixtureIndex
 ) -> None:
@@ -190,6 +201,32 @@ def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> N
         NamedIndex("https://inner.invalid/simple/", for_all_names=True),
         NamedIndex("https://locked.invalid/cpu/", file_origin="https://files.invalid/"),
     ]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ["pip", "install", "-ra.pip"],
+        ["pip", "install", "-Ur", "a.pip"],
+        ["pip", "install", "--requirem=wide.txt"],
+        ["sh", "-c", "cd . && pip install -c a.pip lamp"],
+        ["pip", "install", "--extra-index=https://other.invalid"],
+        ["uv", "run", "tool.py"],
+        ["uv", "sync", "--project", "space/member"],
+    ],
+)
+def test_indexes_are_found_however_the_command_names_them(
+    tmp_path: Path, command: list[str]
+) -> None:
+    line, row = "???\n--extra-index 'https://other.invalid'", 'url = "https://other.invalid"'
+    (tmp_path / "a.pip").write_text(line)
+    (tmp_path / "wide.txt").write_text(line, "utf-16")
+    (tmp_path / "tool.py").write_text(f"# /// script\n# [[tool.uv.index]]\n# {row}\n# ///\n")
+    (tmp_path / "space/member").mkdir(parents=True)
+    (tmp_path / "space/member/pyproject.toml").write_text("[project]")
+    (tmp_path / "space/pyproject.toml").write_text(f"[tool.uv.workspace]\n[[tool.uv.index]]\n{row}")
+    found = extra_indexes(command, tmp_path, {"PIP_CONFIG_FILE": os.devnull}, [])
+    assert {(each.url, each.for_all_names) for each in found} == {("https://other.invalid/", True)}
 
 
 @pytest.mark.parametrize(

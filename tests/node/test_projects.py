@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.simple.fixture_index import wheel
 
 from dpip.errors import UsageError
 from dpip.node.tools import projects
@@ -103,9 +104,65 @@ def test_requirements_files_with_what_they_include(tmp_path: Path) -> None:
     write(tmp_path / "lib/pyproject.toml", '[project]\nname = "lib"\ndependencies = ["deep"]')
     text = "-r base.txt\n-c limits.txt\n-e ./lib\nhttps://files.example/x-1.tar.gz\n"
     found = needs(tmp_path, "requirements.txt", text)
-    assert names(found) == [["deep"], ["web==1.0"]]
-    assert [str(each.requirement) for each in found.requests[1][0].constraints] == ["other<2"]
+    assert names(found) == [["deep", "web==1.0"]]
+    assert [str(each.requirement) for each in found.requests[0][0].constraints] == ["other<2"]
     assert found.problems == ["https://files.example/x-1.tar.gz is not from an index"]
+
+
+def test_paths_mean_the_same_from_the_folder_above(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(tmp_path / "app/requirements/dev.txt", "-e .[pg]\n???\n-r ../base.txt\n")
+    write(tmp_path / "app/base.txt", "pytest")
+    setup = (
+        "needs = ['web']\nsetup(name=NAME, install_requires=needs, extras_require={'pg': ['db']})"
+    )
+    write(tmp_path / "app/setup.py", setup)
+    monkeypatch.chdir(tmp_path)
+    [task] = projects.read([Path()])
+    assert names(task.needs) == [["setuptools>=40.8.0", "wheel"], ["db", "pytest", "web"]]
+    [problem] = task.needs.problems
+    assert "dev.txt, line 2: invalid requirement" in problem
+
+
+@pytest.mark.parametrize(
+    ("setup", "is_known"),
+    [
+        ("setuptools.setup()", True),
+        ("setup(**arguments)", False),
+        ("a = []\nif windows: a.append('b')\nsetup(install_requires=a)", False),
+    ],
+)
+def test_setup_cfg_counts_if_setup_py_adds_nothing(
+    tmp_path: Path, setup: str, *, is_known: bool
+) -> None:
+    write(tmp_path / "setup.py", setup)
+    write(tmp_path / "setup.cfg", "[options]\ninstall_requires =\n  web>1  # why\n")
+    found = needs(tmp_path, "requirements.txt", "-e .\npytest")
+    assert names(found)[-1] == (["pytest", "web>1"] if is_known else ["pytest"])
+    assert bool(found.problems) != is_known
+
+
+def test_what_lies_in_the_project_is_not_asked_of_an_index(tmp_path: Path) -> None:
+    inhouse = wheel("inhouse", "1.0", requires=["deep", "never ; extra == 'x'"])
+    write(tmp_path / "wheels" / inhouse.filename).write_bytes(inhouse.content)
+    assert names(needs(tmp_path, "requirements.txt", "-f wheels\ninhouse\nlamp")) == [
+        ["deep", "lamp"]
+    ]
+    write(tmp_path / "member/pyproject.toml", '[project]\nname = "member"\ndependencies = ["web"]')
+    text = '[project]\nname = "a"\ndependencies = ["member"]\n[tool.uv.workspace]\nmembers = ["*"]'
+    assert names(needs(tmp_path, "pyproject.toml", text)) == [["web"]]
+
+
+@pytest.mark.parametrize("line", ["-r ../token", "-r link", "-c file://{}/token"])
+def test_includes_stay_inside_the_repository(tmp_path: Path, line: str) -> None:
+    write(tmp_path / "clone/.git/HEAD")
+    (tmp_path / "clone/link").symlink_to(write(tmp_path / "token", "s3cret"))
+    write(tmp_path / "clone/requirements.txt", f"{line.format(tmp_path)}\nlamp")
+    [task] = projects.read([tmp_path])
+    assert "s3cret" not in str(task.needs)
+    assert "it is outside of" in task.needs.problems[0]
+    assert names(task.needs) == [["lamp"]]
 
 
 def test_secrets_are_not_put_into_requirements(

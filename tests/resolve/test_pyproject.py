@@ -3,7 +3,8 @@ from __future__ import annotations
 import pytest
 
 from dpip.resolve.formats import pyproject
-from dpip.resolve.formats.pyproject import BadGroup, BadScript
+from dpip.resolve.formats.pyproject import BadGroup
+from dpip.resolve.formats.toml_document import BadProject, BadScript, TomlDocument, script_metadata
 
 PROJECT = """
 [dependency-groups]
@@ -40,29 +41,29 @@ def test_path_of_a_group(words: str, expected: tuple[str, str]) -> None:
 
 
 def test_group_with_included_groups() -> None:
-    found = pyproject.group(PROJECT, "dev", "p/pyproject.toml")
-    assert texts(*(each.requirement for each in found)) == [
-        "pytest>=8",
-        'coverage[toml] ; python_version < "3.14"',
-        "ruff",
+    found, included = pyproject.group(TomlDocument(PROJECT, "p/pyproject.toml"), "dev")
+    assert [(str(each.requirement), each.origin) for each in found] == [
+        ("pytest>=8", "p/pyproject.toml, line 3, group dev"),
+        ("coverage[toml] ; python_version < '3.14'", "p/pyproject.toml, line 3, group dev"),
+        ("ruff", "p/pyproject.toml, line 4, group dev"),
     ]
-    assert {each.origin for each in found} == {"p/pyproject.toml, group dev"}
+    assert included == {"dev", "test"}
 
 
 @pytest.mark.parametrize(
     ("text", "name", "said"),
     [
-        (PROJECT, "nothing", "not found"),
-        (PROJECT, "round", "includes itself"),
-        ("[project]\nname = 'a'\n", "dev", "no table"),
-        ("[dependency-groups]\ndev = 3\n", "dev", "group dev"),
-        ("[dependency-groups]\ndev = ['!']\n", "dev", "group dev"),
+        (PROJECT, "nothing", "has no group"),
+        (PROJECT, "round", "line 5: group round includes itself"),
+        ("[project]\nname = 'a'\n", "dev", "has no group"),
+        ("[dependency-groups]\ndev = 3\n", "dev", "line 2: dependency-groups.dev must be a list"),
+        ("[dependency-groups]\ndev = ['!']\n", "dev", "line 2: invalid requirement"),
         ("[dependency-groups", "dev", "is not valid TOML"),
     ],
 )
 def test_invalid_group(text: str, name: str, said: str) -> None:
-    with pytest.raises(BadGroup, match=said):
-        pyproject.group(text, name, "pyproject.toml")
+    with pytest.raises((BadGroup, BadProject), match=said):
+        pyproject.group(TomlDocument(text, "pyproject.toml"), name)
 
 
 def test_group_path_must_be_a_pyproject() -> None:
@@ -70,11 +71,13 @@ def test_group_path_must_be_a_pyproject() -> None:
         pyproject.split_group("reqs.txt:dev")
 
 
-def test_script_metadata() -> None:
-    found = pyproject.script(SCRIPT, "run.py")
-    assert texts(*(each.requirement for each in found.requirements)) == ["requests<3", "rich"]
-    assert found.requires_python == ">=3.11"
-    assert found.requirements[0].origin == "run.py, its metadata"
+@pytest.mark.parametrize("line_end", ["\n", "\r\n"])
+def test_script_metadata(line_end: str) -> None:
+    document = script_metadata(SCRIPT.replace("\n", line_end), "run.py")
+    found = pyproject.listed(document, "dependencies")
+    assert texts(*(each.requirement for each in found)) == ["requests<3", "rich"]
+    assert document.find("requires-python") == ">=3.11"
+    assert found[1].origin == "run.py, line 6"
 
 
 @pytest.mark.parametrize(
@@ -88,5 +91,5 @@ def test_script_metadata() -> None:
     ],
 )
 def test_invalid_script_metadata(text: str, said: str) -> None:
-    with pytest.raises(BadScript, match=said):
-        pyproject.script(text, "run.py")
+    with pytest.raises((BadScript, BadProject), match=said):
+        pyproject.listed(script_metadata(text, "run.py"), "dependencies")

@@ -13,18 +13,19 @@ from tests.resolve.indexes import LINUX, World, given
 from dpip.resolve.formats.requirement import parse
 from dpip.resolve.markers.environment import target
 from dpip.resolve.search import proof as proofs
+from dpip.resolve.search.direct_requirements import Gathered
 from dpip.resolve.search.facts import (
     Dependencies,
     DirectReference,
     ProjectPage,
     UnavailableFact,
 )
+from dpip.resolve.search.provider import CandidateFinder, IndexProvider
 from dpip.resolve.search.report import Explanation
 from dpip.resolve.search.request import FormatControl, ResolveRequest, UserRequirement
 from dpip.resolve.search.result import Impossible
 from dpip.resolve.search.session import Session
-from dpip.resolve.search.single import EnvironmentSearch
-from dpip.resolve.solver.pubgrub import NoSolution
+from dpip.resolve.solver.pubgrub import NoSolution, Solver
 
 
 def why(world: World, *roots: str, **rules: Any) -> Explanation:
@@ -144,11 +145,11 @@ def test_explanation_as_json(world: World) -> None:
 def test_every_fact_of_a_short_proof_is_necessary(index: brute.Index, roots: list[str]) -> None:
     world = brute.world_of(index)
     request = ResolveRequest(given(*roots), LINUX)
-    search = EnvironmentSearch(request, LINUX, all_known(world), {})
+    provider = IndexProvider(CandidateFinder(request, LINUX, all_known(world), Gathered()))
     try:
-        search.solver.run()
+        Solver(provider).run()
     except NoSolution as verdict:
-        universes = [search.provider.universe(n) for n in range(len(search.provider.keys))]
+        universes = [provider.universe(n) for n in range(len(provider.keys))]
         short = proofs.shorten(verdict.proof, universes)
         facts = proofs.leaves(short)
         for place in range(len(facts)):
@@ -246,8 +247,9 @@ def test_all_conflicts_with_constraints_are_found_in_one_run() -> None:
         .endswith("together with the hints above, this resolves it, with psycopg2 2")
     )
     text = found.text()
-    assert text.startswith("error: no solution found, because of 4 conflicts\n  1. Because")
-    assert text.count("     hint: ") >= 4
+    assert text.startswith("error: no solution found\n  Because")
+    assert "\nerror: conflict 4 of 4\n  Because" in text
+    assert text.count("\nhint: ") >= 4
     assert len(found.as_dict()["further"]) == 3
 
 

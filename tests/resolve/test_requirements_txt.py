@@ -3,7 +3,8 @@ from __future__ import annotations
 import pytest
 
 from dpip.resolve.formats.requirement import InvalidRequirement
-from dpip.resolve.formats.requirements_txt import BadLine, Inputs, decode, parse_requirement, read
+from dpip.resolve.formats.requirements_txt import BadLine, Inputs, parse_requirement, read
+from dpip.resolve.project.files import decode
 
 
 def inputs(files: dict[str, str], **environ: str) -> Inputs:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
-from contextlib import suppress
-from pathlib import Path, PurePath
+import sys
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
@@ -13,14 +14,16 @@ import msgspec
 from dpip.errors import UsageError
 from dpip.home import Home
 from dpip.http.urls import without_credentials
-from dpip.resolve.formats import requirements_txt
-from dpip.resolve.names import normalize
+from dpip.resolve.formats import pyproject, requirement, requirements_txt
+from dpip.resolve.project.files import ProjectFiles
+from dpip.resolve.project.reader import ProjectReader, is_project, is_script, to_request
 from dpip.resolve.resolver import IndexConfig
+from dpip.resolve.search.direct_requirements import sources_of
+from dpip.resolve.search.facts import Requirement
 from dpip.resolve.search.request import ALL
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterator
 
     from dpip.http.connection_settings import ConnectionSettings
     from dpip.resolve.formats.requirements_txt import Inputs
@@ -35,84 +38,60 @@ class CommandInputs(msgspec.Struct, frozen=True):
     """The requirements and indexes of a command line and of the files that it names."""
 
     inputs: Inputs
-    overrides: Inputs
     places: IndexConfig
     node: str | None
     """The node to ask first. That of the home is not used if the user names an index."""
 
     def names(self) -> list[str]:
-        """Return the projects whose pages are needed in any case."""
-        given = [*self.inputs.requirements, *self.overrides.requirements]
-        plain = [g.requirement for g in given if not g.requirement.url and not g.requirement.marker]
-        return [requirement.name for requirement in plain]
+        """Return the projects whose pages on the default indexes are needed in any case."""
+        inputs = self.inputs
+        given = [each.requirement for each in inputs.requirements]
+        if any(each.url for each in given):
+            return []  # A project that is not read yet may have a source for any of them.
+        plain = [
+            each.name for each in given if not each.marker and each.name not in inputs.excluded
+        ]
+        return [name for name in plain if not sources_of(name, inputs.sources)]
 
 
 def read(args: argparse.Namespace, where: DefaultIndex) -> CommandInputs:
     """Read the command line and its files. `where` is used if they name no index.
 
-    Raises UsageError with the file and line.
+    Prints a warning for what is ignored. Raises UsageError with the file and line.
     """
     inputs = _inputs(args)
-    overrides = requirements_txt.Inputs()
-    for path in args.override:
-        _read_file(path, overrides, args)
-    if not (inputs.requirements or args.requirements):
+    if not (
+        inputs.requirements or args.requirements or args.group or args.requirements_from_script
+    ):
         raise UsageError(
             "no requirements given", hint="give a name such as flask, or a file with -r"
         )
-    _exclude(args.exclude, inputs, overrides)
+    for path, requires_python in inputs.requires_python.items():
+        _check_python(args, path, requires_python)
+    if not args.quiet:
+        sys.stderr.writelines(f"warning: {line}\n" for line in dict.fromkeys(inputs.warnings))
     node = args.node if inputs.index_url or inputs.no_index else where.node
-    return CommandInputs(inputs, overrides, _places(args, inputs, where, node), node)
-
-
-def _exclude(names: list[str], inputs: Inputs, overrides: Inputs) -> None:
-    """Remove the user's requirements on some projects, and override those of dependencies.
-
-    The override never applies, so the project is not needed. Nodes that are older than `--exclude`
-    understand it too.
-    """
-    if not names:
-        return
-    from dpip.resolve.formats.requirement import parse
-    from dpip.resolve.search.facts import Requirement
-    from dpip.resolve.search.request import UserRequirement
-
-    excluded: dict[str, None] = {}
-    for text in names:
-        named = parse(text)
-        if named != Requirement(named.name):
-            raise UsageError(f"--exclude needs the name of a package, not {text!r}")
-        excluded[named.name] = None
-    for given in (inputs.requirements, inputs.constraints, overrides.requirements):
-        given[:] = [each for each in given if each.requirement.name not in excluded]
-    overrides.requirements += [
-        UserRequirement(Requirement(name, marker="python_version < '0'"), "--exclude")
-        for name in excluded
-    ]
+    return CommandInputs(inputs, _places(args, inputs, where, node), node)
 
 
 def request(words: CommandInputs, args: argparse.Namespace) -> ResolveRequest:
-    """Return the request for the solver."""
-    from dpip.resolve.search.request import FormatControl, ReleaseControl, ResolveRequest
-
-    inputs = words.inputs
-    return ResolveRequest(
-        requirements=tuple(inputs.requirements),
-        target=target_of(args, args.python_version),
-        constraints=tuple(inputs.constraints),
-        overrides=tuple(words.overrides.requirements),
-        resolution=args.resolution,
-        releases=ReleaseControl(frozenset(inputs.all_releases), frozenset(inputs.only_final)),
-        exclude_newer=args.exclude_newer,
-        exclude_newer_packages=dict(args.exclude_newer_package),
-        prefer_binary=args.prefer_binary or inputs.prefer_binary,
+    """Return the request for the solver. Options take precedence over the settings in files."""
+    found = to_request(words.inputs, target_of(args, args.python_version))
+    return msgspec.structs.replace(
+        found,
+        resolution=args.resolution or found.resolution,
+        exclude_newer=found.exclude_newer if args.exclude_newer is None else args.exclude_newer,
+        exclude_newer_packages={**found.exclude_newer_packages, **dict(args.exclude_newer_package)},
+        prefer_binary=args.prefer_binary or found.prefer_binary,
         ignore_requires_python=args.ignore_requires_python,
         no_dependencies=args.no_deps,
-        formats=FormatControl(frozenset(inputs.no_binary), frozenset(inputs.only_binary)),
-        require_hashes=inputs.require_hashes,
         universal=args.universal,
         requires_python=_pythons(args),
-        required_environments=tuple(args.required_environment),
+        environments=tuple(words.inputs.environments) if args.universal else (),
+        required_environments=(
+            *args.required_environment,
+            *(words.inputs.required_environments if args.universal else ()),
+        ),
     )
 
 
@@ -131,70 +110,55 @@ def _pythons(args: argparse.Namespace) -> str:
 
 
 def _inputs(args: argparse.Namespace) -> Inputs:
-    inputs = requirements_txt.Inputs()
+    files = ProjectFiles(read_other=partial(_bytes, args=args))
+    reader = ProjectReader(files, Path.cwd(), os.environ)
+    inputs = reader.inputs
     _choose(args, inputs)
     inputs.require_hashes = args.require_hashes
-    for words, editable in _direct_words(args):
-        inputs.requirements.append(
-            requirements_txt.parse_requirement(
-                words, working_directory=str(Path.cwd()), editable=editable
-            )
-        )
-    projects = [path for path in args.requirements if is_project(path)]
-    if not projects and (args.extra or args.all_extras):
-        raise UsageError(
-            "--extra and --all-extras need a project",
-            hint="add -r pyproject.toml",
-        )
-    for path in args.requirements:
-        if path in projects:
-            inputs.requirements += _project(path, args)
-        else:
-            _read_file(path, inputs, args)
-    for path in args.constraint:
-        _read_file(path, inputs, args, constraints=True)
-    _add_projects(args, inputs)
-    return inputs
-
-
-def _direct_words(args: argparse.Namespace) -> Iterator[tuple[str, bool]]:
-    """Yield the requirements on the command line, and whether they are editable."""
+    inputs.no_sources += [ALL] if args.no_sources else []
+    inputs.excluded += map(_name_to_exclude, args.exclude)
     for words in args.requirement:
         if words.endswith((".txt", ".in", ".toml")) and Path(words).is_file():
             raise UsageError(f"{words} is a file, not a package", hint=f"use -r {words}")
-        yield words, False
+        reader.add_requirement(words)
     for words in args.editable:
-        yield words, True
+        reader.add_requirement(words, editable=True)
+    _add_files(args, reader)
+    inputs.overrides += _limits(args.override, files)
+    inputs.build_constraints += _limits(args.build_constraint, files)
+    return reader.finish()
 
 
-def is_project(path: str) -> bool:
-    """Return whether a file given with -r describes a project."""
-    return PurePath(path).name in {"pyproject.toml", "setup.py", "setup.cfg"}
+def _limits(paths: list[str], files: ProjectFiles) -> list[UserRequirement]:
+    reader = ProjectReader(files, Path.cwd(), os.environ)
+    for path in paths:
+        reader.add_requirements_file(path, constraints=True)
+    return [*reader.inputs.constraints, *reader.inputs.requirements]
 
 
-def _project(path: str, args: argparse.Namespace) -> tuple[UserRequirement, ...]:
-    """Return the dependencies of a project. If only a build can tell them, it will be built."""
-    from dpip.resolve.formats import pyproject, sources
+def _add_files(args: argparse.Namespace, reader: ProjectReader) -> None:
+    if (args.extra or args.all_extras) and not any(map(is_project, args.requirements)):
+        raise UsageError("--extra and --all-extras need a project", hint="add -r pyproject.toml")
+    for path in args.requirements:
+        if is_project(path):
+            reader.add_project(path, None if args.all_extras else args.extra)
+        elif is_script(path):
+            reader.add_script(path)
+        else:
+            reader.add_requirements_file(path)
+    for path in args.constraint:
+        reader.add_requirements_file(path, constraints=True)
+    for words in args.group:
+        reader.add_group(*pyproject.split_group(words))
+    for path in args.requirements_from_script:
+        reader.add_script(path)
 
-    text = _text(path, args)
-    sources.refuse_in(Path(path).parent)
-    if PurePath(path).name == pyproject.PROJECT_FILE:
-        with suppress(pyproject.DynamicProject):
-            found = pyproject.project(text, path)
-            _check_python(args, path, found.requires_python)
-            known = [name for name in found.parts if name and " " not in name]
-            extras = known if args.all_extras else [*map(normalize, args.extra)]
-            if unknown := set(extras).difference(known):
-                hint = f"its extras: {', '.join(known) or 'none'}"
-                raise pyproject.BadProject(f"{path} has no extra {min(unknown)!r}", hint=hint)
-            return tuple(each for part in ("", *extras) for each in found.parts[part])
-    if args.all_extras:
-        raise UsageError(f"{path} does not list its extras", hint="name them with --extra")
-    folder = f"{Path(path).absolute().parent}[{','.join(args.extra)}]".removesuffix("[]")
-    given = requirements_txt.parse_requirement(
-        folder, working_directory="", origin=f"{path}, dependencies"
-    )
-    return (msgspec.structs.replace(given, only_dependencies=True),)
+
+def _name_to_exclude(text: str) -> str:
+    named = requirement.parse(text)
+    if named != Requirement(named.name):
+        raise UsageError(f"--exclude needs the name of a package, not {text!r}")
+    return named.name
 
 
 def _choose(args: argparse.Namespace, inputs: Inputs) -> None:
@@ -210,23 +174,6 @@ def _choose(args: argparse.Namespace, inputs: Inputs) -> None:
         choose(value, inputs.only_final, inputs.all_releases)
 
 
-def _add_projects(args: argparse.Namespace, inputs: Inputs) -> None:
-    """Add the requirements of dependency groups and scripts."""
-    if not args.group and not args.requirements_from_script:
-        return
-    from dpip.resolve.formats import pyproject, sources
-
-    for words in args.group:
-        path, name = pyproject.split_group(words)
-        sources.refuse_in(Path(path).parent)
-        inputs.requirements += pyproject.group(_text(path, args), name, path)
-    for path in args.requirements_from_script:
-        script = pyproject.script(_text(path, args), path)
-        sources.refuse({"tool": script.tool}, path)
-        _check_python(args, path, script.requires_python)
-        inputs.requirements += script.requirements
-
-
 def _check_python(args: argparse.Namespace, path: str, requires_python: str) -> None:
     from dpip.resolve.markers.environment import target
 
@@ -238,37 +185,10 @@ def _check_python(args: argparse.Namespace, path: str, requires_python: str) -> 
         )
 
 
-def _read_file(
-    path: str, into: Inputs, args: argparse.Namespace, *, constraints: bool = False
-) -> None:
-    requirements_txt.read(
-        path,
-        lambda location: _text(location, args),
-        working_directory=str(Path.cwd()),
-        environ=os.environ,
-        constraints=constraints,
-        into=into,
-        is_there=os.path.exists,
-    )
-
-
-def _text(location: str, args: argparse.Namespace) -> str:
-    if location == "-":
-        import sys
-
-        return sys.stdin.read()
-    try:
-        return requirements_txt.decode(_bytes(location, args))
-    except (OSError, UnicodeDecodeError, LookupError) as error:
-        reason = error.strerror if isinstance(error, OSError) else str(error)
-        raise UsageError(f"cannot read {location}: {reason}") from None
-
-
 def _bytes(location: str, args: argparse.Namespace) -> bytes:
-    if location.startswith("file:"):
-        from dpip.resolve.fetch.find_links import local_path
-
-        return local_path(location).read_bytes()
+    """Return what is not a regular file: standard input, a pipe, or a URL."""
+    if location == "-":
+        return sys.stdin.read().encode()
     if not location.startswith(("http://", "https://")):
         return Path(location).read_bytes()
     from dpip.http.transport import Transport, get
@@ -295,7 +215,8 @@ def _places(
         main = where.index_url
         extra += where.extra_index_urls
         find_links += where.find_links
-        routes = _home_routes() if node and extra else where.routes
+        has_others = extra or inputs.sources or any(g.requirement.url for g in inputs.requirements)
+        routes = _home_routes() if node and has_others else where.routes
     connection, host = where.connection, urlsplit(node or "").hostname or ""
     if host in {"localhost", "::1"} or host.startswith("127."):
         # No proxy reaches a node of this machine.
@@ -313,7 +234,9 @@ def _places(
         connection=connection.trusting((*args.trusted_host, *inputs.trusted_hosts)),
         routes=routes,
         last_is_node=node is not None,
-        builds=_builds(args),
+        builds=_builds(args, inputs),
+        no_sources=tuple(inputs.no_sources),
+        logins=tuple(inputs.logins),
     )
 
 
@@ -324,18 +247,17 @@ def _home_routes() -> Routes:
     return routes_at(settings.load().home)
 
 
-def _builds(args: argparse.Namespace) -> BuildOptions | None:
+def _builds(args: argparse.Namespace, inputs: Inputs) -> BuildOptions | None:
     """Return the options for builds of source distributions, if there are any."""
-    if not (args.build_constraint or args.config_settings or args.no_build_isolation):
+    texts = [*inputs.config_settings, *args.config_settings]
+    if not (inputs.build_constraints or texts or args.no_build_isolation):
         return None
     from dpip.node.tools.pip_config import environment_python
     from dpip.node.tools.target_environment import target_python
     from dpip.resolve.metadata.isolated_build import BuildOptions
 
-    limits, settings = requirements_txt.Inputs(), dict[str, str | list[str]]()
-    for path in args.build_constraint:
-        _read_file(path, limits, args, constraints=True)
-    for text in args.config_settings:
+    settings: dict[str, str | list[str]] = {}
+    for text in texts:
         key, equals, value = text.partition("=")
         if not equals:
             raise UsageError(f"invalid setting {text!r}", hint="write it as KEY=VALUE")
@@ -345,7 +267,7 @@ def _builds(args: argparse.Namespace) -> BuildOptions | None:
     python = (
         str(target_python(os.environ) or environment_python()) if args.no_build_isolation else ""
     )
-    return BuildOptions(tuple(limits.constraints), settings, python)
+    return BuildOptions(tuple(inputs.build_constraints), settings, python)
 
 
 def _checked_url(url: str) -> str:
@@ -461,4 +383,5 @@ def local_files(find_links: tuple[str, ...]) -> list[str] | None:
         paths.append(path)
         if path.is_dir():
             paths += sorted(path.iterdir())
-    return list(map(str, paths))
+    # A relative path is another folder in another working directory.
+    return [*map(str, paths), *find_links]

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import time
 from hashlib import blake2b
 from itertools import pairwise
@@ -22,8 +21,6 @@ if TYPE_CHECKING:
 
 LOCK_AGE = 3600.0
 """Seconds after which the hashes of a command no longer count, and their file is deleted."""
-MAX_LOCK = 16 * 2**20
-MAX_LOCKS = 64
 _SITES = (
     "",
     "site-packages/",
@@ -31,8 +28,6 @@ _SITES = (
     "local/lib/py*/*-packages/",
     "Lib/site-packages/",
 )
-_LOCKS = {"poetry": "poetry.lock", "pdm": "pdm.lock", "pipenv": "Pipfile.lock"}
-_INCLUDE = re.compile(r"(?m)^\s*(?:-[rc]|--requirement|--constraint)[ =]*(\S+)")
 
 
 def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
@@ -87,23 +82,6 @@ def installed_since(folder: Path, since: float) -> set[str]:
         with contextlib.suppress(OSError):
             if info.stat().st_ctime >= since and not (info / "direct_url.json").exists():
                 found.add(project)
-    return found
-
-
-def hashes_in_locks(command: Sequence[str]) -> set[str]:
-    """Return the SHA-256 hashes in the lock files and requirements files of a command."""
-    words = [re.sub(r"^(--[a-z]+=|-[rc])", "", word) for word in command]
-    options = {"-r", "-c", "--requirement", "--requirements", "--constraint"}
-    paths = [Path(value) for option, value in pairwise(command) if option in options]
-    paths += [Path(word) for word in words if word.endswith((".txt", ".lock"))]
-    paths += [Path(_LOCKS[tool]) for word in command[:3] if (tool := Path(word).stem) in _LOCKS]
-    found: set[str] = set()
-    for _ in range(MAX_LOCKS):
-        with contextlib.suppress(OSError, ValueError):
-            if paths and (path := paths.pop(0)).is_file() and path.stat().st_size <= MAX_LOCK:
-                text = path.read_text("utf-8", "replace")
-                found.update(re.findall(r"sha256:([0-9a-f]{64})", text))
-                paths += [path.parent / name for name in _INCLUDE.findall(text)]
     return found
 
 

@@ -19,6 +19,8 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from dpip.errors import DpipError
 from dpip.home import Home
 from dpip.http.connection_settings import ConnectionSettings
@@ -49,6 +51,7 @@ from dpip.resolve.search.facts import (
     ProjectPage,
     Requirement,
     UnavailableFact,
+    split_page_key,
 )
 from dpip.resolve.search.request import ResolveRequest, UserRequirement
 from dpip.resolve.search.result import Solution
@@ -63,7 +66,7 @@ if TYPE_CHECKING:
     from dpip.resolve.fetch.page_parser import ParsedPage
     from dpip.resolve.formats.read_locks import LockedPackage
     from dpip.resolve.markers.environment import Target
-    from dpip.resolve.search.facts import Dependencies
+    from dpip.resolve.search.facts import Dependencies, PackageSource
 
     ShowProgress = Callable[[int, int], Any]
 
@@ -180,14 +183,15 @@ class StoredIndex:
 class StoredPackages:
     """The packages in a home, as an offline node offers them: `Facts` for the solver.
 
-    A project comes from the first of `indexes` that has it.
+    A project comes from its source, or else from the first index in `order` that has it.
     """
 
     indexes: dict[str, StoredIndex]
+    order: tuple[str, ...] = (UPSTREAM,)
 
     def only(self, indexes: Iterable[str]) -> StoredPackages:
         """Return the packages of some indexes, in this order."""
-        return StoredPackages({index: self.indexes[index] for index in indexes})
+        return StoredPackages(self.indexes, tuple(indexes))
 
     def for_file(self, file: CandidateFile) -> StoredIndex:
         """Return the index that lists a file."""
@@ -195,16 +199,17 @@ class StoredPackages:
 
     def for_project(self, name: str) -> StoredIndex:
         """Return the first index that has a project, else the last one."""
-        *first, last = self.indexes.values()
+        *first, last = (self.indexes[index] for index in self.order)
         return next((index for index in first if index.has_page(name)), last)
 
     def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
         """Return the files that are not stored."""
         return [file for file in files if not self.for_file(file).has(file)]
 
-    def project(self, name: str) -> ProjectPage | UnavailableFact:
+    def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project with the files that are stored."""
-        return self.for_project(name).project(name)
+        name, source = split_page_key(key)
+        return (self.indexes[_index_in(source)] if source else self.for_project(name)).project(name)
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
@@ -331,11 +336,17 @@ class Planner:
             elif solution not in plan.problems:
                 plan.problems.append(solution)
 
+    def _through_node(self, source: PackageSource) -> PackageSource:
+        """Return a source with the URL at which the node serves its index."""
+        root = index_root(source.index) or UPSTREAM
+        path = _path_of(root if root in self._stored.indexes else UPSTREAM)
+        return replace(source, index=self._node.url + path if self._node else path)
+
     def _solve(self, request: ResolveRequest, indexes: tuple[str, ...]) -> Solution | str:
         """Return the solution, or why there is none. Results are cached."""
         # Tasks for the same environment share their target.
-        rules = request.formats, request.releases, request.require_hashes, indexes
-        key = request.requirements, request.constraints, rules, id(request.target)
+        key = repr(replace(request, target=None)), indexes, id(request.target)
+        request = replace(request, sources=tuple(map(self._through_node, request.sources)))
         if key not in self._solved:
             try:
                 if self._node is None:
@@ -543,7 +554,7 @@ def check(tasks: Sequence[InstallTask], home: Path) -> list[list[str]]:
 
 def _extra_indexes(tasks: Sequence[InstallTask], is_extra: Callable[[str], bool]) -> list[str]:
     """Return the extra indexes among all that projects name."""
-    urls = {url for task in tasks for url in task.needs.indexes}
+    urls = {url for task in tasks for url in (*task.needs.indexes, *task.needs.source_indexes)}
     urls |= {each.index for task in tasks for each in (*task.needs.locked, *task.needs.others)}
     return sorted({root for url in urls if (root := index_root(url)) and is_extra(root)})[
         :MAX_INDEXES

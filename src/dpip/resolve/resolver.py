@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from dpip.resolve.metadata.sdist import SdistReader
     from dpip.resolve.metadata.sources import MetadataReader
     from dpip.resolve.search.facts import Facts
+    from dpip.resolve.search.report import Explanation
     from dpip.resolve.search.request import ResolveRequest
     from dpip.resolve.search.result import Impossible, Pin, Solution
     from dpip.simple.routing import Routes
@@ -57,6 +58,10 @@ class IndexConfig(msgspec.Struct, frozen=True):
     may_build: bool = True
     """Whether code of source archives may run to find out their dependencies."""
     builds: BuildOptions | None = None
+    no_sources: tuple[str, ...] = ()
+    """Names, or ":all:", for which the sources in directories and repositories are ignored."""
+    logins: tuple[str, ...] = ()
+    """URLs with the credentials for their hosts, besides those in `indexes`."""
 
 
 class Resolver:
@@ -80,19 +85,27 @@ class Resolver:
         self.now = now
         self._directory = directory
         self._built: dict[str, Path] = {}
-        self.transport = Transport(config.indexes, config.connection)
+        self.transport = Transport((*config.indexes, *config.logins), config.connection)
         self._progress = progress
 
     def solve(
-        self, request: ResolveRequest, facts: FactFetcher | None = None, *, with_hints: bool = True
+        self,
+        request: ResolveRequest,
+        facts: FactFetcher | None = None,
+        *,
+        with_hints: bool = True,
+        on_conflict: Callable[[Explanation], object] = lambda _first: None,
     ) -> Solution | Impossible:
         """Return the solution, or the explanation why there is none.
 
         Raises DpipError if an index fails. `facts` are those of this run by default.
+        `on_conflict` gets the first conflict at once; hints may take seconds more.
         """
         facts = facts or self.facts
         try:
-            outcome = run_session(request, facts, facts.fetch, with_hints=with_hints)
+            outcome = run_session(
+                request, facts, facts.fetch, with_hints=with_hints, on_conflict=on_conflict
+            )
         except DpipError as error:
             raise with_requirement_chain(error, request, facts.records()) from error.__cause__
         if not self.config.find_links:
@@ -107,7 +120,10 @@ class Resolver:
         file = pin.file
         if pin.url and file.sha256 is None:
             if pin.url not in self._built:
-                self._built[pin.url] = self.direct_urls.wheel(pin.url, self._directory / "built")
+                reader = (
+                    build_requirements.direct_urls() if build_requirements else self.direct_urls
+                )
+                self._built[pin.url] = reader.wheel(pin.url, self._directory / "built")
             return self._built[pin.url]
         path, _ = self.downloads.get(file.url, file.filename, file.sha256)
         if file.kind == "wheel":
@@ -219,10 +235,15 @@ class Resolver:
     @cached_property
     def direct_urls(self) -> DirectUrlReader:
         """Reads direct references."""
+        return self.direct_url_reader(self.metadata, self.sdist_reader)
+
+    def direct_url_reader(self, metadata: MetadataReader, sdists: SdistReader) -> DirectUrlReader:
+        """Return a reader of direct references that uses these readers."""
         from dpip.resolve.metadata.direct_url import DirectUrlReader
 
+        offline, no_sources = self.config.offline, self.config.no_sources
         return DirectUrlReader(
-            self.downloads, self.metadata, self.sdist_reader, offline=self.config.offline
+            self.downloads, metadata, sdists, offline=offline, no_sources=no_sources
         )
 
     @cached_property
@@ -267,6 +288,7 @@ def run_session(
     fetch: Callable[..., None],
     *,
     with_hints: bool = True,
+    on_conflict: Callable[[Explanation], object] = lambda _first: None,
 ) -> Solution | Impossible:
     """Run the search, and fetch the facts that it needs, until there is a result.
 
@@ -276,7 +298,9 @@ def run_session(
     from dpip.resolve.search.session import Session
 
     time = _TimeForHints()
-    session = Session(request, facts, with_hints=with_hints, is_late=time.is_up)
+    session = Session(
+        request, facts, with_hints=with_hints, is_late=time.is_up, on_conflict=on_conflict
+    )
     while isinstance(outcome := session.run(), NeedMore):
         if not session.is_impossible:
             fetch(outcome.needed)

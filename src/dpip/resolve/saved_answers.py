@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from dpip.resolve.fetch.cache import CachedAnswer
     from dpip.resolve.fetch.project_pages import PageRead
     from dpip.resolve.resolver import Resolver
+    from dpip.resolve.search.report import Explanation
     from dpip.resolve.search.request import ResolveRequest
     from dpip.resolve.search.result import Impossible, Solution
 
@@ -53,12 +54,14 @@ def resolve(
     node_term: float = 0.0,
     own_index: Callable[[], str] | None = None,
     say: Callable[[str], Any] = lambda _line: None,
+    on_conflict: Callable[[Explanation], object] = lambda _first: None,
 ) -> ResolveResult:
     """Resolve a request, with the help of a node if possible.
 
     A node cannot help with several indexes or with --find-links. `say` gets one line if a node
     fails. A node's facts alone do not prove that there is no solution, because the index may have
-    more. `names` are pages to prefetch if no node is used. For `own_index` see `client.resolve`.
+    more. `names` are pages to prefetch if no node is used. For `own_index` see `client.resolve`,
+    for `on_conflict` see `Resolver.solve`.
     """
     single_index = len(resolver.config.indexes) == 1 and not resolver.config.find_links
     if node is not None and single_index and protocol.is_supported(request):
@@ -73,7 +76,7 @@ def resolve(
             if isinstance(found.outcome, Solution):
                 return _through_node(node, found, resolver, node_term)
     resolver.facts.prefetch(names)
-    outcome = resolver.solve(request)
+    outcome = resolver.solve(request, on_conflict=on_conflict)
     return ResolveResult(outcome, _page_lines(resolver.reads), _fresh_until(resolver.reads))
 
 
@@ -138,7 +141,9 @@ def _fresh_until(reads: Iterable[PageRead], until: float = float("inf")) -> floa
 
 _NESTED = re.compile(r"^\s*(?:-r|-c|--requirement|--constraint)(?:\s*=\s*|\s*)(\S+)")
 _INDEX_LINE = re.compile(r"^\s*(?:-i|--index-url|--extra-index-url)\b")
-_CHANGEABLE = re.compile(r"/| @ |^\s*(?:[.~]|-e|--editable|-f|--find-links)|\.(?:whl|zip|tar|tgz)")
+_CHANGEABLE = re.compile(r"[/@]|\\\S|file:|^\s*(?:[.~]|-e|--e|-f|--f)|\.(?:whl|zip|tar|t[gbxl]z)")
+_UNUSUAL = re.compile(r"(?:^|\s)(?:-[rcC]|--(?:requirem|con|glo))")
+"""Options that may include a file in a way that `_NESTED` misses, or that give a warning."""
 _COMMENT = re.compile(r"(?:^|\s)#.*$")
 _SEPARATOR = "\x1f"
 
@@ -197,6 +202,6 @@ def _is_cacheable(line: str, path: str, into: dict[str, str]) -> bool:
     line = _COMMENT.sub("", line)
     if nested := _NESTED.match(line):
         return _read(str(Path(path).parent / nested[1]), into)
-    if "${" in line:
+    if "${" in line or _UNUSUAL.search(line):
         return False
     return _INDEX_LINE.match(line) is not None or not is_changeable(line)

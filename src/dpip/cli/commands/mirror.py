@@ -97,7 +97,7 @@ def _init_arguments(init: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="FILE",
-        help="Include the projects in this requirements file",
+        help="Include the projects in this requirements file, lock file or pyproject.toml",
     )
     init.add_argument(
         "--with-dependencies", action="store_true", help="Also include all dependencies"
@@ -167,6 +167,8 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     path = mirror.write(config.home, given)
     if args.index_url:
         change(config.home, "index_url", args.index_url)
+    for line in mirror.read(config.home).inputs.warnings:
+        sys.stderr.write(f"warning: {line}, so it is not mirrored\n")
     if not (args.allow or args.regex or args.requirements):
         sys.stderr.write(
             "warning: this mirrors every project, which is many terabytes for the public index;"

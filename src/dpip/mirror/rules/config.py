@@ -25,7 +25,6 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from packaging.requirements import InvalidRequirement, Requirement
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.errors import UsageError
@@ -34,6 +33,7 @@ from dpip.mirror.rules.filters import (
     Filters,
     LatestRule,
     NameRule,
+    RequiredRule,
     Rule,
     StatusRule,
     VersionRule,
@@ -48,7 +48,9 @@ from dpip.mirror.rules.metadata_rules import MetadataRules, parse_rules
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    from dpip.mirror.rules.filters import Required
 
 KINDS: dict[str, type | tuple[type, ...]] = {
     "allow": list,
@@ -90,24 +92,35 @@ class MirrorConfig:
     publish: str = ""
 
 
-def parse_config(table: Mapping[str, Any], read_text: Callable[[str], str]) -> MirrorConfig:
+def parse_config(
+    table: Mapping[str, Any], read: Callable[[list[str]], Sequence[Required]] = lambda _files: ()
+) -> MirrorConfig:
     """Return the configuration of a TOML table. Raises UsageError naming the key.
 
-    `read_text` returns the content of a requirements file.
+    `read` returns what the files in `requirements` ask for.
     """
     _check_kinds(table)
-    requirements = list(_requirements(table.get("requirements", []), read_text))
+    requirements = read(table.get("requirements", []))
     listed = [str(name) for name in table.get("allow", [])]
     names = NameRule(
-        allow=frozenset([*map(_pattern, listed), *(normalize(r.name) for r in requirements)]),
+        allow=frozenset([*map(_pattern, listed), *(each.name for each in requirements)]),
         deny=frozenset(_pattern(str(name)) for name in table.get("deny", [])),
         regex=tuple(_compile(str(pattern)) for pattern in table.get("regex", [])),
     )
-    ranges = _ranges(table.get("versions", {}), requirements)
+    chosen_by = [key for key in ("allow", "regex", "requirements") if key in table]
+    if chosen_by and not names.allow and not names.regex:
+        # Without any names, the rule would keep everything.
+        raise UsageError(f"mirror: no project is named by {' or '.join(chosen_by)}")
+    rules = list(_rules(table, _ranges(table.get("versions", {}))))
+    by_name: dict[str, list[Required]] = {}
+    for each in requirements:
+        by_name.setdefault(each.name, []).append(each)
+    rules += [RequiredRule(by_name)] if by_name else []
+    roots = [name for name in listed if not set(name) & set("*?[")]
     latest = LatestRule(table["latest"]) if "latest" in table else None
     return MirrorConfig(
-        filters=Filters(names, tuple(_rules(table, ranges)), latest),
-        roots=(*(name for name in listed if not set(name) & set("*?[")), *map(str, requirements)),
+        filters=Filters(names, tuple(rules), latest),
+        roots=(*roots, *(each.root for each in requirements if each.root)),
         with_dependencies=table.get("with-dependencies", False),
         pythons=tuple(table.get("pythons", ())),
         platforms=tuple(table.get("platforms", ())),
@@ -205,30 +218,12 @@ def _python(version: str) -> str:
     return version
 
 
-def _requirements(paths: Iterable[str], read_text: Callable[[str], str]) -> Iterable[Requirement]:
-    for path in paths:
-        for line in read_text(path).splitlines():
-            text = line.split(" #")[0].strip()
-            if not text or text.startswith(("#", "-")):
-                continue
-            try:
-                yield Requirement(text)
-            except InvalidRequirement as error:
-                raise UsageError(f"{path}: {text!r}: {error}") from None
-
-
-def _ranges(
-    table: Mapping[str, Any], requirements: Iterable[Requirement]
-) -> dict[str, SpecifierSet]:
-    """Return version ranges by project, from the table and the requirements files combined."""
+def _ranges(table: Mapping[str, Any]) -> dict[str, SpecifierSet]:
+    """Return version ranges by project."""
     ranges: dict[str, SpecifierSet] = {}
     for name, text in table.items():
         try:
             ranges[normalize(name)] = SpecifierSet(str(text))
         except InvalidSpecifier as error:
             raise UsageError(f"mirror: versions.{name}: {error}") from None
-    for requirement in requirements:
-        name = normalize(requirement.name)
-        if requirement.specifier:
-            ranges[name] = ranges.get(name, SpecifierSet()) & requirement.specifier
     return ranges

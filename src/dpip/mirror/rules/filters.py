@@ -139,6 +139,45 @@ class VersionRule:
 
 
 @dataclass(frozen=True, slots=True)
+class Required:
+    """Releases of a project that a requirements file or a lock file asks for."""
+
+    name: str
+    """Normalized."""
+    specifier: str = ""
+    hashes: frozenset[str] = frozenset()
+    """SHA-256 of the files, in hexadecimal; empty: any."""
+    root: str = ""
+    """The requirement to resolve for its dependencies; a lock file lists those itself."""
+
+
+@dataclass(frozen=True, slots=True)
+class RequiredRule:
+    """Of the projects that files name, the releases that any of them asks for."""
+
+    by_name: Mapping[str, Sequence[Required]]
+
+    def excludes(self, project: Project, files: Sequence[ParsedFile], /) -> Excluded:
+        """Exclude the files that meet no requirement."""
+        listed = self.by_name.get(project.name, ())
+        wanted = [(SpecifierSet(each.specifier), each.hashes) for each in listed]
+        reason = f"outside {' or '.join(dict.fromkeys(str(each) for each, _ in wanted))}"
+        excluded: Excluded = {}
+        for parsed in files if wanted else ():
+            version, sha256 = parsed.version, parsed.file.sha256
+            allowed = [
+                hashes
+                for versions, hashes in wanted
+                if not versions or (version and versions.contains(version, prereleases=True))
+            ]
+            if not allowed:
+                excluded[parsed.file.filename] = reason
+            elif sha256 and all(hashes and sha256 not in hashes for hashes in allowed):
+                excluded[parsed.file.filename] = "not in the lock file"
+        return excluded
+
+
+@dataclass(frozen=True, slots=True)
 class StatusRule:
     """Only projects with one of these statuses (PEP 792), such as {"active", "deprecated"}."""
 
@@ -153,13 +192,17 @@ class StatusRule:
 
 @dataclass(frozen=True, slots=True)
 class LatestRule:
-    """The newest `count` releases; pre-releases count only if there are no final releases."""
+    """The newest `count` releases.
+
+    As for installers, pre-releases and yanked releases count only if there are no others.
+    """
 
     count: int
 
     def excludes(self, _project: Project, files: Sequence[ParsedFile], /) -> Excluded:
         """Exclude all but the newest releases among `files`."""
-        versions = sorted({p.version for p in files if p.version is not None}, reverse=True)
+        usable = [parsed for parsed in files if parsed.file.yanked is None] or files
+        versions = sorted({p.version for p in usable if p.version is not None}, reverse=True)
         final = [version for version in versions if not version.is_prerelease]
         kept = set((final or versions)[: self.count])
         return {

@@ -7,6 +7,7 @@ for every Python and platform. If the mirror keeps the newest N releases, each o
 from __future__ import annotations
 
 import time
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,24 +19,29 @@ from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.fetch.cache_directory import FILE_NAME
 from dpip.resolve.formats import requirements_txt
 from dpip.resolve.markers.environment import ALIASES, target
+from dpip.resolve.project.reader import to_request
 from dpip.resolve.resolver import IndexConfig, Resolver
 from dpip.resolve.search.facts import Requirement
 from dpip.resolve.search.request import ResolveRequest, UserRequirement
 from dpip.resolve.search.result import Impossible
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from dpip.mirror.rules.filters import ClosureResult, FindClosure
+    from dpip.resolve.formats.requirements_txt import Inputs
     from dpip.resolve.markers.environment import Target
     from dpip.resolve.search.result import Pin
     from dpip.settings import Settings
 
 
-def closure_finder(settings: Settings) -> FindClosure:
+def closure_finder(
+    settings: Settings, installs: Callable[[], Sequence[Inputs]] = tuple
+) -> FindClosure:
     """Return a function that resolves on the upstream of a home, with a cache in the home.
 
     Projects with other sources are never requested from upstream, not even by a build.
+    `installs` returns the requirements that are installed together.
     """
 
     def find(
@@ -48,7 +54,7 @@ def closure_finder(settings: Settings) -> FindClosure:
         places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
         engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
         try:
-            return _find(engine, roots, list(_targets(pythons, platforms)), releases)
+            return _find(engine, roots, installs(), list(_targets(pythons, platforms)), releases)
         finally:
             engine.close()
 
@@ -56,15 +62,26 @@ def closure_finder(settings: Settings) -> FindClosure:
 
 
 def _find(
-    engine: Resolver, roots: Sequence[str], targets: Sequence[tuple[str, Target]], releases: int
+    engine: Resolver,
+    roots: Sequence[str],
+    installs: Sequence[Inputs],
+    targets: Sequence[tuple[str, Target]],
+    releases: int,
 ) -> ClosureResult:
     chosen: dict[str, set[str]] = {}
     problems: list[str] = []
+    # Together and under their constraints, they may need older releases than each one alone.
+    for inputs, (_, environment) in product(installs, targets):
+        outcome = engine.solve(to_request(inputs, environment), with_hints=False)
+        for pin in () if isinstance(outcome, Impossible) else outcome.pins:
+            chosen.setdefault(pin.name, set()).add(pin.file.filename)
     for root in roots:
         given = requirements_txt.parse_requirement(
             root, working_directory=str(Path.cwd()), origin="mirror"
         )
         for name, environment in targets:
+            if not environment.matches(given.requirement.marker):
+                continue
             found = 0
             for pins in _answers(engine, given, environment, releases):
                 found += 1

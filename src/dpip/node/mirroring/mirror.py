@@ -26,6 +26,7 @@ from dpip.mirror.rules.filters import MirrorScope, decode_closure, encode_closur
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.mirror.sync.sync import Sync, SyncLimits
+from dpip.node.mirroring.required import MirrorInputs, read_inputs
 from dpip.node.routes import routes_of
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.mirror.rules.config import MirrorConfig as Selection
-    from dpip.mirror.rules.filters import Closure, FindClosure
+    from dpip.mirror.rules.filters import Closure, FindClosure, Required
     from dpip.mirror.sync.queue import Coverage
     from dpip.mirror.sync.sync import SyncRound
     from dpip.peers.downloads.peer_downloads import PeerDownloader
@@ -59,13 +60,11 @@ class NoMirror(DpipError):
 
 @dataclass(frozen=True, slots=True)
 class ConfiguredMirror:
-    """A mirror's configuration, with the texts of its requirements files."""
+    """A mirror's configuration, with the contents of its requirements files."""
 
     selection: Selection
     table: dict[str, Any]
-    texts: tuple[str, ...]
-    files: tuple[Path, ...] = ()
-    """The requirements files."""
+    inputs: MirrorInputs
 
 
 def read(home: Path) -> ConfiguredMirror:
@@ -80,22 +79,19 @@ def read(home: Path) -> ConfiguredMirror:
     table = whole.get("mirror")
     if not isinstance(table, dict) or len(whole) != 1:
         raise UsageError(f"{path}: it must have one table, [mirror]")
-    texts: list[str] = []
-    files: list[Path] = []
-
-    def read_text(name: str) -> str:
-        files.append(home / name)
-        texts.append(_requirements(home / name))
-        return texts[-1]
-
-    return ConfiguredMirror(parse_config(table, read_text), table, tuple(texts), tuple(files))
+    return _configured(home, table)
 
 
-def _requirements(path: Path) -> str:
-    try:
-        return path.read_text("utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        raise UsageError(f"mirror: cannot read {path}: {error}") from None
+def _configured(home: Path, table: dict[str, Any]) -> ConfiguredMirror:
+    inputs = MirrorInputs()
+
+    def required(names: list[str]) -> list[Required]:
+        nonlocal inputs
+        inputs = read_inputs(home / name for name in names)
+        return inputs.required
+
+    selection = parse_config(table, required)
+    return ConfiguredMirror(selection, table, inputs)
 
 
 def write(home: Path, table: dict[str, Any]) -> Path:
@@ -104,7 +100,7 @@ def write(home: Path, table: dict[str, Any]) -> Path:
     A different previous one is kept as a backup. Raises UsageError for an invalid table, and
     HomeNotWritable.
     """
-    parse_config(table, lambda name: _requirements(home / name))
+    _configured(home, table)
     path = Home(home).mirror_config
     text = _edited(path, table)
     prepare(home)
@@ -141,7 +137,7 @@ def scope_of(configured: ConfiguredMirror, worklist: SyncQueue) -> MirrorScope:
 
 def _scope(configured: ConfiguredMirror, closure: Closure) -> MirrorScope:
     table = {key: value for key, value in configured.table.items() if key != "publish"}
-    rules = fingerprint(table, configured.texts, closure)
+    rules = fingerprint(table, list(configured.inputs.texts.values()), closure)
     return MirrorScope(configured.selection, closure, rules)
 
 
@@ -160,7 +156,7 @@ class LiveScope:
         seen = self.state()
         if self._scope is None or seen != self._seen:
             configured = read(self._home)
-            self._files = (Home(self._home).mirror_config, *configured.files)
+            self._files = (Home(self._home).mirror_config, *configured.inputs.texts)
             self._seen = self.state()
             self._scope = scope_of(configured, self._worklist)
         return self._scope
@@ -282,7 +278,7 @@ async def sync(
     """Sync once; return what was done, and how complete the mirror is."""
     from dpip.node.mirroring.dependency_closure import closure_finder
 
-    find, savings = closure_finder(settings), Savings()
+    find, savings = closure_finder(settings, lambda: read(settings.home).inputs.installs), Savings()
     async with opened(
         settings, limits=limits, progress=progress, find_closure=find, savings=savings
     ) as work:

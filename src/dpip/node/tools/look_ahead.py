@@ -35,6 +35,7 @@ from dpip.resolve.fetch.fetcher import in_parallel
 from dpip.resolve.formats import requirements_txt
 from dpip.resolve.markers.environment import target
 from dpip.resolve.names import normalize
+from dpip.resolve.project.files import ProjectFiles
 from dpip.resolve.search.facts import Requirement
 from dpip.resolve.search.request import (
     ALL,
@@ -194,9 +195,9 @@ def _read_inputs(args: argparse.Namespace, environ: Mapping[str, str]) -> requir
 
 def _text(path: str) -> str:
     # Whatever is read from a pipe or from standard input would be missing for pip.
-    if path.startswith(("/dev/", "/proc/")) or not Path(path).is_file():
+    if path.startswith(("/dev/", "/proc/")):
         raise UsageError(f"{path} is not a regular file")
-    return requirements_txt.decode(Path(path).read_bytes())
+    return ProjectFiles().text(path)
 
 
 def _request(

@@ -4,24 +4,27 @@ from __future__ import annotations
 
 import os
 import re
-import tomllib
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from dpip.errors import UsageError
+from dpip.node.tools.command_files import project_folder, read_files
 from dpip.node.tools.pip_config import settings_on
+from dpip.resolve.formats.lock_summary import indexes_in
+from dpip.resolve.formats.toml_document import script_metadata
+from dpip.resolve.project.files import ProjectFiles
+from dpip.resolve.project.indexes import TABLES, declared_indexes, login_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
 
-LARGEST = 2**20
-"""Maximum size of a configuration file."""
-LARGEST_LOCK = 16 * 2**20
+    from dpip.resolve.formats.toml_document import TomlDocument
+
 MAX_INDEXES = 32
-MAX_FILES = 32
-"""Number of requirements and lock files that are searched for indexes."""
 INDEX_FOR_LOCKS = "/upstream/lock/simple/"
 """Path of a node's index whose links are those of upstream, for plain `pip lock`."""
 _VARIABLES = (
@@ -33,19 +36,7 @@ _LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
 _HOST_NAME = re.compile(rf"(?!.{{254}})(?:{_LABEL}\.)*(?!\d+$){_LABEL}")
 """One invalid name in the proxy's certificate would make tools reject it for all hosts."""
 _URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
-_OPTION = re.compile(r"(?<!\S)(--(?:extra-|default-)?index(?:-url)?|-i)[=\s]+(\S+)")
-_VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
-_INPUT_FILE = re.compile(r"(?<![^\s=])[^\s=]{1,255}\.(?:txt|in|toml)(?!\S)")
-_PROJECT = re.compile(r"\0--(?:project|directory)[=\0]([^\0]{1,255})")
-_LOCKED = re.compile(r'(?:registry|index) = "(https?://[^"\s]+)"')
-_LOCKED_FILE = re.compile(r'url = "(https?://[^/"\s]+)')
-_TABLES = (
-    ("uv", "uv.toml", ("index",)),
-    ("uv", "pyproject.toml", ("tool", "uv", "index")),
-    ("poetry", "pyproject.toml", ("tool", "poetry", "source")),
-    ("pdm", "pyproject.toml", ("tool", "pdm", "source")),
-    ("pipenv", "Pipfile", ("source",)),
-)
+_OPTION = re.compile(r"(?<!\S)(--(?:extra-i|default-index|index)[\w-]*|-[UIqv]*i)[=\s]*(\S+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +94,9 @@ def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedInde
     texts = [environ.get(name, "") for name in _VARIABLES]
     sections: list[Mapping[str, Any]] = [*settings_on(_PIP_OPTIONS, environ).values.values()]
     for document in uv_documents(folder, environ).values():
-        yield from (_in_row(row) for row in rows(document, "index"))
+        for row in rows(document, "index"):
+            url, name = str(row.get("url")), str(row.get("name", ""))
+            yield NamedIndex(url, for_all_names=not row.get("explicit"), name=name)
         sections += [document, table(document, "pip")]
     texts += [str(section.get(key)) for section in sections for key in _PIP_OPTIONS]
     for url in _URL.findall(" ".join(texts)):
@@ -118,11 +111,8 @@ def logins_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, t
     urls = {index.name: index.url for index in indexes} | dict(re.findall(r"(\S+?)=(\S+)", named))
     logins = {}
     for name, url in urls.items():
-        for tool in ("POETRY_HTTP_BASIC", "UV_INDEX"):
-            prefix = f"{tool}_{re.sub('[^A-Z0-9]', '_', name.upper())}"
-            login = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
-            if any(login) and (root := index_root(url)):
-                logins[root] = login
+        if (login := login_of(name, environ)) and (root := index_root(url)):
+            logins[root] = login
     return logins
 
 
@@ -130,73 +120,54 @@ def _configured(
     command: Sequence[str], folder: Path, environ: Mapping[str, str]
 ) -> Iterator[NamedIndex]:
     yield from user_indexes(folder, environ)
-    named = _PROJECT.search("\0".join(command))
-    project = Path(os.path.normpath(folder / named[1])) if named else folder
+    project = project_folder(command, folder)
     yield from project_indexes(project)
-    arguments = " ".join(command)
-    yield from _in_options(arguments)
-    paths = [folder / name for name in _INPUT_FILE.findall(arguments)][:MAX_FILES]
-    for path in paths:
-        text = _read(path, LARGEST_LOCK)
-        if path.suffix == ".toml":
-            yield from _in_lock(text)
-            continue
-        lines = text.replace("\\\n", "").splitlines()
-        options = "\n".join(line for line in lines if line.lstrip().startswith("-"))
-        options = _VARIABLE.sub(lambda found: environ.get(found[1], found[0]), options)
-        yield from (replace(index, for_all_names=True) for index in _in_options(options))
-        paths += [path.parent / name for name in _INPUT_FILE.findall(options)]
-        del paths[MAX_FILES:]
-    locks = (_read(parent / "uv.lock", LARGEST_LOCK) for parent in (project, *project.parents))
-    yield from _in_lock(next(filter(None, locks), ""))
-
-
-def _in_row(row: Mapping[str, Any], tool: str = "", position: int = 0) -> NamedIndex:
-    """Return the index in an array of tables. In a Pipfile, all but the first are explicit."""
-    is_explicit = row.get("explicit") or row.get("priority") == "explicit"
-    is_explicit = is_explicit or row.get("include_packages") or (tool == "pipenv" and position)
-    return NamedIndex(
-        str(row.get("url")), tool, for_all_names=not is_explicit, name=str(row.get("name", ""))
-    )
-
-
-def _in_options(text: str) -> Iterator[NamedIndex]:
-    for option, value in _OPTION.findall(text):
+    for option, value in _OPTION.findall(" ".join(command)):
         for url in _URL.findall(value):
-            yield NamedIndex(url, for_all_names=option in {"--extra-index-url", "--index"})
+            yield NamedIndex(url, for_all_names=option == "--index" or "extra" in option)
+    files = read_files(command, folder, environ)
+    yield from (NamedIndex(url, for_all_names=True) for url in files.index_urls)
+    for path in files.scripts:
+        with suppress(UsageError):
+            yield from _in_script(script_metadata(ProjectFiles().text(path), path.name))
+    locks = (parent / "uv.lock" for parent in (project, *project.parents))
+    if lock := next(filter(os.path.isfile, locks), None):
+        with suppress(UsageError):
+            files.locks.append(ProjectFiles().text(lock))
+    for text in files.locks:
+        yield from (NamedIndex(url, file_origin=origin) for url, origin in indexes_in(text))
 
 
-def _in_lock(text: str) -> set[NamedIndex]:
-    """Return the indexes in uv.lock or pylock.toml. Parsing them would delay every command."""
-    found = set()
-    for package in re.split(r"\[\[packages?\]\]", text):
-        if (index := _LOCKED.search(package)) and (file := _LOCKED_FILE.search(package)):
-            found.add(NamedIndex(index[1], file_origin=file[1]))
-    return found
+def _in_script(document: TomlDocument) -> Iterator[NamedIndex]:
+    yield from _declared(document, "pyproject.toml")
+    settings = " ".join(str(document.find("tool", "uv", key)) for key in _PIP_OPTIONS)
+    yield from (NamedIndex(url, "uv", for_all_names=True) for url in _URL.findall(settings))
 
 
-def _read(path: Path, limit: int) -> str:
-    """Return the text of a regular file; empty if it is too large or cannot be read."""
-    try:
-        return (
-            path.read_text("utf-8-sig") if path.is_file() and path.stat().st_size <= limit else ""
-        )
-    except (OSError, ValueError):
-        return ""
+def _declared(document: TomlDocument, kind: str) -> Iterator[NamedIndex]:
+    for index in declared_indexes(document, kind):
+        is_for_some = index.is_explicit or index.row.get("include_packages")
+        if index.url:
+            yield NamedIndex(index.url, index.tool, for_all_names=not is_for_some, name=index.name)
 
 
 def project_indexes(folder: Path) -> Iterator[NamedIndex]:
-    """Yield the indexes for a folder, from the nearest project above it."""
+    """Yield the indexes for a folder, from the nearest project above it and from its workspace."""
+    files, is_member = ProjectFiles(), False
     for parent in (folder, *folder.parents):
-        found = [
-            _in_row(row, tool, position)
-            for tool, name, keys in _TABLES
-            for position, row in enumerate(rows(read_toml(parent / name), *keys))
-            if "url" in row
-        ]
-        yield from found
-        if found or _read(parent / "pyproject.toml", LARGEST):
+        found: list[NamedIndex] = []
+        is_root = False
+        for name in TABLES:
+            # The tools report invalid files themselves.
+            with suppress(UsageError):
+                document = files.document(parent / name)
+                is_root |= document.find("tool", "uv", "workspace") is not None
+                found += _declared(document, name)
+        if is_root or not is_member:
+            yield from found
+        if is_root:
             return
+        is_member = is_member or bool(found) or parent / "pyproject.toml" in files.texts
 
 
 def uv_file(scope: str, folder: Path, environ: Mapping[str, str]) -> Path:
@@ -228,10 +199,10 @@ def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[st
 
 
 def read_toml(path: Path) -> dict[str, Any]:
-    """Return the contents of a small TOML file; empty if it cannot be read."""
+    """Return the contents of a TOML file; empty if it cannot be read."""
     try:
-        return tomllib.loads(_read(path, LARGEST))
-    except (ValueError, RecursionError):
+        return ProjectFiles().document(path).data
+    except UsageError:
         # The tools report invalid files themselves.
         return {}
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError, UsageError
-from dpip.http.urls import split_credentials, without_credentials
+from dpip.http.urls import split_credentials
 from dpip.node.tools.pip_config import environment_python
 from dpip.node.tools.project_indexes import (
     MAX_INDEXES,
@@ -25,20 +25,18 @@ from dpip.node.tools.project_indexes import (
     user_indexes,
 )
 from dpip.node.tools.target_environment import target_python
-from dpip.resolve.fetch.find_links import local_path
-from dpip.resolve.formats import pyproject, read_locks, requirements_txt
+from dpip.resolve.formats import read_locks, requirements_txt
+from dpip.resolve.formats.lock_summary import is_lock
 from dpip.resolve.formats.pyproject import PROJECT_FILE
 from dpip.resolve.formats.read_locks import LockedPackage
 from dpip.resolve.markers import environment
 from dpip.resolve.markers.environment import ALIASES, current_target
 from dpip.resolve.metadata.isolated_build import BuildSystem
 from dpip.resolve.names import normalize, version
-from dpip.resolve.search.request import (
-    FormatControl,
-    ReleaseControl,
-    ResolveRequest,
-    UserRequirement,
-)
+from dpip.resolve.project.files import ProjectFiles, repository_of
+from dpip.resolve.project.reader import is_project, to_request
+from dpip.resolve.project.without_builds import read_everything
+from dpip.resolve.search.request import ResolveRequest, UserRequirement
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
@@ -46,10 +44,6 @@ if TYPE_CHECKING:
     from dpip.resolve.markers.environment import Target
 
 MAX_FOLDERS = 200_000
-MAX_SIZE = 16 * 2**20
-"""Maximum size of a file with those that it includes. Real ones have at most a few megabytes."""
-INCLUDE_COST = 2**14
-"""What each included file counts besides its size."""
 IGNORED = frozenset({"node_modules", "site-packages", "__pycache__"})
 ENVIRONMENT = "pyvenv.cfg"
 """The file that marks a virtual environment."""
@@ -76,6 +70,8 @@ class LocalProject:
 
     folder: Path
     files: tuple[Path, ...]
+    place: Path | None = None
+    """The folder in which it was looked for. Outside a repository, includes must stay in there."""
 
     def __str__(self) -> str:
         return f"{self.folder / self.files[0].name}"
@@ -96,6 +92,8 @@ class Needs:
     problems: list[str] = field(default_factory=list)
     indexes: tuple[str, ...] = ()
     """Indexes to ask before upstream, if the files do not say which one has a package."""
+    source_indexes: set[str] = field(default_factory=set)
+    """Indexes that are only for the packages that have them as their source."""
     logins: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
     """User names and passwords by index."""
 
@@ -164,11 +162,11 @@ def _tasks(project: LocalProject, target: Target) -> Iterator[InstallTask]:
     needs = needs_of(project, target)
     if needs.indexes and len(project.files) > 1:
         for path in project.files:
-            yield from _tasks(LocalProject(project.folder, (path,)), target)
+            yield from _tasks(LocalProject(project.folder, (path,), project.place), target)
     elif needs:
         configured = list(user_indexes(project.folder.absolute(), os.environ))
         needs.add_logins(index.url for index in configured)
-        if not read_locks.is_lock(project.files[0].name):
+        if not is_lock(project.files[0].name):
             needs.add_indexes([index.url for index in configured if index.for_all_names])
         yield InstallTask(project, target, needs)
 
@@ -203,7 +201,8 @@ def find(
     """
     for place in places:
         if place.is_file():
-            yield LocalProject(place.parent, (place,))
+            is_here = place.resolve().is_relative_to(Path.cwd())
+            yield LocalProject(place.parent, (place,), Path() if is_here else None)
             continue
         if not place.is_dir():
             raise UsageError(f"{place}: no such file or directory")
@@ -218,7 +217,7 @@ def find(
             hidden = {each for each in folders if each.startswith(".")}
             folders[:] = sorted(set(folders) - IGNORED - hidden - set(inner))
             if found := tuple(folder / each for each in _named(folder, sorted(files))):
-                yield LocalProject(folder, found)
+                yield LocalProject(folder, found, place)
             if environments:
                 yield from (
                     LocalProject(folder / each, (folder / each / ENVIRONMENT,)) for each in inner
@@ -227,7 +226,7 @@ def find(
 
 def _named(folder: Path, files: Sequence[str]) -> list[str]:
     """Return the files that name packages: locks or pyproject.toml, and requirements files."""
-    locks = [name for name in files if read_locks.is_lock(name)]
+    locks = [name for name in files if is_lock(name)]
     texts = [name for name in files if name.endswith(".txt")]
     # Once such a file is compiled, the result is what gets installed.
     texts += [name for name in files if name.endswith(".in") and f"{name[:-3]}.txt" not in texts]
@@ -241,7 +240,7 @@ def python_for(project: LocalProject) -> str | None:
     current = current_target().python
     for name, pattern in _NAMES_PYTHON.items():
         try:
-            match = re.search(pattern, read_text(project.folder / name))
+            match = re.search(pattern, ProjectFiles().text(project.folder / name))
         except UsageError:
             continue
         if match and (name != PROJECT_FILE or version(match[1]) > version(current)):
@@ -255,7 +254,8 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     needs = Needs()
     for path in project.files:
         try:
-            _read(path, target, needs)
+            inside = repository_of(project.folder, project.place or project.folder)
+            _read(path, ProjectFiles(inside=inside), target, needs)
         except DpipError as error:
             needs.problems.append(error.message)
         except RecursionError:
@@ -266,30 +266,28 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
     return needs
 
 
-def _read(path: Path, target: Target, needs: Needs) -> None:
+def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
     if path.name == ENVIRONMENT:
         needs.locked += _installed(path.parent)
-        return
-    text = read_text(path)
-    if path.name in {PROJECT_FILE, "pdm.lock"}:
-        needs.add_indexes([index.url for index in project_indexes(path.parent)])
-    if path.name == PROJECT_FILE:
-        _add_project(path.parent, target, needs)
-    elif (lock := read_locks.read(path.name, text, target)) is not None:
-        needs.locked += lock.packages
-        needs.others += lock.others
-        # These lock files do not list the project itself, which their tools build and install.
-        own = ["."] if path.name in {"poetry.lock", "pdm.lock"} else []
-        for name in (*lock.folders, *own):
-            folder = path.parent / name
-            needs.folders.add(folder.resolve())
-            _add_build(folder, target, needs)
-    elif path.suffix == ".py":
-        needs.requests.append(
-            (ResolveRequest(pyproject.script(text, str(path)).requirements, target),)
-        )
+    elif is_lock(path.name):
+        _add_lock(path, files, target, needs)
     else:
-        _add_requirements(path, target, needs)
+        _add_requirements(path, files, target, needs)
+
+
+def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
+    lock = read_locks.read(path.name, files.text(path), target)
+    assert lock is not None
+    if path.name == "pdm.lock":
+        needs.add_indexes([index.url for index in project_indexes(path.parent)])
+    needs.locked += lock.packages
+    needs.others += lock.others
+    # These lock files do not list the project itself, which their tools build and install.
+    own = ["."] if path.name in {"poetry.lock", "pdm.lock"} else []
+    for name in (*lock.folders, *own):
+        folder = path.parent / name
+        needs.folders.add(folder.resolve())
+        _add_build(folder, files, target, needs)
 
 
 def _installed(folder: Path) -> Iterator[LockedPackage]:
@@ -301,22 +299,10 @@ def _installed(folder: Path) -> Iterator[LockedPackage]:
                 yield LockedPackage(normalize(name), release)
 
 
-def _add_project(folder: Path, target: Target, needs: Needs) -> None:
-    """Add the requirements of a project without a lock file, and of its build."""
-    path = folder / PROJECT_FILE
-    parts = pyproject.project(read_text(path), str(path)).parts
-    _add_build(folder, target, needs)
-    everything = tuple(each for part in parts.values() for each in part)
-    if everything:
-        separate = [(*parts[""], *part) for name, part in parts.items() if name]
-        requests = (ResolveRequest(each, target) for each in (everything, *separate))
-        needs.requests.append(tuple(requests))
-
-
-def _add_build(folder: Path, target: Target, needs: Needs) -> None:
+def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
     """Add the build requirements of a local project, if it is one that can be built."""
     path = folder / PROJECT_FILE
-    text = read_text(path) if path.exists() else ""
+    text = files.text(path) if path.exists() else ""
     if "[build-system]" in text or (folder / "setup.py").exists():
         needs.requests.append((ResolveRequest(build_requires(text, str(path)), target),))
 
@@ -339,49 +325,18 @@ def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
     return tuple(each for each in given if not each.requirement.url)
 
 
-def _add_requirements(path: Path, target: Target, needs: Needs) -> None:
-    size = 0
-
-    def text_of(name: str) -> str:
-        # Few small files can include each other so often that reading them never ends.
-        nonlocal size
-        text = read_text(Path(name))
-        size += len(text) + INCLUDE_COST
-        if size > MAX_SIZE:
-            raise UsageError(f"{path} includes too many files")
-        return text
-
-    # Variables may be secrets, so they are not expanded.
-    inputs = requirements_txt.read(
-        str(path), text_of, working_directory=str(path.parent), environ={}
-    )
-    needs.add_indexes([*inputs.extra_index_urls, inputs.index_url or ""])
-    kept = []
-    for given in inputs.requirements:
-        url = given.requirement.url
-        if not url:
-            kept.append(given)
-        elif url.startswith("file:") and (folder := local_path(url.partition("#")[0])).is_dir():
-            _add_project(folder, target, needs)
-        else:
-            needs.problems.append(f"{without_credentials(url)} is not from an index")
-    if kept:
-        request = ResolveRequest(
-            tuple(kept),
-            target,
-            constraints=tuple(inputs.constraints),
-            releases=ReleaseControl(frozenset(inputs.all_releases), frozenset(inputs.only_final)),
-            formats=FormatControl(frozenset(inputs.no_binary), frozenset(inputs.only_binary)),
-            require_hashes=inputs.require_hashes,
-        )
-        needs.requests.append((request,))
-
-
-def read_text(path: Path) -> str:
-    """Return the text of a regular file of limited size. Raises UsageError."""
-    try:
-        if not path.is_file() or path.stat().st_size > MAX_SIZE:
-            raise UsageError(f"cannot read {path}: no regular file, or too large")
-        return requirements_txt.decode(path.read_bytes())
-    except (OSError, UnicodeDecodeError, LookupError) as error:
-        raise UsageError(f"cannot read {path}: {error}") from None
+def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
+    """Add what a requirements file, a script or a project without a lock file needs."""
+    parts = read_everything(path, files, target)
+    everything, folders = parts[0]
+    needs.problems += [*everything.problems, *everything.not_on_index]
+    for folder in dict.fromkeys(
+        [path.parent.absolute(), *folders] if is_project(path) else folders
+    ):
+        _add_build(folder, files, target, needs)
+    needs.add_indexes([*everything.extra_index_urls, everything.index_url or ""])
+    sourced = [source.index for inputs, _ in parts for source in inputs.sources]
+    needs.add_logins(sourced)
+    needs.source_indexes.update(filter(None, map(index_root, sourced)))
+    if everything.requirements:
+        needs.requests.append(tuple(to_request(inputs, target) for inputs, _ in parts))

@@ -164,6 +164,8 @@ def _releases(options: WireOptions) -> ReleaseControl:
 
 def is_supported(request: ResolveRequest) -> bool:
     """Return whether a node can help. It cannot read URLs and directories for a client."""
+    if request.sources or request.environments:
+        return False
     given = (*request.requirements, *request.constraints, *request.overrides)
     return not any(each.requirement.url or each.editable for each in given)
 

@@ -132,7 +132,8 @@ class FactFetcher:
             if file is not None:
                 self._fetch_file(file, follow_up)
 
-        return self._start(("page", name), lambda: self._pages.project(name), name, then)
+        project = name.partition(" ")[0]  # See `page_key`.
+        return self._start(("page", name), lambda: self._pages.project(name), project, then)
 
     def _fetch_file(
         self, file: CandidateFile, follow_up: FollowUpPredictor | None = None

@@ -15,6 +15,7 @@ from dpip.http.transport import get
 from dpip.http.urls import without_credentials
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.page_parser import FileRow
+from dpip.resolve.formats.locations import path_of
 from dpip.resolve.names import sdist_version, wheel_name
 
 if TYPE_CHECKING:
@@ -105,11 +106,7 @@ def _hashed(file: CandidateFile) -> CandidateFile:
 
 def local_path(place: str) -> Path:
     """Return the path for a file URL or a plain path."""
-    if not place.startswith("file:"):
-        return Path(place).expanduser().absolute()
-    from urllib.request import url2pathname
-
-    return Path(url2pathname(urlsplit(place).path))
+    return path_of(place) if place.startswith("file:") else Path(place).expanduser().absolute()
 
 
 def _from_html(body: bytes, url: str) -> list[FileRow]:

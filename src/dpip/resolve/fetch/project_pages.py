@@ -4,7 +4,7 @@ Freshness follows the server's Cache-Control (RFC 9111); without it, each run re
 With several indexes, a project belongs to the first index that has it, extra indexes before the
 main one. So nobody can replace a private package by publishing its name elsewhere (dependency
 confusion). Names that a routing table routes elsewhere are requested only from a node. Files from
---find-links are added.
+--find-links are added. A `page_key` with an index is looked up there, and nowhere else.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import CachedPage
 from dpip.resolve.fetch.cache_directory import LONGEST_TERM, is_fresh
 from dpip.resolve.fetch.page_parser import absolute_url
-from dpip.resolve.search.facts import ProjectPage, UnavailableFact
+from dpip.resolve.search.facts import ProjectPage, UnavailableFact, split_page_key
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -102,51 +102,57 @@ class IndexClient:
         with self._lock:
             return tuple(self._reads[key] for key in sorted(self._reads))
 
-    def cached(self, name: str) -> ProjectPage | UnavailableFact | None:
+    def cached(self, key: str) -> ProjectPage | UnavailableFact | None:
         """Return a project if all pages that it depends on are fresh in the cache, else None."""
         if self._revalidate:
             return None
-        for index in self._indexes_for(name):
+        name, source = split_page_key(key)
+        for index in self._indexes_for(name, source):
             url = page_url(index, name)
             cached = self._cache.page(without_credentials(url))
             if cached is None or not (self._offline or is_fresh(cached.fresh_until, self._now)):
                 return None
             self._record_read(index, name, cached)
             if cached.record != NOT_FOUND:
-                return self._fact(name, cached.record)
-        return self._fact(name, NOT_FOUND)
+                return self._fact(name, source, cached.record)
+        return self._fact(name, source, NOT_FOUND)
 
-    def project(self, name: str) -> ProjectPage | UnavailableFact:
+    def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project from the first index that has it, by requests if needed.
 
         Raises Unreachable, HttpFailure or BadAnswer if an index fails. It does not continue with
         the next index then, because an outage must not change the result.
         """
-        for index in self._indexes_for(name):
+        name, source = split_page_key(key)
+        for index in self._indexes_for(name, source):
             cached = self._current(index, name)
             if isinstance(cached, UnavailableFact):
                 return cached
             if cached.record != NOT_FOUND:
-                return self._fact(name, cached.record)
-        return self._fact(name, NOT_FOUND)
+                return self._fact(name, source, cached.record)
+        return self._fact(name, source, NOT_FOUND)
 
-    def _indexes_for(self, name: str) -> tuple[str, ...]:
-        return self._for_routed if self._is_routed_elsewhere(name) else self._urls
+    def _indexes_for(self, name: str, source: str) -> tuple[str, ...]:
+        if self._is_routed_elsewhere(name):
+            return self._for_routed
+        return (f"{source.rstrip('/')}/",) if source else self._urls
 
     def _is_routed_elsewhere(self, name: str) -> bool:
         return self._routes is not None and self._routes.source_of(name) != DEFAULT_SOURCE
 
-    def _fact(self, name: str, record: bytes) -> ProjectPage | UnavailableFact:
+    def _fact(self, name: str, source: str, record: bytes) -> ProjectPage | UnavailableFact:
         page = page_parser.decode(record) if record != NOT_FOUND else None
         if page is not None and b"file:" in record.lower():
             page = _without_local(page)
-        if self._find_links is not None:
+        if self._find_links is not None and not source:
             page = self._find_links.add_to(page, name)
         if page is None:
             if self._is_routed_elsewhere(name) and not self._for_routed:
                 return UnavailableFact("refused", PRIVATE)
             if self._offline:
                 return UnavailableFact("offline", "it is not in the cache, and --offline was given")
+            if source:
+                return UnavailableFact("refused", "the index that is its source does not have it")
             return UnavailableFact("not-found", f"no index has a project {name}")
         return page_parser.project(page)
 

@@ -1,17 +1,20 @@
 """Writes solutions as requirements.txt and JSON, and reads the pins of earlier ones.
 
-`pylock.py` writes pylock.toml. The output is sorted and contains no times or paths of this machine,
-so the same solution gives the same bytes. requirements.txt looks as `uv pip compile` and
-`pip-compile` write it: hashes on request, and comments that say what requires a package.
+`pylock.py` writes pylock.toml. The output is sorted and contains no times, and after `portable.py`
+no paths of this machine. So the same solution gives the same bytes. requirements.txt looks as
+`uv pip compile` and `pip-compile` write it: hashes on request, and comments that say what requires
+a package.
 """
 
 from __future__ import annotations
 
 import json
 import re
+import shlex
 from typing import TYPE_CHECKING, Any
 
 from dpip.resolve import names
+from dpip.resolve.formats.portable import requirement_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -31,23 +34,32 @@ def requirements(
     hashes: bool = False,
     annotate: bool = True,
     constraints: Iterable[UserRequirement] = (),
+    given: Iterable[UserRequirement] = (),
 ) -> str:
-    """Return `name==version` lines, each followed by a comment with what requires or limits it."""
+    """Return `name==version` lines, each followed by a comment with what requires or limits it.
+
+    `given` are the user's requirements, whose `--config-settings` are kept.
+    """
     limits: dict[str, set[str]] = {}
-    for given in constraints:
-        limits.setdefault(given.requirement.name, set()).add(_option(given.origin, "-c"))
+    for each in constraints:
+        limits.setdefault(each.requirement.name, set()).add(_option(each.origin, "-c"))
+    settings = {
+        each.requirement.url or each.requirement.name: each.config_settings
+        for each in given
+        if each.config_settings
+    }
     return "".join(
-        _line(pin, hashes=hashes) + (_comment(pin, limits.get(pin.name, set())) if annotate else "")
+        _line(pin, settings.get(pin.url or pin.name, ()), hashes=hashes)
+        + (_comment(pin, limits.get(pin.name, set())) if annotate else "")
         for pin in solution.pins
     )
 
 
-def _line(pin: Pin, *, hashes: bool) -> str:
+def _line(pin: Pin, settings: Iterable[str], *, hashes: bool) -> str:
     marker = f" ; {pin.marker}" if pin.marker else ""
-    if pin.editable:
-        return f"-e {pin.file.url}{marker}\n"
-    pinned = f"{pin.name} @ {pin.file.url}" if pin.url else f"{pin.name}=={pin.version}"
-    options = [f"--hash=sha256:{digest}" for digest in hashes_of(pin)] if hashes else []
+    pinned = requirement_text(pin) if pin.url else f"{pin.name}=={pin.version}"
+    options = [f"--config-settings {shlex.quote(each)}" for each in settings]
+    options += [f"--hash=sha256:{digest}" for digest in hashes_of(pin)] if hashes else []
     return " \\\n    ".join([f"{pinned}{marker}", *options]) + "\n"
 
 
@@ -63,10 +75,10 @@ def _comment(pin: Pin, limits: set[str]) -> str:
 
 def _option(origin: str, option: str) -> str:
     """Return the option that names a file, from an origin such as "FILE, line 3"; else ""."""
-    file, _, part = origin.rpartition(", ")
-    if part.startswith("group "):
-        return f"--group {file}:{part.removeprefix('group ')}"
-    return f"{option} {file}" if file else ""
+    found = re.fullmatch(r"(.+?), (?:line \d+|dependencies)(?:, group (.+))?", origin)
+    if found is None:
+        return ""
+    return f"--group {found[1]}:{found[2]}" if found[2] else f"{option} {found[1]}"
 
 
 def hashes_of(pin: Pin) -> list[str]:
@@ -75,7 +87,7 @@ def hashes_of(pin: Pin) -> list[str]:
 
 
 def pins(text: str, form: str) -> dict[str, tuple[str, ...]]:
-    """Return the versions by project in a lock file. Other files have no pins."""
+    """Return the versions by project in a lock file. Raises ValueError if it is invalid."""
     found: dict[str, tuple[str, ...]] = {}
     for name, written in _pins(text, form):
         try:
@@ -88,20 +100,20 @@ def pins(text: str, form: str) -> dict[str, tuple[str, ...]]:
 
 
 def _pins(text: str, form: str) -> list[tuple[str, str]]:
-    if form == "requirements":
+    if form == "requirements" or not text.strip():
         return _PIN.findall(text)
     import tomllib
 
     try:
         packages = (json.loads if form == "json" else tomllib.loads)(text)["packages"]
         return [(str(each["name"]), str(each.get("version"))) for each in packages]
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-        return []
+    except (KeyError, TypeError, AttributeError, RecursionError):
+        raise ValueError("it has no list of packages") from None
 
 
 _FILE_FIELDS = {
     "filename": ("string, optional", "Name of the file"),
-    "url": ("string", "URL of the file"),
+    "url": ("string", "URL or path of the file; as you wrote it, for a direct requirement"),
     "sha256": ("string, optional", "SHA-256 of the file, in hexadecimal"),
     "size": ("integer, optional", "Size of the file in bytes"),
     "metadata_sha256": ("string, optional", "SHA-256 of the file's core metadata"),

@@ -9,7 +9,8 @@ from __future__ import annotations
 import json
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
-from urllib.parse import parse_qsl, urlsplit
+
+from dpip.resolve.formats.locations import fragment, path_of, split_revision
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -21,7 +22,7 @@ CREATED_BY = "dpip"
 
 
 def render(solution: Solution, *, requires_python: str = "") -> str:
-    """Return a solution as the text of pylock.toml."""
+    """Return a `portable` solution as the text of pylock.toml."""
     lines = ['lock-version = "1.0"']
     if solution.environments:
         lines.append(f"environments = {_value(list(solution.environments))}")
@@ -60,36 +61,34 @@ def _package(pin: Pin) -> Iterator[str]:
 
 
 def _direct(pin: Pin) -> Iterator[str]:
-    url = pin.file.url
-    if url.startswith("git+"):
-        bare, _, revision = url.partition("#")[0].rpartition("@")
-        vcs: dict[str, object] = {"type": "git", "url": bare.removeprefix("git+")}
-        vcs["commit-id"] = revision
-        yield f"vcs = {_inline(vcs | _subdirectory(url))}"
+    location = pin.file.url.partition("#")[0]
+    found = fragment(pin.url).get("subdirectory")
+    subdirectory = {"subdirectory": found} if found else {}
+    if pin.url.startswith("git+"):
+        vcs = {"type": "git", "url": split_revision(location)[0]}
+        if revision := split_revision(pin.url)[1]:
+            vcs["requested-revision"] = split_revision(pin.written)[1] or revision
+        yield f"vcs = {_inline(vcs | {'commit-id': pin.file.filename} | subdirectory)}"
     elif pin.file.sha256 is None:
-        from urllib.request import url2pathname
-
-        path = url2pathname(urlsplit(url).path)
         more = {"editable": True} if pin.editable else {}
-        yield f"directory = {_inline({'path': path, **more, **_subdirectory(pin.url)})}"
+        yield f"directory = {_inline({**_location(location), **more, **subdirectory})}"
     else:
-        archive: dict[str, object] = {"url": url}
-        archive |= _size(pin.file)
+        archive = _location(location) | _size(pin.file)
         archive["hashes"] = {"sha256": pin.file.sha256}
-        yield f"archive = {_inline(archive | _subdirectory(pin.url))}"
+        yield f"archive = {_inline(archive | subdirectory)}"
 
 
-def _subdirectory(url: str) -> dict[str, object]:
-    found = dict(parse_qsl(urlsplit(url).fragment)).get("subdirectory")
-    return {"subdirectory": found} if found else {}
+def _location(location: str) -> dict[str, object]:
+    if location.startswith("file:"):
+        return {"path": path_of(location).as_posix()}
+    return {"url" if "://" in location or location.startswith("$") else "path": location}
 
 
 def _file(file: CandidateFile) -> dict[str, object]:
     fields: dict[str, object] = {"name": file.filename}
     if file.upload_time is not None:
         fields["upload-time"] = datetime.fromtimestamp(file.upload_time, UTC)
-    fields["url"] = file.url
-    fields |= _size(file)
+    fields |= _location(file.url) | _size(file)
     # The key is required. The table is empty if the index gave no hash.
     fields["hashes"] = {"sha256": file.sha256} if file.sha256 else {}
     return fields

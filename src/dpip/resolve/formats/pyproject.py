@@ -1,69 +1,38 @@
 """Reads the requirements of projects (PEP 621), dependency groups (PEP 735) and scripts (PEP 723).
 
-The first two are tables of `pyproject.toml`, script metadata is a comment block of a Python file.
+Each requirement has its file and line as its origin.
 """
 
 from __future__ import annotations
 
 import re
-import tomllib
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-import msgspec
 from msgspec.structs import replace
-from packaging.dependency_groups import DependencyGroupResolver
 
 from dpip.errors import UsageError
 from dpip.resolve.formats import requirement as requirement_line
+from dpip.resolve.formats.toml_document import BadProject
 from dpip.resolve.names import normalize
 from dpip.resolve.search.request import UserRequirement
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.resolve.formats.toml_document import Keys, TomlDocument
 
 PROJECT_FILE = "pyproject.toml"
-_BLOCK = re.compile(r"(?m)^# /// (?P<type>[a-zA-Z0-9-]+)$\s(?P<content>(?:^#(?:| .*)$\s)+)^# ///$")
+MAX_VARIANTS = 1000
+"""How often extras may be included again under other markers, which multiply."""
+_GROUPS = "dependency-groups"
+_OLD_GROUP = ("tool", "uv", "dev-dependencies")
+"""uv's older way to write the group `dev`."""
 
 
 class BadGroup(UsageError):
     """A dependency group is missing or invalid."""
 
     slug = "bad-dependency-group"
-
-
-class BadScript(UsageError):
-    """A script's inline metadata is missing or invalid."""
-
-    slug = "bad-script-metadata"
-
-
-class BadProject(UsageError):
-    """The dependencies of a pyproject.toml are invalid, or lack an extra."""
-
-    slug = "bad-project"
-
-
-class DynamicProject(BadProject):
-    """The dependencies of a project are known only after a build."""
-
-    slug = "dynamic-project"
-    default_hint = "lock the project with its own tool"
-
-
-class Script(msgspec.Struct, frozen=True):
-    """The requirements in a script's inline metadata."""
-
-    requirements: tuple[UserRequirement, ...]
-    requires_python: str = ""
-    tool: Any = None
-    """The table `[tool]`."""
-
-
-class ProjectRequirements(msgspec.Struct, frozen=True):
-    """The requirements of a project: under "" its dependencies, then extras and groups."""
-
-    parts: dict[str, tuple[UserRequirement, ...]]
-    requires_python: str = ""
 
 
 def split_group(words: str) -> tuple[str, str]:
@@ -74,103 +43,123 @@ def split_group(words: str) -> tuple[str, str]:
     return path or PROJECT_FILE, group
 
 
-def group(text: str, name: str, path: str) -> list[UserRequirement]:
-    """Return the requirements of a group, including those of included groups.
+def listed(document: TomlDocument, *keys: str) -> list[UserRequirement]:
+    """Return a list of requirements. Raises BadProject."""
+    return [requirement_at(document, at) for at, _ in document.items(str, *keys)]
 
-    Raises BadGroup, which lists all errors.
-    """
-    groups = _toml(text, path, BadGroup).get("dependency-groups")
-    if not isinstance(groups, dict):
-        raise BadGroup(f"{path} has no table [dependency-groups]")
+
+def requirement_at(document: TomlDocument, keys: Keys) -> UserRequirement:
+    """Return one requirement; pdm marks editable ones with `-e`. Raises BadProject."""
+    line = document.get(str, *keys)
     try:
-        lines = [str(each) for each in DependencyGroupResolver(groups).resolve(name)]
-    except ExceptionGroup as errors:
-        messages = "; ".join(map(str, errors.exceptions))
-        raise BadGroup(f"{path}, group {name}: {messages}") from None
-    return [_given(line, f"{path}, group {name}", BadGroup) for line in lines]
-
-
-def script(text: str, path: str) -> Script:
-    """Return the requirements in the metadata block of a script. Raises BadScript."""
-    blocks = [match for match in _BLOCK.finditer(text) if match["type"] == "script"]
-    if len(blocks) != 1:
-        raise BadScript(f"{path} has {'several blocks' if blocks else 'no block'} '# /// script'")
-    lines = blocks[0]["content"].splitlines(keepends=True)
-    content = "".join(line[2:] if line.startswith("# ") else line[1:] for line in lines)
-    found = _toml(content, path, BadScript)
-    listed, python = found.get("dependencies", []), found.get("requires-python", "")
-    if not isinstance(python, str) or not isinstance(listed, list):
-        raise BadScript(f"{path}: dependencies must be a list, requires-python a string")
-    given = tuple(_given(line, f"{path}, its metadata", BadScript) for line in listed)
-    return Script(given, python, found.get("tool"))
-
-
-class _ProjectTable(msgspec.Struct, rename="kebab"):
-    name: str = ""
-    dependencies: list[str] = []
-    optional_dependencies: dict[str, list[str]] = {}
-    requires_python: str = ""
-    dynamic: list[str] = []
-
-
-class _ProjectFile(msgspec.Struct, rename="kebab"):
-    project: _ProjectTable | None = None
-    dependency_groups: dict[str, Any] = {}
-    tool: dict[str, Any] = {}
-
-
-def project(text: str, path: str) -> ProjectRequirements:
-    """Return all requirements of a project. Raises BadProject, DynamicProject and BadGroup."""
-    try:
-        file = msgspec.convert(_toml(text, path, BadProject), _ProjectFile)
-    except msgspec.ValidationError as error:
-        raise BadProject(f"{path}: {error}") from None
-    table = file.project or _ProjectTable()
-    is_dynamic = not {"dependencies", "optional-dependencies"}.isdisjoint(table.dynamic)
-    if is_dynamic or (file.project is None and "poetry" in file.tool):
-        raise DynamicProject(f"{path} does not list the dependencies in [project]")
-    lines = {"": table.dependencies}
-    lines |= {normalize(name): listed for name, listed in table.optional_dependencies.items()}
-    given = {
-        name: [_given(line, f"{path}, {name or 'dependencies'}", BadProject) for line in listed]
-        for name, listed in lines.items()
-    }
-    own = normalize(table.name)
-    parts = {name: tuple(_with_named_extras(name, given, own)) for name in given}
-    for name in file.dependency_groups:
-        parts[f"group {name}"] = tuple(group(text, name, path))
-    return ProjectRequirements(parts, table.requires_python)
-
-
-def _with_named_extras(
-    part: str, given: Mapping[str, Sequence[UserRequirement]], own: str
-) -> Iterator[UserRequirement]:
-    """Yield the requirements of a part, with those of extras that it names: `["app[web]"]`."""
-    waiting = [(part, frozenset[str]())]
-    for name, markers in waiting:  # grows meanwhile
-        for each in given.get(name, ()):
-            both = markers | {each.requirement.marker} - {""}
-            if each.requirement.name == own:
-                nested = [(extra, both) for extra in each.requirement.extras]
-                waiting += [one for one in nested if one not in waiting]
-                continue
-            marker = (
-                " and ".join(f"({one})" for one in sorted(both)) if len(both) > 1 else "".join(both)
-            )
-            yield replace(each, requirement=replace(each.requirement, marker=marker))
-
-
-def _toml(text: str, path: str, wrong: type[UsageError]) -> dict[str, Any]:
-    try:
-        return tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise wrong(f"{path} is not valid TOML: {error}") from None
-
-
-def _given(line: object, origin: str, wrong: type[UsageError]) -> UserRequirement:
-    if not isinstance(line, str):
-        raise wrong(f"{origin}: invalid requirement: {line!r}")
-    try:
-        return UserRequirement(requirement_line.parse(line), origin)
+        found = requirement_line.parse(line.removeprefix("-e "))
     except requirement_line.InvalidRequirement as error:
-        raise wrong(f"{origin}: {error.message}") from None
+        raise document.error(keys, error.message) from None
+    return UserRequirement(found, document.origin(keys), editable=line.startswith("-e "))
+
+
+def is_static(document: TomlDocument) -> bool:
+    """Return whether the table `[project]` has all dependencies of a project."""
+    dynamic = {name for _, name in document.items(str, "project", "dynamic")}
+    has_all = dynamic.isdisjoint({"dependencies", "optional-dependencies"})
+    return has_all and bool(document.get(dict, "project"))
+
+
+def dependencies(document: TomlDocument) -> dict[str, list[UserRequirement]]:
+    """Return the requirements in `[project]`: under "" the dependencies, then each extra."""
+    found = {"": listed(document, "project", "dependencies")}
+    for extra in document.get(dict, "project", "optional-dependencies"):
+        found[normalize(extra)] = listed(document, "project", "optional-dependencies", extra)
+    return found
+
+
+def with_extras(
+    parts: Mapping[str, Sequence[UserRequirement]], extras: Iterable[str], own: str
+) -> tuple[list[UserRequirement], set[str]]:
+    """Return the dependencies with some extras, and the extras that this includes.
+
+    An extra may name others by the project's `own` name: `all = ["app[web]"]`.
+    """
+    found = []
+    waiting = [(name, frozenset[str]()) for name in dict.fromkeys(("", *extras))]
+    seen = set(waiting)
+    for name, markers in waiting:  # grows meanwhile
+        if len(waiting) > len(parts) + MAX_VARIANTS:
+            raise BadProject(f"the extras of {own} include each other in too many ways")
+        for each in parts.get(name, ()):
+            both = markers | {each.requirement.marker} - {""}
+            if each.requirement.name != own:
+                found.append(under_markers(each, both))
+                continue
+            for extra in each.requirement.extras:
+                # Where it is included already, a narrower condition adds nothing.
+                if not any(known == extra and under <= both for known, under in seen):
+                    seen.add((extra, both))
+                    waiting.append((extra, both))
+    return found, {name for name, _ in waiting if name}
+
+
+def under_markers(given: UserRequirement, markers: Iterable[str]) -> UserRequirement:
+    """Return a requirement that applies only where its own marker and all others are true."""
+    marker = all_of([given.requirement.marker, *markers])
+    return replace(given, requirement=replace(given.requirement, marker=marker))
+
+
+def all_of(markers: Iterable[str]) -> str:
+    """Return a marker that is true where all are. An empty one is true everywhere."""
+    parts = sorted(set(markers) - {""})
+    return " and ".join(f"({each})" for each in parts) if len(parts) > 1 else "".join(parts)
+
+
+def python_marker(requires_python: str) -> str:
+    """Return the marker for some versions of Python. Raises InvalidRequirement."""
+    clauses = requirement_line.parse(f"python {requires_python}").specifier
+    parts = re.findall(r"([<>=!~]+)([^,]+)", clauses)
+    return " and ".join(f"python_full_version {sign} '{version}'" for sign, version in parts)
+
+
+def group_names(document: TomlDocument) -> list[str]:
+    """Return the normalized names of the dependency groups."""
+    old = ["dev"] if document.find(*_OLD_GROUP) is not None else []
+    return list(dict.fromkeys([*map(normalize, document.get(dict, _GROUPS)), *old]))
+
+
+def group(document: TomlDocument, name: str) -> tuple[list[UserRequirement], set[str]]:
+    """Return the requirements of a group, and the names of it and the groups that it includes.
+
+    Raises BadGroup and BadProject.
+    """
+    if normalize(name) not in (names := group_names(document)):
+        hint = f"its groups: {', '.join(names) or 'none'}"
+        raise BadGroup(f"{document.name} has no group {name!r}", hint=hint)
+    seen: set[str] = set()
+    found = [
+        replace(each, origin=f"{each.origin}, group {name}")
+        for each in _group(document, (normalize(name),), seen)
+    ]
+    return found, seen
+
+
+def _group(
+    document: TomlDocument, chain: tuple[str, ...], seen: set[str]
+) -> Iterator[UserRequirement]:
+    """Yield the requirements of the last group in a chain of includes."""
+    name = chain[-1]
+    seen.add(name)
+    found = listed(document, *_OLD_GROUP) if name == "dev" else []
+    for key in (each for each in document.get(dict, _GROUPS) if normalize(each) == name):
+        for at, item in document.items(object, _GROUPS, key):
+            if not isinstance(item, dict):
+                found.append(requirement_at(document, at))
+                continue
+            included = normalize(document.get(str, *at, "include-group"))
+            if included in chain:
+                raise document.error(at, f"group {included} includes itself", BadGroup)
+            if included not in group_names(document):
+                raise document.error(at, f"there is no group {included!r} to include", BadGroup)
+            if included not in seen:
+                found += _group(document, (*chain, included), seen)
+    limits = ("tool", "uv", _GROUPS)
+    keys = [(*limits, each) for each in document.get(dict, *limits) if normalize(each) == name]
+    markers = [python_marker(document.get(str, *each, "requires-python")) for each in keys]
+    return (under_markers(each, markers) for each in found)

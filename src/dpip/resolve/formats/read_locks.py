@@ -10,7 +10,6 @@ from __future__ import annotations
 import json
 import re
 import tomllib
-from fnmatch import fnmatch
 from itertools import filterfalse
 from typing import TYPE_CHECKING, Any
 
@@ -18,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dpip.errors import UsageError
+from dpip.resolve.formats.lock_summary import format_of
 from dpip.resolve.markers.parser import InvalidMarker
 from dpip.resolve.names import normalize
 from dpip.simple.model import is_valid_name
@@ -62,9 +62,12 @@ class Lock(msgspec.Struct, frozen=True):
     """Packages for other environments, if the tool reads their metadata when it locks again."""
 
 
-def read(filename: str, text: str, target: Target) -> Lock | None:
-    """Read a lock file by its name; None if this is not one. Raises BadLockFile."""
-    reader = next((each for pattern, each in _READERS.items() if fnmatch(filename, pattern)), None)
+def read(filename: str, text: str, target: Target | None) -> Lock | None:
+    """Read a lock file by its name; None if this is not one. Raises BadLockFile.
+
+    Without a target, the packages are those of all environments.
+    """
+    reader = _READERS.get(format_of(filename))
     if reader is None:
         return None
     try:
@@ -87,11 +90,6 @@ def _is_local(package: LockedPackage) -> bool:
     return place.startswith("file:") or (place != "" and not _REMOTE.match(place))
 
 
-def is_lock(filename: str) -> bool:
-    """Return whether a file is a lock file by its name."""
-    return any(fnmatch(filename, pattern) for pattern in _READERS)
-
-
 class _File(msgspec.Struct):
     hash: str = ""
     hashes: dict[str, str] = {}
@@ -105,8 +103,10 @@ def _hashes(written: Iterable[str]) -> tuple[str, ...]:
     return tuple(each.lower() for each in written if re.fullmatch("sha256:[0-9a-fA-F]{64}", each))
 
 
-def _applies(marker: str, target: Target) -> bool:
+def _applies(marker: str, target: Target | None) -> bool:
     """Return whether a marker is true with any extra. An unknown marker is taken for true."""
+    if target is None:
+        return True
     extras = re.findall(r"extra\s*==\s*['\"]([^'\"]+)", marker)
     try:
         return any(target.matches(marker, extra) for extra in ("", *extras))
@@ -167,7 +167,7 @@ class _UvLock(msgspec.Struct):
     manifest: _UvManifest = msgspec.field(default_factory=_UvManifest)
 
 
-def _read_uv(parsed: Any, target: Target) -> Lock:
+def _read_uv(parsed: Any, target: Target | None) -> Lock:
     lock = msgspec.convert(parsed, _UvLock)
     if lock.version != 1:
         raise ValueError(f"unknown version {lock.version}")
@@ -243,7 +243,7 @@ class _Package(msgspec.Struct):
     url: str = ""
     path: str = ""
 
-    def applies(self, target: Target) -> bool:
+    def applies(self, target: Target | None) -> bool:
         """Return whether an environment needs the package."""
         markers = self.marker or self.markers
         by_group = markers.values() if isinstance(markers, dict) else [markers]
@@ -276,12 +276,13 @@ class _Packages(msgspec.Struct, rename="kebab"):
     dependency_groups: Any = None
 
 
-def _read_marked(parsed: Any, target: Target) -> Lock:
+def _read_marked(parsed: Any, target: Target | None) -> Lock:
     """Read poetry.lock, pdm.lock or pylock.toml."""
     lock = msgspec.convert(parsed, _Packages)
     # pylock.toml has markers such as `"dev" in dependency_groups`, which search this text.
     named = {"extras": str(lock.extras), "dependency_groups": str(lock.dependency_groups)}
-    target = replace(target, variables={**target.variables, **named})
+    if target is not None:
+        target = replace(target, variables={**target.variables, **named})
     listed = [*lock.package, *lock.packages]
     excluded = _excluded_by_dependents(listed, target)
     needed = [
@@ -294,7 +295,7 @@ def _read_marked(parsed: Any, target: Target) -> Lock:
     return Lock(packages, folders, tuple(filterfalse(set(packages).__contains__, everything)))
 
 
-def _excluded_by_dependents(packages: list[_Package], target: Target) -> set[str]:
+def _excluded_by_dependents(packages: list[_Package], target: Target | None) -> set[str]:
     """Return packages of poetry.lock that others need in other environments only.
 
     Before version 2, poetry wrote no markers for packages.
@@ -342,7 +343,7 @@ class _Pipfile(msgspec.Struct):
     meta: _PipenvMeta = msgspec.field(name="_meta", default_factory=_PipenvMeta)
 
 
-def _read_pipenv(parsed: Any, target: Target) -> Lock:
+def _read_pipenv(parsed: Any, target: Target | None) -> Lock:
     lock = msgspec.convert(parsed, _Pipfile)
     # Besides "default" and "develop", a project may have categories of its own.
     tables = [table for name, table in parsed.items() if name != "_meta"]
@@ -368,13 +369,11 @@ def _read_pipenv(parsed: Any, target: Target) -> Lock:
     )
 
 
-_READERS: Mapping[str, Callable[[Any, Target], Lock]] = {
-    "uv.lock": _read_uv,
-    "*.py.lock": _read_uv,
-    "poetry.lock": _read_marked,
-    "pdm.lock": _read_marked,
-    "pylock.toml": _read_marked,
-    "pylock.*.toml": _read_marked,
-    "Pipfile.lock": _read_pipenv,
+_READERS: Mapping[str, Callable[[Any, Target | None], Lock]] = {
+    "uv": _read_uv,
+    "poetry": _read_marked,
+    "pdm": _read_marked,
+    "pylock": _read_marked,
+    "pipenv": _read_pipenv,
 }
-"""Readers by name of the file."""
+"""Readers by format."""

@@ -19,11 +19,12 @@ if TYPE_CHECKING:
 
     from dpip.resolve.fetch.fetcher import FactFetcher
     from dpip.resolve.fetch.project_pages import IndexClient
+    from dpip.resolve.metadata.direct_url import DirectUrlReader
     from dpip.resolve.metadata.isolated_build import BuildOptions
     from dpip.resolve.metadata.sdist import SdistReader
     from dpip.resolve.metadata.sources import MetadataReader
     from dpip.resolve.resolver import Resolver
-    from dpip.resolve.search.facts import ProjectPage, UnavailableFact
+    from dpip.resolve.search.facts import PackageSource, ProjectPage, UnavailableFact
     from dpip.resolve.search.request import ResolveRequest
 
 ORIGIN = "[build-system] requires"
@@ -48,7 +49,9 @@ class BuildRequirements:
             IsolatedBuilder(self.provide, self._resolver.processes, self._resolver.config.builds)
         )
 
-    def provide(self, requires: Sequence[str], where: str) -> list[Path]:
+    def provide(
+        self, requires: Sequence[str], where: str, sources: Sequence[PackageSource] = ()
+    ) -> list[Path]:
         """Return the wheels to install for the build of `where`. Raises BuildFailed."""
         from dpip.resolve.search.result import Solution
 
@@ -59,7 +62,7 @@ class BuildRequirements:
         inner = BuildRequirements(self._resolver, self._pages, (*self._chain, name))
         facts = inner.facts()
         try:
-            request = _request(requires, self._resolver.config.builds)
+            request = _request(requires, self._resolver.config.builds, sources)
             solution = self._resolver.solve(request, facts, with_hints=False)
         finally:
             facts.close()
@@ -72,7 +75,11 @@ class BuildRequirements:
         """Return facts for one resolve. Only the pages are shared."""
         from dpip.resolve.fetch.fetcher import FactFetcher
 
-        return FactFetcher(self._pages, self._metadata, lambda: self._resolver.direct_urls)
+        return FactFetcher(self._pages, self._metadata, self.direct_urls)
+
+    def direct_urls(self) -> DirectUrlReader:
+        """Return a reader of direct references whose builds use these build requirements."""
+        return self._resolver.direct_url_reader(self._metadata(), self.sdist_reader())
 
     def _metadata(self) -> MetadataReader:
         return self._resolver.metadata_reader(self.sdist_reader)
@@ -114,7 +121,9 @@ def _reason(line: str) -> str:
     return reason.removeprefix(",").strip().removeprefix("and ").removeprefix("but ")[:MAX_REASON]
 
 
-def _request(requires: Sequence[str], options: BuildOptions | None) -> ResolveRequest:
+def _request(
+    requires: Sequence[str], options: BuildOptions | None, sources: Sequence[PackageSource]
+) -> ResolveRequest:
     from dpip.resolve.markers.environment import current_target
     from dpip.resolve.metadata import records
     from dpip.resolve.search.request import ResolveRequest, UserRequirement
@@ -122,4 +131,5 @@ def _request(requires: Sequence[str], options: BuildOptions | None) -> ResolveRe
     given = tuple(
         UserRequirement(records.parse_requirement(line, ORIGIN), ORIGIN) for line in requires
     )
-    return ResolveRequest(given, current_target(), options.constraints if options else ())
+    constraints = options.constraints if options else ()
+    return ResolveRequest(given, current_target(), constraints, sources=tuple(sources))

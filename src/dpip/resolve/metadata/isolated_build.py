@@ -32,6 +32,7 @@ from dpip.resolve.pack import wheel_install
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
+    from dpip.resolve.search.facts import PackageSource
     from dpip.resolve.search.request import UserRequirement
 
 FALLBACK_REQUIRES = ("setuptools>=40.8.0",)
@@ -74,18 +75,22 @@ class BuildSystem:
     requires: tuple[str, ...] = FALLBACK_REQUIRES
     backend: str = FALLBACK_BACKEND
     backend_path: tuple[str, ...] = ()
+    sources: Sequence[PackageSource] = ()
+    """Where the project says that packages come from."""
 
     @classmethod
-    def of(cls, pyproject: dict[str, Any], where: str) -> BuildSystem:
+    def of(
+        cls, pyproject: dict[str, Any], where: str, sources: Sequence[PackageSource] = ()
+    ) -> BuildSystem:
         """Read the table from a parsed pyproject.toml. Raises BadMetadata."""
         table = pyproject.get("build-system")
         if table is None:
-            return cls()
+            return cls(sources=sources)
         requires = table.get("requires") if isinstance(table, dict) else None
         if not isinstance(requires, list) or not all(isinstance(r, str) for r in requires):
             raise BadMetadata(f"{where}: [build-system] needs a list `requires`")
         backend = table.get("build-backend", FALLBACK_BACKEND)
-        return cls(tuple(requires), str(backend), tuple(table.get("backend-path", ())))
+        return cls(tuple(requires), str(backend), tuple(table.get("backend-path", ())), sources)
 
 
 class BuildOptions(msgspec.Struct, frozen=True):
@@ -102,13 +107,13 @@ class BuildOptions(msgspec.Struct, frozen=True):
 class IsolatedBuilder:
     """Installs build requirements and runs build hooks. Thread-safe.
 
-    `provide` is called with requirement strings and the name of the project to build, and returns
-    the paths of the wheels to install.
+    `provide` is called with requirement strings, the name of the project to build and its sources,
+    and returns the paths of the wheels to install.
     """
 
     def __init__(
         self,
-        provide: Callable[[Sequence[str], str], Sequence[Path]],
+        provide: Callable[[Sequence[str], str, Sequence[PackageSource]], Sequence[Path]],
         processes: BuildProcesses | None = None,
         options: BuildOptions | None = None,
     ) -> None:
@@ -145,17 +150,17 @@ class IsolatedBuilder:
     def _prepared(self, source: Path, system: BuildSystem, directory: Path, where: str) -> _Build:
         python = self._options.python
         command = (python,) if python else (sys.executable, "-I", "-S")
-        wheels = () if python else self._wheels(system.requires, where)
+        wheels = () if python else self._wheels(system.requires, system, where)
         tree = self.processes.environment(wheels, where)
         build = _Build(command, source, system, tree, directory, where, self.processes)
         if python:
             return build
         more = build.call("get_requires_for_build_wheel", self._options.settings or None)
-        wheels += self._wheels([str(each) for each in more.get("value") or []], where)
+        wheels += self._wheels([str(each) for each in more.get("value") or []], system, where)
         return replace(build, tree=self.processes.environment(wheels, where))
 
-    def _wheels(self, requires: Sequence[str], where: str) -> tuple[Path, ...]:
-        return tuple(self._provide(requires, where)) if requires else ()
+    def _wheels(self, requires: Sequence[str], system: BuildSystem, where: str) -> tuple[Path, ...]:
+        return tuple(self._provide(requires, where, system.sources)) if requires else ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,9 +28,10 @@ from dpip.simple.archive_metadata import is_zip, read_source
 from dpip.unpack import unpack_tar
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
+    from collections.abc import Collection, Iterator, Mapping, Sequence
 
     from dpip.resolve.metadata.isolated_build import IsolatedBuilder
+    from dpip.resolve.search.facts import PackageSource
 
 STATIC_FIELDS = frozenset({"dependencies", "optional-dependencies", "requires-python"})
 UNPACK_ERRORS = (
@@ -63,19 +64,22 @@ class SdistReader:
         with self._isolation.processes.temporary_directory("dpip-sdist-") as directory:
             return self.tree_metadata(unpack(path, directory, filename), filename)
 
-    def tree_metadata(self, tree: Path, where: str) -> bytes:
-        """Return the METADATA of an unpacked source tree."""
+    def tree_metadata(
+        self, tree: Path, where: str, sources: Sequence[PackageSource] = (), /
+    ) -> bytes:
+        """Return the METADATA of an unpacked source tree. `sources` are for build requirements."""
         files = read_tree(tree)
         static = _static(files, where)
         if static is not None:
             return static
-        return self._isolation.metadata(
-            tree, BuildSystem.of(_pyproject(files, where), where), where
-        )
+        system = BuildSystem.of(_pyproject(files, where), where, sources)
+        return self._isolation.metadata(tree, system, where)
 
-    def wheel(self, tree: Path, target: Path, where: str) -> Path:
+    def wheel(
+        self, tree: Path, target: Path, where: str, sources: Sequence[PackageSource] = ()
+    ) -> Path:
         """Build the wheel of a source tree into `target`."""
-        system = BuildSystem.of(_pyproject(read_tree(tree), where), where)
+        system = BuildSystem.of(_pyproject(read_tree(tree), where), where, sources)
         return self._isolation.wheel(tree, system, target, where)
 
 
@@ -107,7 +111,9 @@ class UnbuiltSdistReader(SdistReader):
                 lines += _released_requires(text)
         return core_metadata.render(replace(found, requires_dist=tuple(lines)))
 
-    def tree_metadata(self, tree: Path, where: str) -> bytes:
+    def tree_metadata(
+        self, tree: Path, where: str, _sources: Sequence[PackageSource] = (), /
+    ) -> bytes:
         """Return the METADATA of an unpacked source tree. Raises BuildFailed if it is dynamic."""
         static = _static(read_tree(tree), where)
         if static is None:

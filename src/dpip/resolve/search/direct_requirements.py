@@ -1,106 +1,241 @@
-"""Direct references: requirements with a URL, a path or a repository (PEP 508).
+"""Packages that do not come from the default indexes: direct references, and those with a source.
 
-They are read first, because a direct reference leaves only one version of its project. Only
-the user, and the metadata of the user's own direct references, may name a URL. A package from
-an index that requires a URL is usable only if the user names the same URL.
+A direct reference is a requirement with a URL, a path or a repository (PEP 508). It leaves only one
+version of its project, so it is read before the search begins. Only the user, and the metadata of
+the user's own direct references, may name a URL. A package from an index that requires a URL is
+usable only if the user names the same URL.
+
+A source (`PackageSource`) says where a package comes from *if* something requires it. It is read
+only then: a workspace may have hundreds of members, and a repository that only the documentation
+needs may be out of reach. If the search meets such a name in the metadata of a package from an
+index, it starts again with that name in `wanted`.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ClassVar
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
 from msgspec.structs import replace
 
 from dpip.errors import DpipError
-from dpip.resolve.search.facts import DirectReference, FactRequest, UnavailableFact
+from dpip.resolve.formats.locations import same_place, without_password
+from dpip.resolve.markers.environment import Forked
+from dpip.resolve.search.facts import (
+    DirectReference,
+    FactRequest,
+    PackageSource,
+    Requirement,
+    UnavailableFact,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
+    from dpip.resolve.markers.algebra import Marker
     from dpip.resolve.markers.environment import Environment
     from dpip.resolve.search.facts import Facts
     from dpip.resolve.search.request import ResolveRequest, UserRequirement
 
 
 class BadDirect(DpipError):
-    """A direct reference cannot be read, or contains another project."""
+    """A direct reference or a source cannot be read, or contains another project."""
 
     slug = "bad-direct-requirement"
     side: ClassVar = "theirs"
 
 
+class Gathered(NamedTuple):
+    """Where packages come from in one environment, by name."""
+
+    references: Mapping[str, DirectReference] = {}
+    indexes: Mapping[str, PackageSource] = {}
+    settled: Collection[str] = ()
+    """Names whose sources were looked at. Those in neither table come from the default indexes."""
+
+
 def gather(
-    request: ResolveRequest, environment: Environment, facts: Facts
-) -> dict[str, DirectReference] | FactRequest:
-    """Return every direct reference by project name, or the URLs to read next."""
-    found: dict[str, DirectReference] = {}
-    unread: dict[str, None] = {}
-    editable = {given.requirement.url for given in request.requirements if given.editable}
-    removed = _removed(request, environment)
-    queue = [(given.requirement.url, given.origin) for given in _active(request, environment)]
-    for url, origin in queue:
-        direct = facts.direct(url)
+    request: ResolveRequest, environment: Environment, facts: Facts, wanted: Iterable[str] = ()
+) -> Gathered | FactRequest:
+    """Return where packages come from, or the URLs to read next. Raises BadDirect and Forked."""
+    walk = _Walk(request, environment, facts)
+    for given in (*request.requirements, *request.constraints, *request.overrides):
+        if given.requirement.url and environment.matches(given.requirement.marker):
+            walk.waiting.append((_as_source(given), given.requirement.extras))
+    for given in request.requirements:
+        if environment.matches(given.requirement.marker):
+            walk.require(replace(given.requirement, url=""), given.origin, None)
+    walk.run()
+    for name in wanted:
+        # A package of an index may require an extra of a direct reference.
+        owners = [each for each in walk.references.values() if sources_of(name, each.sources)]
+        walk.require(Requirement(name), "", owners[0] if owners else None)
+        walk.run()
+    if walk.unread:
+        return FactRequest(direct=tuple(walk.unread))
+    return Gathered(walk.references, walk.indexes, walk.settled)
+
+
+def sources_of(name: str, sources: Iterable[PackageSource]) -> list[PackageSource]:
+    """Return the sources that are for a package."""
+    return [each for each in sources if fnmatchcase(name, each.name)]
+
+
+def for_extras(
+    sources: Iterable[PackageSource], extras: Collection[str]
+) -> Iterator[PackageSource]:
+    """Yield the sources that apply with some extras, with markers that name no extra."""
+    for source in sources:
+        if "extra" not in source.marker:
+            yield source
+            continue
+        # Imported on demand: most resolves are for one environment, and need no algebra.
+        from dpip.resolve.markers import algebra
+
+        written = algebra.from_text(source.marker)
+        meaning: Marker = algebra.FALSE
+        for extra in extras or ("",):
+            meaning = algebra.or_(meaning, algebra.given_extra(written, extra))
+        if algebra.is_possible(meaning):
+            yield replace(source, marker=algebra.text(meaning))
+
+
+def _as_source(given: UserRequirement) -> PackageSource:
+    wanted = given.requirement
+    return PackageSource(
+        wanted.name, given.origin, url=wanted.url, written=given.written, editable=given.editable
+    )
+
+
+class _Walk:
+    """Follows the user's requirements, and those of the direct references that they lead to."""
+
+    def __init__(self, request: ResolveRequest, environment: Environment, facts: Facts) -> None:
+        self.request, self.environment, self.facts = request, environment, facts
+        self.references: dict[str, DirectReference] = {}
+        self.indexes: dict[str, PackageSource] = {}
+        self.settled: set[str] = set()
+        self.unread: dict[str, None] = {}
+        self.waiting: list[tuple[PackageSource, tuple[str, ...]]] = []
+        self.chosen: dict[str, PackageSource] = {}
+        self.extras: dict[str, set[str]] = {}
+        """The extras that are required of each package."""
+        self.followed: dict[str, set[str]] = {}
+        """The extras with which the requirements of each reference were followed."""
+        active = [
+            each for each in request.overrides if environment.matches(each.requirement.marker)
+        ]
+        self.overridden = {each.requirement.name for each in request.overrides} - {
+            each.requirement.name for each in active if not each.requirement.url
+        }
+        """Names that an override removes, or gives a URL."""
+
+    def require(self, wanted: Requirement, origin: str, by: DirectReference | None) -> None:
+        """Note where a requirement of the user, or of a direct reference, comes from."""
+        name = wanted.name
+        if not name:
+            return
+        self.extras.setdefault(name, set()).update(wanted.extras)
+        self.settled.add(name)
+        if name in self.overridden:
+            return
+        own = for_extras(sources_of(name, by.sources), self.extras[by.name]) if by else ()
+        found = self._active(name, list(own))
+        if not found and wanted.url:
+            found = [PackageSource(name, origin, url=wanted.url)]
+        for source in found or self._active(name, sources_of(name, self.request.sources)):
+            self.waiting.append((replace(source, name=name, written=_written(source, by)), ()))
+
+    def _active(self, name: str, sources: list[PackageSource]) -> list[PackageSource]:
+        """Return the sources that apply. Raises Forked if they do in some environments only."""
+        active = [each for each in sources if self.environment.matches(each.marker)]
+        cases = [Requirement(name, marker=each.marker, url=each.place) for each in active]
+        if parts := self.environment.forks((each, "") for each in (Requirement(name), *cases)):
+            raise Forked(parts)
+        return active
+
+    def run(self) -> None:
+        """Read what is waiting, and follow its requirements, until nothing is new."""
+        while self.waiting or self._outdated():
+            while self.waiting:
+                self._add(*self.waiting.pop(0))
+            for direct in self._outdated():
+                extras = self.followed[direct.name] = set(self.extras[direct.name])
+                for each in () if self.request.no_dependencies else direct.dependencies.requires:
+                    if any(self.environment.matches(each.marker, one) for one in ("", *extras)):
+                        self.require(each, f"required by {direct.name}", direct)
+
+    def _outdated(self) -> list[DirectReference]:
+        references = self.references.items()
+        return [each for name, each in references if self.followed.get(name) != self.extras[name]]
+
+    def _add(self, source: PackageSource, extras: tuple[str, ...]) -> None:
+        if source.problem:
+            raise BadDirect(
+                f"cannot use the source of {source.name} ({source.origin}): {source.problem}"
+            )
+        if source.index:
+            self._choose(source)
+            self.indexes[source.name] = source
+            return
+        direct = self.facts.direct(source.url)
         if direct is None:
-            unread[url] = None
-        elif isinstance(direct, UnavailableFact):
-            raise BadDirect(f"cannot use {url} ({origin}): {direct.detail or direct.cause}")
-        elif _add_reference(direct, found):
-            name = direct.dependencies.name
-            found[name] = replace(direct, editable=url in editable)
-            queue += [
-                (each.url, f"required by {name}")
-                for each in direct.dependencies.requires
-                if each.url
-                and each.name not in removed
-                and environment.matches(each.marker)
-                and not request.no_dependencies
-            ]
-    return FactRequest(direct=tuple(unread)) if unread else found
+            self.unread[source.url] = None
+            return
+        if isinstance(direct, UnavailableFact):
+            raise BadDirect(
+                f"cannot use {_shown(source)} ({source.origin}): {_why(direct, source)}"
+            )
+        if source.name not in {"", direct.name}:
+            raise BadDirect(
+                f"{_shown(source)} contains {direct.name}, not {source.name} ({source.origin})"
+            )
+        first = self._choose(replace(source, name=direct.name))
+        known = self.references.get(direct.name) or replace(
+            direct, written=first.written, only_dependencies=first.only_dependencies
+        )
+        self.references[direct.name] = replace(known, editable=known.editable or source.editable)
+        self.extras.setdefault(direct.name, set()).update(extras)
+
+    def _choose(self, source: PackageSource) -> PackageSource:
+        """Return the first source of a package. Raises BadDirect if this one is another place."""
+        first = self.chosen.setdefault(source.name, source)
+        if not same_place(first.place, source.place):
+            both = " and ".join(f"{_shown(each)} ({each.origin})" for each in (first, source))
+            raise BadDirect(f"{source.name} is required from two URLs: {both}")
+        return first
 
 
-def _active(request: ResolveRequest, environment: Environment) -> list[UserRequirement]:
-    sources = request.requirements + request.constraints + request.overrides
-    return [
-        given
-        for given in sources
-        if given.requirement.url and environment.matches(given.requirement.marker)
-    ]
+def _written(source: PackageSource, by: DirectReference | None) -> str:
+    """Return how to write a source. One in the repository of `by` gets the same variables."""
+    repository, mark, fragment = source.url.partition("#")
+    if by and by.written and repository.startswith("git+") and repository == by.url.split("#")[0]:
+        return by.written.partition("#")[0] + mark + fragment
+    return source.written
 
 
-def _removed(request: ResolveRequest, environment: Environment) -> set[str]:
-    """Return the projects that nothing requires, because no override of them applies here."""
-    active = {
-        given.requirement.name
-        for given in request.overrides
-        if environment.matches(given.requirement.marker)
-    }
-    return {given.requirement.name for given in request.overrides} - active
+def _shown(source: PackageSource) -> str:
+    return without_password(source.written or source.place)
 
 
-def _add_reference(direct: DirectReference, found: Mapping[str, DirectReference]) -> bool:
-    name = direct.dependencies.name
-    before = found.get(name)
-    if before is not None and before.url != direct.url:
-        raise BadDirect(f"{name} is required from two URLs: {before.url} and {direct.url}")
-    return before is None
+def _why(fact: UnavailableFact, source: PackageSource) -> str:
+    """Return why a URL cannot be read, without the values of its variables."""
+    reason = fact.detail or fact.cause
+    if "${" not in source.written:
+        return reason
+    path = source.url.partition("#")[0].split("/", 3)[-1].rsplit("@", 1)[0]
+    return reason.replace(path, "…") if path else reason
 
 
-def with_names(
-    request: ResolveRequest, direct_references: Mapping[str, DirectReference]
-) -> ResolveRequest:
-    """Return the request with the project name of every direct reference filled in."""
-    by_url = {direct.url: direct for direct in direct_references.values()}
+def with_names(request: ResolveRequest, facts: Facts) -> ResolveRequest:
+    """Return the request with the project name of every direct reference that was read."""
 
     def fill(given: UserRequirement) -> UserRequirement:
-        direct = by_url.get(given.requirement.url)
-        if direct is None:
+        wanted = given.requirement
+        direct = facts.direct(wanted.url) if wanted.url and not wanted.name else None
+        if not isinstance(direct, DirectReference):
             return given
-        name = direct.dependencies.name
-        if given.requirement.name not in {"", name}:
-            raise BadDirect(
-                f"{given.requirement.url} contains {name}, not {given.requirement.name}"
-            )
-        return replace(given, requirement=replace(given.requirement, name=name))
+        return replace(given, requirement=replace(wanted, name=direct.name))
 
     return replace(
         request,

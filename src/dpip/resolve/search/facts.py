@@ -89,15 +89,60 @@ class Dependencies(msgspec.Struct, frozen=True):
     """Invalid requirements, each as written and as it was read."""
 
 
+class PackageSource(msgspec.Struct, frozen=True):
+    """Where a project says that a package comes from: one of `url`, `index` and `problem`."""
+
+    name: str
+    """Normalized; may be a shell pattern."""
+    origin: str
+    """Where it is written, such as "pyproject.toml, line 12"."""
+    url: str = ""
+    """As in a direct reference."""
+    index: str = ""
+    problem: str = ""
+    """Why dpip cannot follow it. That is an error only if the package is needed."""
+    written: str = ""
+    """`url` or `index` for other machines, if that differs: see `formats/locations.py`."""
+    marker: str = ""
+    editable: bool = False
+    only_dependencies: bool = False
+    """What it requires is installed, but not the project itself."""
+
+    @property
+    def place(self) -> str:
+        """The URL or the index."""
+        return self.url or self.index
+
+
 class DirectReference(msgspec.Struct, frozen=True):
     """The package found at a URL, a path or a repository."""
 
     url: str
-    """As written in the requirement."""
+    """That of the requirement."""
     file: CandidateFile
     """The archive; for a directory or a repository, its URL without a hash."""
     dependencies: Dependencies
+    sources: tuple[PackageSource, ...] = ()
+    """Those that a directory or a repository names for its own requirements."""
     editable: bool = False
+    written: str = ""
+    only_dependencies: bool = False
+
+    @property
+    def name(self) -> str:
+        """The normalized name of the project."""
+        return self.dependencies.name
+
+
+def page_key(name: str, index: str) -> str:
+    """Return what stands in place of a project's name, to ask for its page on one index."""
+    return f"{name} {index}" if index else name
+
+
+def split_page_key(key: str) -> tuple[str, str]:
+    """Return the name in a page key, and its index; "" stands for the default indexes."""
+    name, _, index = key.partition(" ")
+    return name, index
 
 
 Cause = Literal["not-found", "offline", "refused", "broken", "invalid", "build-failed"]
@@ -116,7 +161,7 @@ class Facts(Protocol):
     """The facts fetched so far. A method returns None for a fact that was not fetched yet."""
 
     def project(self, name: str) -> ProjectPage | UnavailableFact | None:
-        """Return the page of a normalized project name."""
+        """Return the page of a normalized project name, or of a `page_key`."""
         ...
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.resolve.search.facts import Dependencies, FactRequest
+from dpip.resolve.search.facts import Dependencies, FactRequest, split_page_key
 from dpip.resolve.search.provider import package_keys
 from dpip.resolve.search.reasons import Unusable
 
@@ -63,7 +63,8 @@ class _Prediction:
         ahead = [file for url, file in self.ahead.items() if url not in self.metadata]
         follow_up = FollowUpPredictor(self.finder, reversed(self.new))
         metadata = tuple(self.metadata.values())
-        return FactRequest(tuple(self.projects), metadata, ahead=tuple(ahead), follow_up=follow_up)
+        pages = self.finder.page_keys(self.projects)
+        return FactRequest(pages, metadata, ahead=tuple(ahead), follow_up=follow_up)
 
     def _add(self, requirements: Iterable[Requirement]) -> dict[PackageKey, Versions]:
         """Return the packages that are new, each with the versions that all requirements allow."""
@@ -159,8 +160,9 @@ class FollowUpPredictor:
         self._finder = finder
         self._requirements = {each.name: each for each in requirements}
 
-    def next_file(self, name: str) -> CandidateFile | None:
+    def next_file(self, page: str) -> CandidateFile | None:
         """Return the wheel whose metadata will probably be read, after a page was fetched."""
+        name, _ = split_page_key(page)
         requirement = self._requirements.get(name)
         candidates = self._finder.candidates(name)
         if requirement is None or candidates is None:
@@ -187,4 +189,4 @@ class FollowUpPredictor:
                 if not each.url and self._finder.candidates(each.name) is None:
                     self._requirements.setdefault(each.name, each)
                     named[each.name] = None
-        return list(named)
+        return list(self._finder.page_keys(named))

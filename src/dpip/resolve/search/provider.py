@@ -13,20 +13,23 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from dpip.resolve.formats.locations import same_place
 from dpip.resolve.markers.environment import Forked
 from dpip.resolve.search.candidates import Candidates
-from dpip.resolve.search.facts import ProjectPage, Requirement, UnavailableFact
+from dpip.resolve.search.direct_requirements import sources_of
+from dpip.resolve.search.facts import ProjectPage, Requirement, UnavailableFact, page_key
 from dpip.resolve.search.reasons import Constrained, MissingProject, Requires, SameVersion, Unusable
-from dpip.resolve.search.request import FormatControl
+from dpip.resolve.search.request import FormatControl, ReleaseControl
 from dpip.resolve.solver.pubgrub import Edge, Rejection
 from dpip.resolve.solver.version_set import ABSENT, Universe
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator
 
     from dpip.resolve.markers.algebra import Marker
     from dpip.resolve.markers.environment import Environment
-    from dpip.resolve.search.facts import CandidateFile, Dependencies, DirectReference, Facts
+    from dpip.resolve.search.direct_requirements import Gathered
+    from dpip.resolve.search.facts import CandidateFile, Dependencies, Facts
     from dpip.resolve.search.request import ResolveRequest, UserRequirement
     from dpip.resolve.solver.incompatibility import Package, Versions
     from dpip.resolve.solver.pubgrub import Solver
@@ -61,12 +64,15 @@ class CandidateFinder:
         request: ResolveRequest,
         environment: Environment,
         facts: Facts,
-        direct_references: Mapping[str, DirectReference],
+        gathered: Gathered,
     ) -> None:
         self.request = request
         self.environment = environment
         self.facts = facts
-        self.direct_references = direct_references
+        self.gathered = gathered
+        self.direct_references = gathered.references
+        named = (source for each in gathered.references.values() for source in each.sources)
+        self._sources = (*request.sources, *named)
         self.given = group_by_name(request.requirements)
         self.constraints = group_by_name(request.constraints)
         self.overrides = group_by_name(request.overrides)
@@ -80,12 +86,16 @@ class CandidateFinder:
             if page is None:
                 return None
             given = self._pins(name)
-            # --only-binary and --no-binary apply to files of an index, not to direct references.
-            rules = (
-                replace(self.request, formats=FormatControl())
-                if name in self.direct_references
-                else self.request
-            )
+            rules = self.request
+            if name in self.direct_references:
+                # These rules choose among the files of an index. A direct reference is chosen.
+                rules = replace(
+                    rules,
+                    formats=FormatControl(),
+                    releases=ReleaseControl(),
+                    exclude_newer=None,
+                    exclude_newer_packages={},
+                )
             fresh = Candidates(rules, self.environment, page, given)
             # Prefetching threads call this too; all must share one object.
             found = self._candidates.setdefault(name, fresh)
@@ -103,8 +113,23 @@ class CandidateFinder:
         direct = self.direct_references.get(name)
         if direct is not None:
             return ProjectPage(name, (direct.dependencies.version,), ((direct.file,),))
-        page = self.facts.project(name)
+        keys = self.page_keys([name])
+        page = self.facts.project(keys[0]) if keys else None
         return MissingProject(name, page) if isinstance(page, UnavailableFact) else page
+
+    def has_unread_source(self, name: str) -> bool:
+        """Return whether a project has a source that the search has not looked at yet."""
+        is_known = name in self.gathered.settled or name in self.direct_references
+        return not is_known and bool(sources_of(name, self._sources))
+
+    def page_keys(self, names: Iterable[str]) -> tuple[str, ...]:
+        """Return the pages to request for projects. One with an unread source has none."""
+        indexes = self.gathered.indexes
+        return tuple(
+            page_key(name, indexes[name].index if name in indexes else "")
+            for name in names
+            if not self.has_unread_source(name)
+        )
 
     def _pins(self, name: str) -> tuple[UserRequirement, ...]:
         """Return the user's requirements on a project that apply to this environment."""
@@ -225,7 +250,9 @@ class IndexProvider:
         direct_references = self.finder.direct_references
         for reason in self.requirements(package, version):
             name, url = reason.requirement.name, reason.requirement.url
-            if url and (name not in direct_references or direct_references[name].url != url):
+            if url and (
+                name not in direct_references or not same_place(direct_references[name].url, url)
+            ):
                 fact = Unusable(self.keys[package].name, "url", str(reason.requirement))
                 return Rejection({package: version}, fact)
         return version

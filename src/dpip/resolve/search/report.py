@@ -67,17 +67,20 @@ class Explanation(msgspec.Struct, frozen=True):
 
     def text(self) -> str:
         """Return the message for the terminal."""
+        return self.first_conflict() + self.advice()
+
+    def first_conflict(self) -> str:
+        """Return the beginning of `text`, which is known as soon as the search has failed."""
         where = f" for {self.environment}" if self.environment else ""
-        conflicts = (self, *self.further)
-        if not self.further:
-            lines = [f"error: no solution found{where}", *(f"  {line}" for line in self.lines)]
-            return "\n".join([*lines, *(f"hint: {hint}" for hint in self.hints)]) + "\n"
-        lines = [f"error: no solution found{where}, because of {len(conflicts)} conflicts"]
-        for number, conflict in enumerate(conflicts, 1):
-            hints = (f"hint: {hint}" for hint in conflict.hints)
-            first, *others = [*conflict.lines, *hints]
-            lines += [f"{number:3}. {first}", *(f"     {line}" for line in others)]
-        return "\n".join(lines) + "\n"
+        return _paragraph(f"error: no solution found{where}", self.lines)
+
+    def advice(self) -> str:
+        """Return the rest of `text`: the hints, and the further conflicts with theirs."""
+        text = "".join(f"hint: {hint}\n" for hint in self.hints)
+        for number, conflict in enumerate(self.further, 2):
+            title = f"error: conflict {number} of {len(self.further) + 1}"
+            text += _paragraph(title, conflict.lines) + conflict.advice()
+        return text
 
     def as_dict(self) -> dict[str, Any]:
         """Return the explanation as a JSON object."""
@@ -99,6 +102,10 @@ class Explanation(msgspec.Struct, frozen=True):
             "hints": list(self.hints),
             "further": [conflict.as_dict() for conflict in self.further],
         }
+
+
+def _paragraph(title: str, lines: Iterable[str]) -> str:
+    return "\n  ".join([title, *lines]) + "\n"
 
 
 def explain(proof: Incompatibility, provider: IndexProvider) -> Explanation:

@@ -10,9 +10,10 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from dpip.resolve.markers.environment import Target
-    from dpip.resolve.search.facts import Requirement
+    from dpip.resolve.search.facts import PackageSource, Requirement
 
 Resolution = Literal["highest", "lowest", "lowest-direct"]
+RESOLUTIONS: tuple[Resolution, ...] = ("highest", "lowest", "lowest-direct")
 ALL = ":all:"
 
 
@@ -27,6 +28,10 @@ class UserRequirement(msgspec.Struct, frozen=True):
     editable: bool = False
     only_dependencies: bool = False
     """What it requires is wanted, but not the project itself."""
+    written: str = ""
+    """Its URL or path as the user wrote it: perhaps relative, or with variables."""
+    config_settings: tuple[str, ...] = ()
+    """`KEY=VALUE`, for its build backend."""
 
 
 class FormatControl(msgspec.Struct, frozen=True):
@@ -70,6 +75,8 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     """Limit the versions of projects that something else requires."""
     overrides: tuple[UserRequirement, ...] = ()
     """Replace all other requirements on the same project."""
+    sources: tuple[PackageSource, ...] = ()
+    """Where packages come from if they are needed, in place of the indexes."""
     resolution: Resolution = "highest"
     releases: ReleaseControl = ReleaseControl()
     exclude_newer: float | None = None
@@ -92,5 +99,7 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     """Resolve for all platforms, and for the target's Python version and later ones."""
     requires_python: str = ""
     """With `universal`: the Python versions; empty: the target's X.Y and later."""
+    environments: tuple[str, ...] = ()
+    """With `universal`: markers of the environments to resolve for; empty: all."""
     required_environments: tuple[str, ...] = ()
     """With `universal`: markers of environments that need a compatible file of every pin."""

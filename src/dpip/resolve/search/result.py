@@ -32,6 +32,8 @@ class Pin(msgspec.Struct, frozen=True):
     """The environments that need it; empty: all. Set by universal resolution only."""
     url: str = ""
     """The URL of its direct reference, if it has one."""
+    written: str = ""
+    """That URL, or the index of its source, as the user wrote it, if it is known."""
     editable: bool = False
     wanted_by: tuple[str, ...] = ()
     """Names of the projects that require it, and origins of the user's requirements, sorted."""

@@ -8,18 +8,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.resolve.search.facts import FactRequest
 from dpip.resolve.search.result import Impossible, NeedMore
-from dpip.resolve.search.single import open_search
+from dpip.resolve.search.single import EnvironmentSearch
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-    from dpip.resolve.search.facts import Facts
+    from dpip.resolve.search.facts import FactRequest, Facts
     from dpip.resolve.search.report import Explanation
     from dpip.resolve.search.request import ResolveRequest
     from dpip.resolve.search.result import Outcome
-    from dpip.resolve.search.single import EnvironmentSearch
     from dpip.resolve.search.universal import UniversalSearch
 
 
@@ -31,6 +29,7 @@ class Session:
     not contain the project that the requirement names.
 
     `is_late` is called after there is a proof, and returns whether to stop looking for hints.
+    `on_conflict` is called with the first conflict, before hints and further ones are looked for.
     """
 
     def __init__(
@@ -40,11 +39,13 @@ class Session:
         *,
         with_hints: bool = True,
         is_late: Callable[[], bool] = lambda: False,
+        on_conflict: Callable[[Explanation], object] = lambda _first: None,
     ) -> None:
         self.request = request
         self.facts = facts
         self.with_hints = with_hints
         self.is_late = is_late
+        self.on_conflict = on_conflict
         self._search: EnvironmentSearch | UniversalSearch | None = None
         self._diagnosis: Generator[FactRequest, None, Explanation] | None = None
 
@@ -56,16 +57,14 @@ class Session:
     def run(self) -> Outcome:
         """Continue until there is a solution, a proof that there is none, or a missing fact."""
         if self._search is None:
-            opened = self._open()
-            if isinstance(opened, FactRequest):
-                return NeedMore(opened)
-            self._search = opened
+            self._search = self._open()
         if self._diagnosis is None:
             outcome = self._search.run()
             if not isinstance(outcome, Impossible) or not self.with_hints:
                 return outcome
             from dpip.resolve.search import diagnosis
 
+            self.on_conflict(outcome.explanation)
             self._diagnosis = diagnosis.explain(
                 self.request, outcome.explanation, self.facts, _open_trial, self.is_late
             )
@@ -74,9 +73,9 @@ class Session:
         except StopIteration as end:
             return Impossible(end.value)
 
-    def _open(self) -> EnvironmentSearch | UniversalSearch | FactRequest:
+    def _open(self) -> EnvironmentSearch | UniversalSearch:
         if not self.request.universal:
-            return open_search(self.request, self.request.target, self.facts)
+            return EnvironmentSearch(self.request, self.request.target, self.facts)
         from dpip.resolve.search.universal import UniversalSearch
 
         return UniversalSearch(self.request, self.facts)

@@ -16,38 +16,23 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from dpip.resolve.markers.environment import Environment
-    from dpip.resolve.search.facts import DirectReference, Facts
+    from dpip.resolve.search.facts import Facts
     from dpip.resolve.search.request import ResolveRequest
     from dpip.resolve.search.result import Outcome
     from dpip.resolve.solver.incompatibility import Package, Versions
 
 
-def open_search(
-    request: ResolveRequest, environment: Environment, facts: Facts
-) -> EnvironmentSearch | FactRequest:
-    """Return a new search, or the direct references that must be read first."""
-    found = direct_requirements.gather(request, environment, facts)
-    if isinstance(found, FactRequest):
-        return found
-    return EnvironmentSearch(
-        direct_requirements.with_names(request, found), environment, facts, found
-    )
-
-
 class EnvironmentSearch:
     """The solver for one environment. It keeps its state between calls of `run`."""
 
-    def __init__(
-        self,
-        request: ResolveRequest,
-        environment: Environment,
-        facts: Facts,
-        direct_references: Mapping[str, DirectReference],
-    ) -> None:
-        self.provider = IndexProvider(
-            CandidateFinder(request, environment, facts, direct_references)
-        )
-        self.solver = Solver(self.provider)
+    provider: IndexProvider
+    solver: Solver
+
+    def __init__(self, request: ResolveRequest, environment: Environment, facts: Facts) -> None:
+        self._request, self._environment, self._facts = request, environment, facts
+        self._wanted: list[str] = []
+        """Projects with a source that the search has met."""
+        self._is_started = False
         self.decided: Mapping[Package, Versions] = {}
 
     def run(self) -> Outcome:
@@ -55,17 +40,39 @@ class EnvironmentSearch:
 
         Raises Forked if the environment must be split.
         """
-        try:
-            self.decided = self.solver.run()
-        except MissingFacts as missing:
-            return NeedMore(predict_requests(self.provider, self.solver, missing))
-        except NoSolution as error:
-            from dpip.resolve.search import report
+        while not self.decided:
+            if not self._is_started and (unread := self._start()):
+                return NeedMore(unread)
+            try:
+                self.decided = self.solver.run()
+            except MissingFacts as missing:
+                met = list(filter(self.provider.finder.has_unread_source, missing.projects))
+                if not met:
+                    return NeedMore(predict_requests(self.provider, self.solver, missing))
+                self._wanted += met
+                self._is_started = False
+            except NoSolution as error:
+                from dpip.resolve.search import report
 
-            return Impossible(report.explain(error.proof, self.provider))
+                return Impossible(report.explain(error.proof, self.provider))
         statistics = Statistics(self.solver.tries, self.solver.conflicts)
         found = tuple(pins(self.provider, self.decided))
-        return Solution(found, statistics, warnings(self.provider, self.decided, found))
+        references = self.provider.finder.direct_references
+        virtual = {name for name, direct in references.items() if direct.only_dependencies}
+        installed = tuple(pin for pin in found if pin.name not in virtual)
+        return Solution(installed, statistics, warnings(self.provider, self.decided, found))
+
+    def _start(self) -> FactRequest | None:
+        """Make a new solver, or return the direct references that must be read first."""
+        environment, facts = self._environment, self._facts
+        found = direct_requirements.gather(self._request, environment, facts, self._wanted)
+        if isinstance(found, FactRequest):
+            return found
+        request = direct_requirements.with_names(self._request, facts)
+        self.provider = IndexProvider(CandidateFinder(request, environment, facts, found))
+        self.solver = Solver(self.provider)
+        self._is_started = True
+        return None
 
 
 class DependencyGraph:
@@ -145,6 +152,8 @@ def _pin(
     if provider.finder.request.all_files:
         files += candidates.files_for_others(version.bit_length() - 1)
     direct = provider.finder.direct_references.get(name)
+    source = provider.finder.gathered.indexes.get(name)
+    written = (source.written or source.index) if source else ""
     return Pin(
         name,
         candidates.universe.text(version.bit_length() - 1),
@@ -155,6 +164,7 @@ def _pin(
         tuple(sorted(set(graph.extras.get(name, ())) & set(record.extras))),
         tuple(sorted(graph.requires.get(name, set()) - {name})),
         url="" if direct is None else direct.url,
+        written=written if direct is None else direct.written,
         editable=direct is not None and direct.editable,
         wanted_by=tuple(sorted(graph.required_by.get(name, ()))),
     )

@@ -19,7 +19,7 @@ Splits depend only on the requirements and their order, so that a second run mak
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, reduce
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -29,9 +29,8 @@ from dpip.resolve.markers import algebra, wheel_tags
 from dpip.resolve.markers.algebra import FALSE, PYTHON, TRUE, Cut, and_, and_not, or_
 from dpip.resolve.markers.environment import Forked, lower_bounds
 from dpip.resolve.names import wheel_name
-from dpip.resolve.search.facts import FactRequest
 from dpip.resolve.search.result import Impossible, NeedMore, Pin, Solution, Statistics
-from dpip.resolve.search.single import open_search
+from dpip.resolve.search.single import EnvironmentSearch
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -41,7 +40,6 @@ if TYPE_CHECKING:
     from dpip.resolve.search.facts import CandidateFile, Facts, Requirement
     from dpip.resolve.search.request import ResolveRequest
     from dpip.resolve.search.result import Outcome
-    from dpip.resolve.search.single import EnvironmentSearch
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,7 +185,12 @@ class UniversalSearch:
     def __init__(self, request: ResolveRequest, facts: Facts) -> None:
         self.request, self.facts = request, facts
         self.environments = requested_environments(request)
-        self.waiting = list(_split_by_urls(self.environments, request))
+        everywhere = self.environments
+        limits = [and_(everywhere.marker, algebra.from_text(each)) for each in request.environments]
+        if limits:
+            marker = reduce(or_, limits)
+            everywhere = EnvironmentSet(everywhere.target, marker)
+        self.waiting = _split_by_urls(everywhere, request)
         self.solved: list[tuple[EnvironmentSet, list[Pin], dict[tuple[str, str], Marker]]] = []
         self.statistics = Statistics()
         self.warnings: set[str] = set()
@@ -200,10 +203,7 @@ class UniversalSearch:
             try:
                 if self._search is None:
                     request = replace(self.request, preferences=self._preferences())
-                    opened = open_search(request, environments, self.facts)
-                    if isinstance(opened, FactRequest):
-                        return NeedMore(opened)
-                    self._search = opened
+                    self._search = EnvironmentSearch(request, environments, self.facts)
                 outcome = self._search.run()
             except Forked as fork:
                 self._search = None
@@ -245,7 +245,7 @@ class UniversalSearch:
             for pin in pins:
                 where = needed.get((pin.name, pin.version), FALSE)
                 if algebra.is_possible(where):
-                    key = pin.name, pin.version, pin.url
+                    key = pin.name, pin.version, pin.url or pin.file.index
                     before = found.get(key)
                     found[key] = _merge_pin(before, pin, where)
         everywhere = self.environments.marker
@@ -255,7 +255,7 @@ class UniversalSearch:
             tuple(replace(pin, marker=algebra.text(where, everywhere)) for pin, where in ordered),
             self.statistics,
             tuple(sorted(self.warnings)),
-            tuple(texts) if len(texts) > 1 else (),
+            tuple(texts) if any(texts) else (),
         )
 
 

@@ -138,14 +138,14 @@ def _node(config: settings.Settings) -> tuple[str | None, str]:
 
 def _lines(given: list[Path] | None) -> dict[str, list[str]]:
     """Return the lines of requirements files, including nested ones, by file name."""
-    from dpip.node.tools.projects import read_text
+    from dpip.resolve.project.files import ProjectFiles
 
     seen: set[str] = set()
     waiting = list(given or sorted(Path().glob("requirements*.txt")))
     lines: dict[str, list[str]] = {}
     while waiting:
         path = waiting.pop(0)
-        text = read_text(path).splitlines()
+        text = ProjectFiles().text(path).splitlines()
         if (real := os.path.realpath(path)) in seen:
             continue
         seen.add(real)

@@ -46,7 +46,10 @@ def run(args: argparse.Namespace) -> int:
     output.check(args.output)
     where = resolve.default_index(args)
     words = resolve_input.read(args, where)
-    start = _start(args, words.names())
+    names = [
+        each.requirement.name for each in words.inputs.requirements if not each.requirement.url
+    ]
+    start = _start(args, names)
     directory = Path(args.cache_dir or default_directory()).expanduser()
     progress = Progress("resolving", quiet=args.quiet)
     store = ResolveCache(None if args.no_cache else directory / FILE_NAME)

@@ -243,11 +243,12 @@ def _guarded(command: Sequence[str], loaded: Settings, url: str) -> Iterator[Non
     """
     from dpip.guard import environments
     from dpip.node.control import ask_guard
+    from dpip.node.tools.command_files import hashes_in_locks
 
     home, began = loaded.home, time.monotonic()
     since, blocked = time.time(), None
     with contextlib.ExitStack() as stack:
-        if hashes := loaded.cooldown and environments.hashes_in_locks(command):
+        if hashes := loaded.cooldown and hashes_in_locks(command, Path.cwd(), os.environ):
             stack.enter_context(environments.announce_hashes(home, hashes))
             ask_guard(home, url, "reload")
         yield

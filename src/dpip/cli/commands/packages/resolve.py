@@ -16,19 +16,22 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.cli import arguments
-from dpip.resolve import saved_answers
+from dpip.errors import UsageError
+from dpip.resolve import dates, saved_answers
 from dpip.resolve.fetch.cache_directory import is_fresh, state
 
 if TYPE_CHECKING:
     import argparse
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
+    from dpip.cli.output import Progress
     from dpip.cli.resolve_input import CommandInputs, DefaultIndex
     from dpip.resolve.fetch.cache import CachedAnswer, ResolveCache
     from dpip.resolve.resolver import Resolver
-    from dpip.resolve.saved_answers import CacheKey, ResolveResult
+    from dpip.resolve.saved_answers import CacheKey
+    from dpip.resolve.search.report import Explanation
     from dpip.resolve.search.request import ResolveRequest
-    from dpip.resolve.search.result import Impossible, Solution
+    from dpip.resolve.search.result import Solution
 
 FORMATS = ("requirements", "pylock", "json")
 _NO_PART_OF_THE_QUESTION = frozenset(
@@ -68,7 +71,7 @@ def add_question(parser: argparse.ArgumentParser) -> None:
     """
     add, flag, many = _adders(parser)
     add("requirement", "REQ", "Requirement such as flask>=3, or a URL or path", nargs="*")
-    text = "Requirements file, or the pyproject.toml, setup.cfg or setup.py of a project"
+    text = "Requirements file, script, or the pyproject.toml, setup.cfg or setup.py of a project"
     many("-r --requirement", "FILE", text, dest="requirements")
     many("--extra", "NAME", "Include an extra of the project given with -r")
     flag("--all-extras", "Include all extras of the project given with -r")
@@ -78,6 +81,7 @@ def add_question(parser: argparse.ArgumentParser) -> None:
     many("--group", "[PATH:]NAME", "Dependency group of a pyproject.toml")
     many("--requirements-from-script", "FILE", "Script with inline metadata (PEP 723)")
     many("-e --editable", "PATH", "Local project in editable mode")
+    flag("--no-sources", "Ignore where projects say that packages come from, as pip does")
     flag("--no-deps", "Ignore dependencies")
     many("--build-constraint", "FILE", "Limit the versions of build requirements")
     flag("--no-build-isolation", "Build with the packages that are installed")
@@ -120,12 +124,12 @@ def _add_choice(parser: argparse.ArgumentParser) -> None:
     flag("--prefer-binary", "Prefer versions with a wheel to newer ones without")
     choices = ("highest", "lowest", "lowest-direct")
     text = "Versions to prefer (default: highest)"
-    add("--resolution", None, text, choices=choices, default="highest")
+    add("--resolution", None, text, choices=choices)
     text = "Ignore files that were uploaded after DATE, or in the last '7 days'"
-    add("--exclude-newer", "DATE", text, type=arguments.date)
-    many("--exclude-newer-package", "NAME=DATE", "For one package", type=arguments.package_date)
+    add("--exclude-newer", "DATE", text, type=dates.date)
+    many("--exclude-newer-package", "NAME=DATE", "For one package", type=dates.package_date)
     text = "Like --exclude-newer, but a date excludes the day itself"
-    add("--uploaded-prior-to", "DATE", text, type=arguments.pip_date, dest="exclude_newer")
+    add("--uploaded-prior-to", "DATE", text, type=dates.pip_date, dest="exclude_newer")
 
 
 def _adders(parser: argparse.ArgumentParser) -> tuple[Callable[..., None], ...]:
@@ -182,15 +186,20 @@ def _existing_pins(args: argparse.Namespace) -> dict[str, tuple[str, ...]]:
     """Return the versions in the output file that are to be kept, by project."""
     from dpip import output
     from dpip.resolve.formats import lockfile, requirement
+    from dpip.resolve.project.files import decode
 
     if not args.output or args.upgrade or output.is_stream(args.output):
         return {}
     try:
-        text = Path(args.output).read_text("utf-8")
-    except (OSError, UnicodeDecodeError):
+        pins = lockfile.pins(decode(Path(args.output).read_bytes()), args.format)
+    except FileNotFoundError:
         return {}
+    except (OSError, ValueError, LookupError) as error:
+        raise UsageError(
+            f"cannot read the versions in {args.output}: {getattr(error, 'strerror', error)}",
+            hint="repair the file, or replace it with --upgrade",
+        ) from None
     upgraded = {requirement.parse(each).name for each in args.upgrade_package}
-    pins = lockfile.pins(text, args.format)
     return {name: versions for name, versions in pins.items() if name not in upgraded}
 
 
@@ -200,12 +209,12 @@ def _question(
     watched: Mapping[str, str],
     pins: Mapping[str, tuple[str, ...]],
 ) -> CacheKey | None:
-    from dpip.cli.resolve_input import is_project
-
     # Local paths and URLs may change unnoticed, so results with them are not cached.
     if any(saved_answers.is_changeable(each) for each in (*args.requirement, *args.editable)):
         return None
-    if args.group or args.requirements_from_script or any(map(is_project, args.requirements)):
+    # Nor are those of projects and scripts, which depend on other files too.
+    is_project = any(path.endswith((".toml", ".cfg", ".py", ".pyw")) for path in args.requirements)
+    if args.group or args.requirements_from_script or is_project:
         return None
     if args.build_constraint or args.config_settings or args.no_build_isolation:
         return None
@@ -216,8 +225,18 @@ def _question(
     ]
     if _asks_default_index(args):
         options.append(("where", where))
+    if args.format == "pylock" and (args.find_links or where.find_links):
+        options.append(("folder", _lock_folder(args)))
     options += [("states", list(watched.items())), ("pins", sorted(pins.items()))]
     return saved_answers.cache_key(options, [*args.requirements, *args.constraint, *args.override])
+
+
+def _lock_folder(args: argparse.Namespace) -> Path:
+    """Return the folder at which the paths in pylock.toml start."""
+    from dpip.output import is_stream
+
+    is_file = args.output and not is_stream(args.output)
+    return Path(os.path.normpath(Path(args.output).absolute().parent)) if is_file else Path.cwd()
 
 
 def _watched(args: argparse.Namespace, where: DefaultIndex) -> dict[str, str] | None:
@@ -267,8 +286,9 @@ def _resolve(args: argparse.Namespace, kept: Cached) -> int:
     from dpip.cli import resolve_input
     from dpip.cli.output import Progress
     from dpip.http.errors import HttpFailure
-    from dpip.resolve import saved_answers
+    from dpip.resolve.fetch.cache import CachedAnswer
     from dpip.resolve.resolver import Resolver
+    from dpip.resolve.search.result import Impossible
 
     use_one_heap()
     where = kept.where
@@ -291,10 +311,21 @@ def _resolve(args: argparse.Namespace, kept: Cached) -> int:
         answered = saved_answers.resolve(
             engine, request, node, words.names(),
             node_term=kept.node_term, say=partial(_warn, args),
+            on_conflict=partial(_print_conflict, args, progress),
             own_index=partial(resolve_input.own_index, words, args) if may_race else None,
         )  # fmt: skip
         progress.clear()
-        return _tell(answered, request, engine, kept._replace(node=words.node), args)
+        kept = kept._replace(node=words.node)
+        if isinstance(answered.outcome, Impossible):
+            return _explain(answered.outcome.explanation, kept, args)
+        solution = _with_files(answered.outcome, engine, kept, args)
+        body, warnings = rendered(solution, request, words, args)
+        talk = "".join(f"warning: {line}\n" for line in warnings)
+        answer = CachedAnswer(answered.fresh_until, answered.reads, body, talk)
+        if kept.asked:
+            kept.store.put_answer(kept.asked.key, answer)
+            kept.store.forget_before(kept.now - _KEPT_FOR)
+        return _give(answer, kept, args)
     except HttpFailure as error:
         if words.node and not args.node:
             from dpip.cli.failure import failure_reason
@@ -356,24 +387,10 @@ def _warn(args: argparse.Namespace, line: str) -> None:
         sys.stderr.write(f"warning: {line}\n")
 
 
-def _tell(
-    answered: ResolveResult,
-    request: ResolveRequest,
-    engine: Resolver,
-    kept: Cached,
-    args: argparse.Namespace,
-) -> int:
-    from dpip.resolve.fetch.cache import CachedAnswer
-    from dpip.resolve.search.result import Impossible
-
-    outcome = answered.outcome
-    if isinstance(outcome, Impossible):
-        code = _explain(outcome, args)
-        if kept.node is not None and not args.node:
-            from dpip.cli.failure import explain_no_solution
-
-            explain_no_solution(outcome.explanation.text(), time.time() - kept.now)
-        return code
+def _with_files(
+    outcome: Solution, engine: Resolver, kept: Cached, args: argparse.Namespace
+) -> Solution:
+    """Download the files if that was asked for, and return the solution with their final URLs."""
     if args.download:
         from msgspec.structs import replace
 
@@ -394,64 +411,87 @@ def _tell(
 
         files = (file for pin in outcome.pins for file in pin.files)
         outcome = with_origins(outcome, find_origins(engine, kept.node, files))
-    body = rendered(outcome, request, args)
-    if args.emit_index_url and args.format == "requirements":
-        body = _index_options(engine.config.indexes, None if args.node else kept.node) + body
-    warnings = [*outcome.warnings, *(_without_hashes(outcome) if args.generate_hashes else ())]
-    talk = "".join(f"warning: {line}\n" for line in warnings)
-    answer = CachedAnswer(answered.fresh_until, answered.reads, body, talk)
-    if kept.asked:
-        kept.store.put_answer(kept.asked.key, answer)
-        kept.store.forget_before(kept.now - _KEPT_FOR)
-    return _give(answer, kept, args)
+    return outcome
 
 
-def rendered(solution: Solution, request: ResolveRequest, args: argparse.Namespace) -> str:
-    """Return the solution in the requested format."""
+def rendered(
+    solution: Solution, request: ResolveRequest, words: CommandInputs, args: argparse.Namespace
+) -> tuple[str, list[str]]:
+    """Return the solution in the requested format, and warnings."""
+    from dpip.resolve.formats import lockfile, portable, pylock
+
+    inputs, here = words.inputs, Path.cwd()
+    folder = _lock_folder(args) if args.format == "pylock" else None
+    place = portable.OutputPlace(here, os.environ, folder)
+    solution = portable.portable(_emitted(solution, request, args), inputs, place)
+    warnings = [*solution.warnings, *(_without_hashes(solution) if args.generate_hashes else ())]
+    excluded = ", ".join(sorted(set(inputs.excluded)))
+    header = f"# Excluded: {excluded}\n" if excluded else ""
+    if args.format == "json":
+        return lockfile.as_json(solution, all_files=request.all_files), warnings
+    if args.format == "pylock":
+        python = ".".join(request.target.python.split(".")[:2])
+        body = pylock.render(solution, requires_python=request.requires_python or f">={python}")
+        if "${" in body:
+            warnings.append(
+                "pylock.toml has variables, which pip expands only in requirements files"
+            )
+        return header + body, warnings
+    sourced = sorted({pin.name for pin in solution.pins if pin.written and not pin.url})
+    if sourced and not args.generate_hashes:
+        warnings.append(
+            f"a requirements file cannot tie {', '.join(sourced)} to one index: "
+            "use --generate-hashes or pylock.toml"
+        )
+    # With --index-url, the main index of the files was not used.
+    with_all = args.emit_index_url or (args.index_url and inputs.index_url)
+    options = portable.index_options(
+        solution, inputs, here, _indexes(words, args) if with_all else ()
+    )
+    body = lockfile.requirements(
+        solution,
+        hashes=args.generate_hashes,
+        annotate=not args.no_annotate,
+        constraints=request.constraints,
+        given=request.requirements,
+    )
+    return options + header + body, warnings
+
+
+def _emitted(solution: Solution, request: ResolveRequest, args: argparse.Namespace) -> Solution:
+    """Return the solution without the pins that are not to be written."""
     from msgspec.structs import replace
 
     from dpip.resolve.names import normalize
 
     left_out = set(map(normalize, args.no_emit_package))
     for given in request.requirements:
-        if args.only_deps or given.only_dependencies:
-            left_out |= {given.requirement.name, given.requirement.url} - {""}
+        url = given.requirement.url
+        if args.only_deps:
+            left_out |= {given.requirement.name, url} - {""}
+        elif given.only_dependencies:
+            # The project itself stays if something else requires it.
+            pins_there = (pin for pin in solution.pins if pin.url == url)
+            left_out |= {
+                pin.name for pin in pins_there if {*pin.wanted_by} <= {given.origin, pin.name}
+            }
     pins = tuple(pin for pin in solution.pins if left_out.isdisjoint((pin.name, pin.url)))
-    solution = replace(solution, pins=pins)
-    excluded = ", ".join(sorted(set(map(normalize, args.exclude))))
-    header = f"# Excluded: {excluded}\n" if excluded else ""
-    if args.format == "pylock":
-        from dpip.resolve.formats import pylock
-
-        python = ".".join(request.target.python.split(".")[:2])
-        wanted = request.requires_python or f">={python}"
-        return header + pylock.render(solution, requires_python=wanted)
-    from dpip.resolve.formats import lockfile
-
-    if args.format == "json":
-        return lockfile.as_json(solution, all_files=request.all_files)
-    return header + lockfile.requirements(
-        solution,
-        hashes=args.generate_hashes,
-        annotate=not args.no_annotate,
-        constraints=request.constraints,
-    )
+    return replace(solution, pins=pins)
 
 
-def _index_options(indexes: Sequence[str], own_node: str | None) -> str:
-    """Return the lines that name indexes. The last index is the main one, or the home's node."""
+def _indexes(words: CommandInputs, args: argparse.Namespace) -> Sequence[str]:
+    """Return all indexes that were used. The last is the main one, or the home's node."""
     from dpip import settings
     from dpip.http.urls import without_credentials
     from dpip.node import control
 
-    if not indexes:
-        return ""
-    *extra, main = map(without_credentials, indexes)
-    if own_node is not None:
-        found = control.indexes(settings.load().home, own_node)
+    written = words.inputs.written
+    urls = [url if url in written else without_credentials(url) for url in words.places.indexes]
+    if urls and words.node is not None and not args.node:
+        found = control.indexes(settings.load().home, words.node)
         # With upstream as its index, pip would ask there for private names.
-        main = main if found["has_routes"] else found["urls"][0]
-    return "\n".join([f"--index-url {main}", *(f"--extra-index-url {url}" for url in extra), "\n"])
+        urls[-1] = urls[-1] if found["has_routes"] else found["urls"][0]
+    return urls
 
 
 def _without_hashes(solution: Solution) -> Iterator[str]:
@@ -466,13 +506,30 @@ def _format_of(output: str | None) -> str:
     return {".toml": "pylock", ".json": "json"}.get(suffix, "requirements")
 
 
-def _explain(outcome: Impossible, args: argparse.Namespace) -> int:
-    if args.json or args.format == "json":
+def _wants_json(args: argparse.Namespace) -> bool:
+    return bool(args.json or args.format == "json")
+
+
+def _print_conflict(args: argparse.Namespace, progress: Progress, first: Explanation) -> None:
+    """Print the first conflict, before hints and further conflicts are looked for."""
+    if not _wants_json(args):
+        progress.clear()
+        sys.stderr.write(first.first_conflict())
+        sys.stderr.flush()
+
+
+def _explain(explanation: Explanation, kept: Cached, args: argparse.Namespace) -> int:
+    """Print what `_print_conflict` has not."""
+    if _wants_json(args):
         import json
 
-        sys.stdout.write(json.dumps(outcome.explanation.as_dict(), indent=2) + "\n")
+        sys.stdout.write(json.dumps(explanation.as_dict(), indent=2) + "\n")
     else:
-        sys.stderr.write(outcome.explanation.text())
+        sys.stderr.write(explanation.advice())
+    if kept.node is not None and not args.node:
+        from dpip.cli.failure import explain_no_solution
+
+        explain_no_solution(explanation.text(), time.time() - kept.now)
     return 1
 
 

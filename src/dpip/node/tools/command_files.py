@@ -1,0 +1,104 @@
+"""The files that a command line of pip, uv or another tool names: requirements, scripts, locks."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import pairwise
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.errors import UsageError
+from dpip.resolve.formats.lock_summary import format_of, hashes_in
+from dpip.resolve.project.files import ProjectFiles
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+MAX_FILES = 64
+_LONG_OPTION = r"--(?:(?:with-)?requirem[\w-]*|(?:build-)?constr\w*|overrides?|script)"
+_SHORT_OPTION = r"-[UIqv]*[rcb]"
+_OPTION = re.compile(f"{_LONG_OPTION}|{_SHORT_OPTION}")
+_OPTION_WITH_VALUE = re.compile(f"(?:{_LONG_OPTION}=|{_SHORT_OPTION}=?)(.+)")
+_PROJECT = re.compile(r"\0--(?:project|directory)[=\0]([^\0]{1,255})")
+_VARIABLES = (
+    *("PIP_REQUIREMENT", "PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"),
+    *("UV_CONSTRAINT", "UV_BUILD_CONSTRAINT", "UV_OVERRIDE"),
+)
+_LOCKS = {"poetry": "poetry.lock", "pdm": "pdm.lock", "pipenv": "Pipfile.lock"}
+
+
+@dataclass(slots=True)
+class CommandFiles:
+    """What the files of a command contain."""
+
+    texts: list[str] = field(default_factory=list)
+    """Those of lock files, and of requirements files with all that they include."""
+    locks: list[str] = field(default_factory=list)
+    """Those of the lock files alone."""
+    index_urls: list[str] = field(default_factory=list)
+    """The indexes in requirements files, which are asked for all names."""
+    scripts: list[Path] = field(default_factory=list)
+
+
+def project_folder(command: Sequence[str], folder: Path) -> Path:
+    """Return the folder where a command looks for its project."""
+    named = _PROJECT.search("\0".join(command))
+    return Path(os.path.normpath(folder / named[1])) if named else folder
+
+
+def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> CommandFiles:
+    """Read the files of a command. The tool reports those that are invalid, so this does not."""
+    found = CommandFiles()
+    folders = dict.fromkeys((folder, project_folder(command, folder)))
+    paths = dict.fromkeys(each / name for name in _names(command, environ) for each in folders)
+    # Whatever is read from a pipe or from standard input would be missing for the tool.
+    regular = [path for path in paths if os.path.isfile(path) and not _is_device(path)]  # noqa: PTH113
+    for path in regular[:MAX_FILES]:
+        files = ProjectFiles()
+        with suppress(UsageError):
+            if format_of(path.name):
+                found.locks.append(files.text(path))
+            elif path.suffix == ".py":
+                found.scripts.append(path)
+            elif path.suffix != ".toml":
+                found.index_urls += _index_urls(path, files, folder, environ)
+        found.texts += files.texts.values()
+    return found
+
+
+def hashes_in_locks(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> set[str]:
+    """Return the SHA-256 hashes in the lock files and requirements files of a command."""
+    return set[str]().union(*map(hashes_in, read_files(command, folder, environ).texts))
+
+
+def _is_device(path: Path) -> bool:
+    return path.parts[:2] in {("/", "dev"), ("/", "proc")}
+
+
+def _names(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[str]:
+    """Yield the words that may be files of a command. A word may be a command too, for `sh -c`."""
+    for words in (command, " ".join(command).split()):
+        for before, word in pairwise(("", *words)):
+            if attached := _OPTION_WITH_VALUE.fullmatch(word):
+                yield attached[1]
+            elif _OPTION.fullmatch(before) or word.endswith(
+                (".txt", ".in", ".toml", ".lock", ".py")
+            ):
+                yield word
+    yield from (_LOCKS[tool] for word in command[:3] if (tool := Path(word).stem) in _LOCKS)
+    yield from (name for variable in _VARIABLES for name in environ.get(variable, "").split())
+
+
+def _index_urls(
+    path: Path, files: ProjectFiles, folder: Path, environ: Mapping[str, str]
+) -> list[str]:
+    # Imported on demand: it takes 50 ms, and most commands name no such file.
+    from dpip.resolve.formats import requirements_txt
+
+    inputs = requirements_txt.read(
+        str(path), files.includes(), working_directory=str(folder), environ=environ, keep_going=True
+    )
+    return [*filter(None, [inputs.index_url]), *inputs.extra_index_urls]

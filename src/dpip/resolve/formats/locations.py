@@ -1,0 +1,86 @@
+"""URLs and paths of packages: compares them, and writes them so that they work on other machines.
+
+A location has two forms. The *URL* is absolute and has the values of its variables; it is for
+reading the package. The *written* form is the user's text, and is for output and messages.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+VARIABLE = re.compile(r"\$\{([A-Z0-9_]+)\}")
+_LOGIN = re.compile(r"(?P<scheme>[\w+.-]+://)(?P<user>[^/:@]*)(?::(?P<password>[^/]*))?@")
+_SHORTEST_TOKEN = 20
+"""A user name of this length is taken for a token. Those of the large hosts have at least 20."""
+
+
+def expand_variables(text: str, environ: Mapping[str, str]) -> str:
+    """Replace each `${NAME}` that has a value, as pip does."""
+    return VARIABLE.sub(lambda match: environ.get(match[1]) or match[0], text)
+
+
+def file_url(path: str | Path) -> str:
+    """Return the URL of a path, which may be relative to the working directory."""
+    return Path(os.path.abspath(path)).as_uri()  # noqa: PTH100 - `resolve` would follow links
+
+
+def path_of(url: str) -> Path:
+    """Return the path of a `file:` URL."""
+    # Imported on demand: it takes as long as a cached resolve.
+    from urllib.request import url2pathname
+
+    return Path(url2pathname(urlsplit(url).path))
+
+
+def relative_path(path: Path, folder: Path) -> str:
+    """Return a path as seen from a folder, such as `./lib`; absolute if it is on another drive."""
+    try:
+        text = Path(os.path.relpath(path, folder)).as_posix()
+    except ValueError:
+        return path.as_posix()
+    return text if text.split("/")[0] in {".", ".."} else f"./{text}"
+
+
+def without_password(written: str) -> str:
+    """Return a location without literal secrets. User names and variables stay."""
+    login = _LOGIN.match(written)
+    if login is None:
+        return written
+    user, password = login["user"], login["password"] or ""
+    if len(user) >= _SHORTEST_TOKEN and not VARIABLE.search(user) and "ssh" not in login["scheme"]:
+        user = user if VARIABLE.search(password) else ""
+    kept = f"{user}:{password}" if VARIABLE.search(password) else user
+    return f"{login['scheme']}{kept}{'@' if kept else ''}{written[login.end() :]}"
+
+
+def same_place(first: str, second: str) -> bool:
+    """Return whether two URLs name the same package or index."""
+    return _place(first) == _place(second)
+
+
+def _place(url: str) -> tuple[str, ...]:
+    parts = urlsplit(url)
+    host = parts.netloc.rpartition("@")[2].lower()
+    path = re.sub(r"\.git(?=@|$)", "", unquote(parts.path).rstrip("/"))
+    return parts.scheme, host, path, parts.query, fragment(url).get("subdirectory", "")
+
+
+def fragment(url: str) -> dict[str, str]:
+    """Return the fields of a URL fragment: `sha256=…`, `subdirectory=…`, `egg=…`."""
+    return dict(parse_qsl(url.partition("#")[2]))
+
+
+def split_revision(url: str) -> tuple[str, str]:
+    """Return (repository URL without `git+`, revision or "") of a git requirement."""
+    bare = url.partition("#")[0].removeprefix("git+")
+    # An "@" before the path belongs to the login.
+    host = re.match(r"[^/]*://[^/]*|", bare)
+    at = bare.rfind("@", host.end() if host else 0)
+    return (bare, "") if at < 0 else (bare[:at], bare[at + 1 :])

@@ -1,0 +1,80 @@
+"""A checkout with a stranger's index beside it, for tests of `dpip resolve` with projects."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.cli import main
+
+
+def project(name: str, *requires: str, more: str = "") -> str:
+    """Return a pyproject.toml. `more` begins in line 5."""
+    return f'[project]\nname = "{name}"\nversion = "1"\ndependencies = {list(requires)}\n{more}\n'
+
+
+def git(folder: Path, *words: str) -> str:
+    who = ["-c", "user.name=t", "-c", "user.email=t@example.invalid"]
+    done = subprocess.run(
+        ["git", *who, *words], cwd=folder, check=True, capture_output=True, text=True
+    )
+    return done.stdout.strip()
+
+
+def commit(folder: Path) -> str:
+    for words in (["init", "-q"], ["add", "."], ["commit", "-q", "--allow-empty", "-m", "one"]):
+        git(folder, *words)
+    return git(folder, "rev-parse", "HEAD")
+
+
+@dataclass
+class Checkout:
+    folder: Path
+    public: FixtureIndex
+    """The default index. It has a stranger's inhouse 9.0."""
+    own: FixtureIndex
+    """The company's index, with inhouse 1.0."""
+    capsys: pytest.CaptureFixture[str]
+    talk: str = ""
+    """Standard error of the last command."""
+
+    def write(self, files: dict[str, str]) -> None:
+        for name, text in files.items():
+            path = self.folder / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(text.replace("OWN_INDEX", self.own.url))
+
+    def run(self, command: str, code: int = 0) -> str:
+        cache = ["--cache-dir", str(self.folder.parent / "cache")]
+        found = main.main([*command.split(), *cache, "--index-url", self.public.url])
+        printed, self.talk = self.capsys.readouterr()
+        assert found == code, self.talk
+        return printed
+
+    def pins(self, words: str) -> list[str]:
+        lines = self.run(f"resolve --no-annotate {words}").splitlines()
+        return [line for line in lines if line and not line.startswith(("--", "#"))]
+
+    def error(self, words: str, code: int = 2) -> str:
+        self.run(f"resolve {words}", code)
+        return self.talk
+
+
+@pytest.fixture(name="checkout")
+def checkout_fixture(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> Iterator[Checkout]:
+    (tmp_path / "app").mkdir()
+    monkeypatch.chdir(tmp_path / "app")
+    with FixtureIndex() as public, FixtureIndex() as own:
+        public.add("inhouse", wheel("inhouse", "9.0"))
+        public.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "2.0"), wheel("lamp", "3.0a1"))
+        public.add("plugin", wheel("plugin", "1.0", requires=["inhouse"]))
+        own.add("inhouse", wheel("inhouse", "1.0"))
+        own.add("lamp", wheel("lamp", "0.1"))
+        yield Checkout(tmp_path / "app", public, own, capsys)
