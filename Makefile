@@ -102,6 +102,15 @@ soak: $(STAMP)
 	$(BIN)/python -m tests.faults.soak --minutes $(MINUTES) --clients $(CLIENTS) --seed $(SEED) \
 		--json soak.json
 
+# Commands with and without dpip: see docs/development/parity.md.
+.PHONY: test-parity parity
+COUNT ?= 1000
+test-parity: $(STAMP)
+	$(BIN)/python -m tests.parity
+
+parity: $(STAMP)
+	$(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
+
 # Mutated requests, uploads, questions and recipes, for twenty minutes.
 fuzz: $(STAMP)
 	$(BIN)/python -m tests.attacks.fuzz
@@ -142,6 +151,13 @@ clean:
 SIZES ?= 10000 100000 1000000
 simulate: $(STAMP)
 	$(BIN)/python -m benchmarks.simulate --sizes $(SIZES)
+
+# Random schedules of joins, restarts, rebuilds and partitions: see koinode/docs/convergence.md.
+.PHONY: simulate-koi
+FIRST ?= 0
+COUNT ?= 1000
+simulate-koi: $(STAMP)
+	cd koinode && ../$(BIN)/python -m tests.schedules --first $(FIRST) --count $(COUNT)
 
 bench-koi: $(STAMP)
 	cd koinode && ../$(BIN)/python -m benchmarks.koi

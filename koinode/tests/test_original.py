@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import http.client
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from tests.interop.peers import ROOT
 from tests.nodes import partial_node, served, serving, until
 
 from koinode import RID, Bundle, KnowledgeSource
+from koinode.canonical import content_hash
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -151,8 +153,6 @@ def test_the_full_node_with_fastapi(home: Path) -> None:
             "timestamp": "2025-01-01T00:00:00Z",
             "sha256_hash": "0" * 64,
         }
-        from koinode.canonical import content_hash
-
         manifest["sha256_hash"] = content_hash(contents)
         event = {"rid": other, "event_type": "NEW", "manifest": manifest, "contents": contents}
         assert post(port, "/events/broadcast", {"events": [event]}) is None
@@ -162,8 +162,6 @@ def test_the_full_node_with_fastapi(home: Path) -> None:
         assert answer == {"manifests": [manifest], "not_found": ["orn:a.b:c"]}
         answer = post(port, "/bundles/fetch", {"rids": [other]})
         assert answer["bundles"] == [{"manifest": manifest, "contents": contents}]
-        from koinode import RID
-
         node.network.push_event_to(
             names["Event"](RID.from_string("orn:a.b:c"), "FORGET"), RID.from_string(other)
         )
@@ -176,7 +174,7 @@ def test_the_full_node_with_fastapi(home: Path) -> None:
 
 
 @DEPRECATED
-def test_a_partial_node_goes_on_polling_the_full_one_once_it_knows_its_key(home: Path) -> None:
+def test_partial_node_keeps_polling_after_it_learns_the_key(home: Path) -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         port = listener.getsockname()[1]
@@ -187,16 +185,18 @@ def test_a_partial_node_goes_on_polling_the_full_one_once_it_knows_its_key(home:
             with partial_node(home / "partial", first_contact=contact) as partial:
                 until(lambda: full.cache.exists(partial.identity.rid))
 
-                def hears(told: Bundle) -> bool:
+                def hears(announced: Bundle) -> bool:
                     for heard in partial.network.poll_neighbors():
                         partial.processor.handle(event=heard, source=KnowledgeSource.External)
                     partial.processor.flush_kobj_queue()
-                    return partial.cache.exists(told.rid)
+                    return partial.cache.exists(announced.rid)
 
                 notes = [Bundle.generate(RID.from_string(f"orn:test.note:{n}"), {}) for n in "123"]
-                for told in (full.identity.bundle, *notes):
-                    full.network.push_event_to(event.from_bundle("NEW", told), partial.identity.rid)
-                    until(functools.partial(hears, told))
+                for announced in (full.identity.bundle, *notes):
+                    full.network.push_event_to(
+                        event.from_bundle("NEW", announced), partial.identity.rid
+                    )
+                    until(functools.partial(hears, announced))
     names["node"].store.close()
 
 
@@ -242,8 +242,6 @@ def test_the_partial_node_runs_until_it_is_interrupted(home: Path) -> None:
 
 
 def _environment() -> dict[str, str]:
-    import os
-
     return {**os.environ, "PYTHONPATH": str(ROOT / "src")}
 
 
@@ -335,7 +333,7 @@ def test_the_calls_of_the_reference_sections(home: Path) -> None:
     node.close()
 
 
-def test_importing_brings_in_neither_fastapi_nor_pydantic() -> None:
+def test_import_loads_neither_fastapi_nor_pydantic() -> None:
     program = textwrap.dedent("""
         import sys
         import koinode, koinode.server, koinode.testing, koinode.protocol.api_models

@@ -83,6 +83,6 @@ def test_dependencies_are_also_resolved_under_the_constraints(tmp_path: Path) ->
         index.add("shade", wheel("shade", "1", requires=["lamp"]))
         index.add("lamp", wheel("lamp", "1"), wheel("lamp", "2"))
         settings = Settings(home=tmp_path, index_url=index.url)
-        find = closure_finder(settings, lambda: found.inputs.installs)
+        find = closure_finder(settings, found.inputs.installs)
         closure, _ = find(found.selection.roots, [], [], 1)
     assert "lamp-1-py3-none-any.whl" in closure["lamp"]

@@ -13,10 +13,10 @@ from __future__ import annotations
 
 import threading
 import time
-from collections import OrderedDict
 from typing import TYPE_CHECKING
 
-from ..blockstore import Block, Location
+from cachetools import LRUCache
+
 from ..cid import CID, RAW, verify
 from ..errors import ContentMismatch, Damaged, NotFound
 from . import frames, recovery
@@ -27,6 +27,8 @@ from .packs import PACK, Packs
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
     from pathlib import Path
+
+    from ..blockstore import Block
 
 BATCH = 8 * 2**20
 """Size at which a batch of blocks is written, in bytes."""
@@ -63,8 +65,7 @@ class DiskBlockstore:
         self.index = BlockIndex(place)
         self.journal = Journal(folder / "journal.jsonl")
         self.clock = clock
-        self._cache: OrderedDict[int, bytes] = OrderedDict()
-        self._cached = 0
+        self._cache: LRUCache[int, bytes] = LRUCache(CACHE, getsizeof=len)
         self._lock = threading.Lock()
         if not remaking:
             if self.stray_packs():
@@ -147,17 +148,6 @@ class DiskBlockstore:
             yield from (row[0] for row in rows)
             last = rows[-1][0]
 
-    def location(self, cid: CID) -> Location | None:
-        """Return the position of a block's data, or None if it is compressed or missing."""
-        try:
-            frame, start, size = self._find(cid)
-        except NotFound:
-            return None
-        pack, at, _, data_at, _, zstd = self._frame(frame)
-        if zstd:
-            return None
-        return Location(self.packs.path(pack), at + data_at + start, size)
-
     def write(self, blocks: Sequence[Block]) -> None:
         """Write the blocks that are new, in one transaction."""
         with self.index.write(sync=False) as db:
@@ -205,8 +195,6 @@ class DiskBlockstore:
     def _read(self, frame: int, start: int, size: int) -> bytes:
         with self._lock:
             cached = self._cache.get(frame)
-            if cached is not None:
-                self._cache.move_to_end(frame)
         if cached is not None:
             return cached[start : start + size]
         pack, at, length, data_at, plain, zstd = self._frame(frame)
@@ -214,16 +202,10 @@ class DiskBlockstore:
             return self.packs.read(pack, at + data_at + start, size)
         payload = self.packs.read(pack, at + data_at, length - data_at)
         data = frames.decompress(payload, plain)
-        self._add_to_cache(frame, data)
-        return data[start : start + size]
-
-    def _add_to_cache(self, frame: int, data: bytes) -> None:
-        with self._lock:
-            if frame not in self._cache:
+        if len(data) <= CACHE:
+            with self._lock:
                 self._cache[frame] = data
-                self._cached += len(data)
-            while self._cached > CACHE:
-                self._cached -= len(self._cache.popitem(last=False)[1])
+        return data[start : start + size]
 
 
 def _has_bytes(path: Path) -> bool:

@@ -20,15 +20,22 @@ from dpip import output
 from dpip.errors import DpipError
 from dpip.home import Home, belongs_to_process, from_os
 from dpip.mirror.catalog.database import from_sqlite
+from dpip.mirror.state import State
 from dpip.unpack import unpack_tar
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-DATABASES = (".sqlite", ".sqlite3")
+DATABASES = (".db", ".sqlite", ".sqlite3")
 LEFT_OUT = (Home.partial_downloads, Home.reserve)
-PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.extra_indexes)
-"""The parts of a home with pages and files of packages. Keys and settings are in none of them."""
+PACKAGES = (
+    *(Home.catalog, Home.archives, Home.blocks, Home.extra_indexes),
+    *(Home.state, Home.state_mark),
+)
+"""The parts of a home with packages, and the state that says which are private or blocked.
+
+Keys and settings are in none of them, and tokens are deleted from the copy.
+"""
 TRIES = 5
 
 
@@ -57,7 +64,7 @@ def backup(home: Path, target: Path, *, packages_only: bool = False) -> CopySumm
     """Write a backup of the home to `target`, atomically; the node may be running.
 
     Only its owner can read it. It contains private keys, tokens and settings, except with
-    `packages_only`. Raises BackupFailed, DiskFull, OutputNotWritable and HomeNotWritable.
+    `packages_only`. Raises BackupFailed, DiskFull, OutputNotWritable and the errors of `State`.
     """
     if not home.is_dir():
         raise BackupFailed(f"home directory not found: {home}")
@@ -65,6 +72,8 @@ def backup(home: Path, target: Path, *, packages_only: bool = False) -> CopySumm
         raise BackupFailed(f"{target} is inside the home", hint="choose another directory")
     if target.is_dir():
         raise BackupFailed(f"{target} is a directory", hint="specify a file name")
+    if Home(home).has_state():
+        State(home).close()  # a home without its state must not replace a good backup
     output.check(target)
     for _ in range(1 if output.is_stream(target) else TRIES):
         try:
@@ -128,7 +137,11 @@ def _files(home: Path, parts: tuple[Path, ...]) -> Iterator[tuple[Path, str]]:
         for name in names:
             if _is_in(name, parts) and name.endswith(DATABASES) and ".damaged" not in name:
                 snapshot = Path(folder) / "snapshot"
-                _snapshot(home / name, snapshot)
+                _snapshot(
+                    home / name,
+                    snapshot,
+                    drop_tokens=parts == PACKAGES and Path(name) == Home.state,
+                )
                 yield snapshot, name
                 snapshot.unlink()
     # Listed only now, so that every file that the snapshots refer to is included.
@@ -138,10 +151,12 @@ def _files(home: Path, parts: tuple[Path, ...]) -> Iterator[tuple[Path, str]]:
             yield path, name
 
 
-def _snapshot(database: Path, into: Path) -> None:
+def _snapshot(database: Path, into: Path, *, drop_tokens: bool) -> None:
     try:
         with closing(sqlite3.connect(database)) as source, closing(sqlite3.connect(into)) as copy:
             source.backup(copy)
+            if drop_tokens:
+                copy.executescript("DELETE FROM tokens; VACUUM;")
     except sqlite3.Error as error:
         raise from_sqlite(error, database) from None
 

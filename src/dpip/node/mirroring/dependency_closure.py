@@ -26,7 +26,7 @@ from dpip.resolve.search.request import ResolveRequest, UserRequirement
 from dpip.resolve.search.result import Impossible
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
     from dpip.mirror.rules.filters import ClosureResult, FindClosure
     from dpip.resolve.formats.requirements_txt import Inputs
@@ -35,13 +35,11 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 
-def closure_finder(
-    settings: Settings, installs: Callable[[], Sequence[Inputs]] = tuple
-) -> FindClosure:
+def closure_finder(settings: Settings, installs: Sequence[Inputs] = ()) -> FindClosure:
     """Return a function that resolves on the upstream of a home, with a cache in the home.
 
     Projects with other sources are never requested from upstream, not even by a build.
-    `installs` returns the requirements that are installed together.
+    `installs` are the requirements that are installed together.
     """
 
     def find(
@@ -54,7 +52,7 @@ def closure_finder(
         places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
         engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
         try:
-            return _find(engine, roots, installs(), list(_targets(pythons, platforms)), releases)
+            return _find(engine, roots, installs, list(_targets(pythons, platforms)), releases)
         finally:
             engine.close()
 
