@@ -198,7 +198,8 @@ def test_limits_on_releases_do_not_apply_to_local_projects(checkout: Checkout) -
 
 @pytest.mark.process
 def test_a_dynamic_project_is_written_only_if_something_requires_it(checkout: Checkout) -> None:
-    tables = 'dynamic = ["dependencies"]\noptional-dependencies.x = []\n[dependency-groups]\ndev = ["local"]'
+    tables = 'dynamic = ["dependencies"]\noptional-dependencies.x = []\n'
+    tables += '[dependency-groups]\ndev = ["local"]'
     text = FILES["pyproject.toml"].replace('dependencies = ["lib<2"]', tables)
     checkout.write({**FILES, "pyproject.toml": text})
     checkout.public.add("lib", wheel("lib", "1.0"))

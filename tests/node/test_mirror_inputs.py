@@ -25,7 +25,7 @@ def configured(home: Path, files: dict[str, str], *named: str) -> mirror.Configu
 
 def kept(found: mirror.ConfiguredMirror) -> str:
     filters = found.selection.filters
-    assert filters.names.exact == {"lamp"}
+    assert filters.names.exact == frozenset({"lamp"})
     excluded = filters.excludes(LAMP)
     return "".join(file.filename[5] for file in LAMP.files if file.filename not in excluded)
 
@@ -78,11 +78,16 @@ index = [{name = "own", url = "https://own.example", explicit = true}]
 
 
 def test_dependencies_are_also_resolved_under_the_constraints(tmp_path: Path) -> None:
-    found = configured(tmp_path, {"a.txt": "shade\n-c c.txt", "c.txt": "lamp<2"}, "a.txt")
+    found = configured(
+        tmp_path,
+        {"a.txt": "shade\n-c c.txt\ninhouse @ git+ssh://git.invalid/a", "c.txt": "lamp<2"},
+        "a.txt",
+    )
     with FixtureIndex() as index:
-        index.add("shade", wheel("shade", "1", requires=["lamp"]))
+        index.add("shade", wheel("shade", "1", requires=["lamp", "inhouse"]))
         index.add("lamp", wheel("lamp", "1"), wheel("lamp", "2"))
         settings = Settings(home=tmp_path, index_url=index.url)
         find = closure_finder(settings, found.inputs.installs)
         closure, _ = find(found.selection.roots, [], [], 1)
     assert "lamp-1-py3-none-any.whl" in closure["lamp"]
+    assert index.count("/simple/inhouse") == 0

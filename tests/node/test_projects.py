@@ -165,6 +165,13 @@ def test_includes_stay_inside_the_repository(tmp_path: Path, line: str) -> None:
     assert names(task.needs) == [["lamp"]]
 
 
+def test_an_unknown_index_is_not_replaced_by_upstream(tmp_path: Path) -> None:
+    source = '[[tool.pdm.source]]\nname = "a"\nurl = "${URL}"\ninclude_packages = ["acme-*"]'
+    found = needs(tmp_path, "pyproject.toml", f'[project]\ndependencies = ["acme-a"]\n{source}')
+    assert not found.requests
+    assert found.problems[0].endswith("acme-a: the URL of its index has a variable")
+
+
 def test_secrets_are_not_put_into_requirements(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,4 +1,4 @@
-"""The environments and lock files of commands that run through the node.
+"""The environments of commands that run through the node.
 
 This is imported before each install, so it uses only the standard library.
 """

@@ -18,18 +18,18 @@ from dpip.node.tools.pip_config import upstream_of
 from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.fetch.cache_directory import FILE_NAME
 from dpip.resolve.formats import requirements_txt
+from dpip.resolve.formats.requirements_txt import Inputs
 from dpip.resolve.markers.environment import ALIASES, target
 from dpip.resolve.project.reader import to_request
 from dpip.resolve.resolver import IndexConfig, Resolver
 from dpip.resolve.search.facts import Requirement
-from dpip.resolve.search.request import ResolveRequest, UserRequirement
+from dpip.resolve.search.request import UserRequirement
 from dpip.resolve.search.result import Impossible
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Sequence, Set
 
     from dpip.mirror.rules.filters import ClosureResult, FindClosure
-    from dpip.resolve.formats.requirements_txt import Inputs
     from dpip.resolve.markers.environment import Target
     from dpip.resolve.search.result import Pin
     from dpip.settings import Settings
@@ -73,6 +73,8 @@ def _find(
         outcome = engine.solve(to_request(inputs, environment), with_hints=False)
         for pin in () if isinstance(outcome, Impossible) else outcome.pins:
             chosen.setdefault(pin.name, set()).add(pin.file.filename)
+    # Upstream may have a stranger's package under the name of a local project.
+    excluded = {name for inputs in installs for name in inputs.excluded}
     for root in roots:
         given = requirements_txt.parse_requirement(
             root, working_directory=str(Path.cwd()), origin="mirror"
@@ -81,7 +83,7 @@ def _find(
             if not environment.matches(given.requirement.marker):
                 continue
             found = 0
-            for pins in _answers(engine, given, environment, releases):
+            for pins in _answers(engine, given, environment, releases, excluded):
                 found += 1
                 for pin in pins:
                     chosen.setdefault(pin.name, set()).add(pin.file.filename)
@@ -91,12 +93,13 @@ def _find(
 
 
 def _answers(
-    engine: Resolver, root: UserRequirement, environment: Target, releases: int
+    engine: Resolver, root: UserRequirement, environment: Target, releases: int, excluded: Set[str]
 ) -> Iterator[tuple[Pin, ...]]:
     """Yield the dependencies of a project's newest releases."""
     wanted = root
     for _ in range(releases):
-        outcome = engine.solve(ResolveRequest((wanted,), environment))
+        alone = Inputs([wanted], excluded=sorted(excluded - {root.requirement.name}))
+        outcome = engine.solve(to_request(alone, environment))
         if isinstance(outcome, Impossible):
             return
         yield tuple(pin for pin in outcome.pins if not pin.url)

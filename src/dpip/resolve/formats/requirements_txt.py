@@ -379,7 +379,8 @@ def _split(text: str, *, is_path: bool) -> tuple[str, str, str]:
     location, marker, *_ = (*(each.strip() for each in re.split(separator, text, maxsplit=1)), "")
     if not named and (match := _TRAILING_EXTRAS.fullmatch(location)):
         location, head = match["location"], match["extras"]
-    if named or is_path or _SCHEME.match(location) or _is_path(location):
+    is_word = named and " " not in location
+    if is_word or is_path or _SCHEME.match(location) or _is_path(location):
         return head, location, marker
     return "", "", ""
 

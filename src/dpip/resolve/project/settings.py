@@ -225,7 +225,7 @@ class _Settings:
                 self.warn((*index.keys, "default"), "is ignored for an explicit index")
         elif index.is_flat:
             self.add_find_links(url)
-        elif not url.startswith(("http://", "https://")):
+        elif not url.startswith(("http://", "https://", "${")):
             raise self.document.error(index.keys, f"dpip cannot read the index {index.name!r}")
         elif is_default:
             inputs.index_url = inputs.index_url or url

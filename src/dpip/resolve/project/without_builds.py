@@ -97,6 +97,13 @@ class _LocalPackages:
     def replace(self) -> list[Path]:
         """Leave only the requirements for indexes, and return the folders of local projects."""
         inputs, kept = self.inputs, []
+        unknown = "the URL of its index has a variable"
+        inputs.sources = [
+            replace(each, index="", problem=unknown)
+            if "${" in each.index.rpartition("@")[2]
+            else each
+            for each in inputs.sources
+        ]
         for given in inputs.requirements:  # grows meanwhile
             try:
                 if not self._take(given):
