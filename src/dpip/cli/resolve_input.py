@@ -18,9 +18,9 @@ from dpip.resolve.formats import pyproject, requirement, requirements_txt
 from dpip.resolve.project.files import ProjectFiles
 from dpip.resolve.project.reader import ProjectReader, is_project, is_script, to_request
 from dpip.resolve.resolver import IndexConfig
-from dpip.resolve.search.direct_requirements import sources_of
 from dpip.resolve.search.facts import Requirement
 from dpip.resolve.search.request import ALL
+from dpip.resolve.search.sources import sources_of
 
 if TYPE_CHECKING:
     import argparse

@@ -10,8 +10,8 @@ from dpip.mirror.rules.filters import Required
 from dpip.resolve.formats import read_locks
 from dpip.resolve.formats.lock_summary import is_lock
 from dpip.resolve.project.files import ProjectFiles
-from dpip.resolve.project.without_builds import read_everything
-from dpip.resolve.search.direct_requirements import sources_of
+from dpip.resolve.search.sources import sources_of
+from dpip.resolve.without_builds import read_everything
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -35,8 +35,8 @@ from dpip.resolve.metadata.isolated_build import BuildSystem
 from dpip.resolve.names import normalize, version
 from dpip.resolve.project.files import ProjectFiles, repository_of
 from dpip.resolve.project.reader import is_project, to_request
-from dpip.resolve.project.without_builds import read_everything
 from dpip.resolve.search.request import ResolveRequest, UserRequirement
+from dpip.resolve.without_builds import read_everything
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set

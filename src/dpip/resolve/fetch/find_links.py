@@ -15,7 +15,7 @@ from dpip.http.transport import get
 from dpip.http.urls import without_credentials
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.page_parser import FileRow
-from dpip.resolve.formats.locations import path_of
+from dpip.resolve.locations import path_of
 from dpip.resolve.names import sdist_version, wheel_name
 
 if TYPE_CHECKING:

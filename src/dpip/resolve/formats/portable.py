@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dpip.http.urls import without_credentials
-from dpip.resolve.formats.locations import (
+from dpip.resolve.locations import (
     VARIABLE,
     path_of,
     relative_path,

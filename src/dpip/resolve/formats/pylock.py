@@ -10,7 +10,7 @@ import json
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from dpip.resolve.formats.locations import fragment, path_of, split_revision
+from dpip.resolve.locations import fragment, path_of, split_revision
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

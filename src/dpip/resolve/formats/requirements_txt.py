@@ -19,7 +19,7 @@ import msgspec
 from dpip.errors import UsageError
 from dpip.http.urls import without_credentials
 from dpip.resolve.formats import requirement as requirement_line
-from dpip.resolve.formats.locations import VARIABLE, expand_variables, file_url, fragment
+from dpip.resolve.locations import VARIABLE, expand_variables, file_url, fragment
 from dpip.resolve.names import normalize
 from dpip.resolve.search.facts import Requirement
 from dpip.resolve.search.request import ALL, UserRequirement

@@ -20,12 +20,11 @@ from dpip.http.errors import BadAnswer, HttpFailure
 from dpip.http.urls import without_credentials
 from dpip.resolve.errors import BadMetadata, BuildFailed, HashMismatch, NotOffline
 from dpip.resolve.fetch.find_links import local_path
-from dpip.resolve.formats.locations import fragment, path_of, split_revision, without_password
+from dpip.resolve.locations import fragment, path_of, split_revision, without_password
 from dpip.resolve.metadata import core_metadata, records
 from dpip.resolve.project.files import ProjectFiles
 from dpip.resolve.project.sources import located, sources_of_project
 from dpip.resolve.project.workspace import ProjectFolder
-from dpip.resolve.search.direct_requirements import sources_of
 from dpip.resolve.search.facts import (
     CandidateFile,
     Dependencies,
@@ -34,6 +33,7 @@ from dpip.resolve.search.facts import (
     UnavailableFact,
 )
 from dpip.resolve.search.request import ALL
+from dpip.resolve.search.sources import sources_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence

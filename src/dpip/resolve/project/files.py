@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import UsageError
 from dpip.http.urls import without_credentials
-from dpip.resolve.formats.locations import path_of
 from dpip.resolve.formats.toml_document import TomlDocument
+from dpip.resolve.locations import path_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -2,7 +2,7 @@
 
 Whatever is read is added to one `Inputs`. `dpip resolve` and `dpip pack` leave local folders to the
 resolver, which may build them. Commands that never run a project's code (`dpip prefetch`, mirrors)
-use `without_builds.py`, which puts the dependencies of such folders in their place.
+use `resolve/without_builds.py`, which puts the dependencies of such folders in their place.
 """
 
 from __future__ import annotations
@@ -15,17 +15,16 @@ from msgspec.structs import replace
 
 from dpip.errors import UsageError
 from dpip.resolve.formats import pyproject, requirements_txt
-from dpip.resolve.formats.locations import file_url, fragment, path_of
 from dpip.resolve.formats.lock_summary import is_lock
 from dpip.resolve.formats.pyproject import PROJECT_FILE
 from dpip.resolve.formats.requirements_txt import Inputs
 from dpip.resolve.formats.toml_document import BadProject, script_metadata
+from dpip.resolve.locations import file_url, fragment, path_of
 from dpip.resolve.names import normalize
 from dpip.resolve.project.settings import apply_settings
 from dpip.resolve.project.setuptools_files import DynamicProject, read_setuptools
 from dpip.resolve.project.sources import local_source, located, sources_of_project
 from dpip.resolve.project.workspace import ProjectFolder
-from dpip.resolve.search.direct_requirements import for_extras, sources_of
 from dpip.resolve.search.facts import PackageSource, Requirement
 from dpip.resolve.search.request import (
     ALL,
@@ -34,6 +33,7 @@ from dpip.resolve.search.request import (
     ResolveRequest,
     UserRequirement,
 )
+from dpip.resolve.search.sources import for_extras, sources_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 from dpip.errors import UsageError
 from dpip.resolve import dates
 from dpip.resolve.formats import pyproject, requirement
-from dpip.resolve.formats.locations import expand_variables, relative_path
 from dpip.resolve.formats.requirements_txt import apply_names
 from dpip.resolve.formats.toml_document import dotted
+from dpip.resolve.locations import expand_variables, relative_path
 from dpip.resolve.names import normalize
 from dpip.resolve.project.indexes import declared_indexes, login_of, with_login
 from dpip.resolve.project.workspace import UV

@@ -15,8 +15,8 @@ from urllib.parse import unquote
 from msgspec.structs import replace
 
 from dpip.resolve.formats import requirement
-from dpip.resolve.formats.locations import expand_variables, file_url, relative_path
 from dpip.resolve.formats.pyproject import all_of, python_marker
+from dpip.resolve.locations import expand_variables, file_url, relative_path
 from dpip.resolve.names import normalize
 from dpip.resolve.project.indexes import declared_indexes
 from dpip.resolve.project.workspace import UV, ProjectFolder

@@ -13,13 +13,12 @@ index, it starts again with that name in `wanted`.
 
 from __future__ import annotations
 
-from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
 from msgspec.structs import replace
 
 from dpip.errors import DpipError
-from dpip.resolve.formats.locations import same_place, without_password
+from dpip.resolve.locations import same_place, without_password
 from dpip.resolve.markers.environment import Forked
 from dpip.resolve.search.facts import (
     DirectReference,
@@ -28,11 +27,11 @@ from dpip.resolve.search.facts import (
     Requirement,
     UnavailableFact,
 )
+from dpip.resolve.search.sources import for_extras, sources_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
+    from collections.abc import Collection, Iterable, Mapping
 
-    from dpip.resolve.markers.algebra import Marker
     from dpip.resolve.markers.environment import Environment
     from dpip.resolve.search.facts import Facts
     from dpip.resolve.search.request import ResolveRequest, UserRequirement
@@ -74,30 +73,6 @@ def gather(
     if walk.unread:
         return FactRequest(direct=tuple(walk.unread))
     return Gathered(walk.references, walk.indexes, walk.settled)
-
-
-def sources_of(name: str, sources: Iterable[PackageSource]) -> list[PackageSource]:
-    """Return the sources that are for a package."""
-    return [each for each in sources if fnmatchcase(name, each.name)]
-
-
-def for_extras(
-    sources: Iterable[PackageSource], extras: Collection[str]
-) -> Iterator[PackageSource]:
-    """Yield the sources that apply with some extras, with markers that name no extra."""
-    for source in sources:
-        if "extra" not in source.marker:
-            yield source
-            continue
-        # Imported on demand: most resolves are for one environment, and need no algebra.
-        from dpip.resolve.markers import algebra
-
-        written = algebra.from_text(source.marker)
-        meaning: Marker = algebra.FALSE
-        for extra in extras or ("",):
-            meaning = algebra.or_(meaning, algebra.given_extra(written, extra))
-        if algebra.is_possible(meaning):
-            yield replace(source, marker=algebra.text(meaning))
 
 
 def _as_source(given: UserRequirement) -> PackageSource:

@@ -102,7 +102,7 @@ class PackageSource(msgspec.Struct, frozen=True):
     problem: str = ""
     """Why dpip cannot follow it. That is an error only if the package is needed."""
     written: str = ""
-    """`url` or `index` for other machines, if that differs: see `formats/locations.py`."""
+    """`url` or `index` for other machines, if that differs: see `resolve/locations.py`."""
     marker: str = ""
     editable: bool = False
     only_dependencies: bool = False

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip.resolve.formats.locations import same_place
+from dpip.resolve.locations import same_place
 from dpip.resolve.markers.environment import Forked
 from dpip.resolve.search.candidates import Candidates
-from dpip.resolve.search.direct_requirements import sources_of
 from dpip.resolve.search.facts import ProjectPage, Requirement, UnavailableFact, page_key
 from dpip.resolve.search.reasons import Constrained, MissingProject, Requires, SameVersion, Unusable
 from dpip.resolve.search.request import FormatControl, ReleaseControl
+from dpip.resolve.search.sources import sources_of
 from dpip.resolve.solver.pubgrub import Edge, Rejection
 from dpip.resolve.solver.version_set import ABSENT, Universe
 

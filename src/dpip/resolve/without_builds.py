@@ -16,7 +16,7 @@ from packaging.specifiers import SpecifierSet
 
 from dpip.errors import DpipError
 from dpip.resolve.formats import pyproject
-from dpip.resolve.formats.locations import file_url, path_of, without_password
+from dpip.resolve.locations import file_url, path_of, without_password
 from dpip.resolve.markers import algebra
 from dpip.resolve.metadata import core_metadata, records
 from dpip.resolve.metadata.sources import wheel_metadata
@@ -29,8 +29,8 @@ from dpip.resolve.project.reader import (
     is_script,
 )
 from dpip.resolve.project.workspace import ProjectFolder
-from dpip.resolve.search.direct_requirements import sources_of
 from dpip.resolve.search.request import UserRequirement
+from dpip.resolve.search.sources import sources_of
 
 if TYPE_CHECKING:
     from dpip.resolve.formats.requirements_txt import Inputs
