@@ -27,6 +27,7 @@ DEPENDENCIES = [
     "tomlkit>=0.13",
     "truststore>=0.10",
     "uvloop>=0.22; sys_platform != 'win32'",
+    "yarl>=1.17",
     "zlib-ng>=1.0",
     "zeroconf>=0.147",
     "zstandard>=0.25",

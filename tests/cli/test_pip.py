@@ -48,7 +48,7 @@ def test_install_starts_a_node_and_goes_through_it(
     assert {"demo": "1.0", "needed": "2.0"}.items() <= installed(project).items()
     assert dpip("node", "status").returncode == 0
     index.stop()
-    again = dpip("install", "--force-reinstall", "demo==1.0", **project)
+    again = dpip("install", "--force-reinstall", "demo==1.0", PIP_INDEX_URL=index.url, **project)
     assert again.returncode == 0, again.stderr
     missing = dpip("install", "no-such-project", **project)
     plain = Path(project["VIRTUAL_ENV"]) / "bin" / "python"

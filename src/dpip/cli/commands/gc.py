@@ -66,7 +66,6 @@ def _collect(args: argparse.Namespace) -> int:
         delete_partial_downloads,
         limit_of,
         opened,
-        trim_extra_indexes,
     )
 
     config = settings.load()
@@ -89,11 +88,6 @@ def _collect(args: argparse.Namespace) -> int:
             if not args.dry_run:
                 limit.forget(file.sha256)
                 archives.files.delete(file.sha256)
-        if args.cache:
-            before = archives.store.clock() - grace
-            sizes = trim_extra_indexes(config.home, 0, before, dry_run=args.dry_run)
-            done.archives += len(sizes)
-            done.size += sum(sizes)
         answer = asdict(done) | {"dry_run": args.dry_run, "freed": 0}
         if not args.dry_run:
             answer["freed"] = size_limit.trim(archives, config.hot_size).freed
@@ -137,10 +131,10 @@ def _released(
     import time
 
     from dpip.ipfs.disk.archives import PIN
-    from dpip.mirror.catalog.tombstones import Reason, removed_hashes
+    from dpip.mirror.catalog.tombstones import Reason
 
     reasons = {Reason.FILTERED, *([Reason.DELETED, Reason.REPLACED] if deleted else [])}
-    hashes = removed_hashes(catalog, reasons, time.time() - grace) - limit.private
+    hashes = catalog.removed_hashes(reasons, time.time() - grace) - limit.private
     found = filter(None, map(archives.find, hashes))
     return {(archive.root, PIN) for archive in found}
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import toml_files
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.home import Home, prepare
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.mirror.databases import Databases
 from dpip.mirror.files import content_store
 from dpip.mirror.files.content_store import open_archives
@@ -27,6 +28,7 @@ from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
 from dpip.mirror.sync.queue import SyncQueue, coverage
 from dpip.mirror.sync.sync import Sync, SyncLimits, SyncRound
 from dpip.node.admin.client import Admin, NodeUnreachable
+from dpip.node.followed_indexes import open_followed_indexes
 from dpip.node.mirroring.required import MirrorInputs, read_inputs
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
@@ -39,6 +41,7 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.rules.config import MirrorConfig as Selection
     from dpip.mirror.rules.filters import FindClosure, Required
     from dpip.mirror.sync.queue import Coverage
@@ -197,6 +200,7 @@ def build_sync(
     scope: MirrorScope,
     *,
     upstream: ConfiguredUpstream,
+    pages: PageFetcher,
     catalog: Catalog,
     archives: ArchiveStore,
     downloader: Downloader,
@@ -205,10 +209,15 @@ def build_sync(
     limits: SyncLimits,
     progress: Callable[[SyncRound], object] = lambda _: None,
 ) -> Sync:
-    """Return a sync that works with these parts, which are a node's or a command's."""
+    """Return a sync that works with these parts, which are a node's or a command's.
+
+    `pages` are those of upstream with the followed indexes in front of them.
+    """
     return Sync(
-        upstream=upstream,
-        changelog=upstream.changelog if scope.config.changelog else None,
+        upstream=pages,
+        # Upstream's changelog does not cover followed indexes.
+        changelog=upstream.changelog if scope.config.changelog and pages is upstream else None,
+        index_url=lambda: upstream.root,
         scope=scope,
         rules=scope.fingerprint,
         is_own=is_own,
@@ -237,12 +246,14 @@ async def _sync_here(
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
         peers = await until_done.enter_async_context(_open_peers(settings, savings))
+        following = _with_followed(settings, upstream, catalog)
+        pages, origin = await until_done.enter_async_context(following)
 
         def is_own(name: str) -> bool:
             return routes.source_of(name) == DEFAULT_SOURCE
 
         downloader = Downloader(
-            upstream=upstream,
+            upstream=origin,
             archives=archives,
             catalog=catalog,
             now=time.time,
@@ -256,12 +267,13 @@ async def _sync_here(
             archives=archives,
             catalog=catalog,
             downloader=downloader,
-            upstream=upstream,
+            upstream=origin,
             offline=False,
         )
         done = await build_sync(
             scope,
             upstream=upstream,
+            pages=pages,
             catalog=catalog,
             archives=archives,
             downloader=downloader,
@@ -297,13 +309,32 @@ def _sync_in_node(
 
 
 @contextlib.asynccontextmanager
+async def _with_followed(
+    settings: Settings, upstream: ConfiguredUpstream, catalog: Catalog
+) -> AsyncIterator[tuple[PageFetcher, FileFetcher]]:
+    """Yield upstream with the followed indexes in front of it, as the node has them."""
+    if not settings.index:
+        yield upstream, upstream
+        return
+    with content_store.opened(settings.home) as contents:
+        following = open_followed_indexes(settings, ArchiveBlockstore(contents), lambda _: ())
+        try:
+            # Pages that were stored before this time do not count.
+            following.closed_since()
+            if not settings.offline:
+                await following.refresh()
+            yield following.before(upstream, upstream, catalog)
+        finally:
+            await following.aclose()
+
+
+@contextlib.asynccontextmanager
 async def _open_peers(settings: Settings, savings: Savings) -> AsyncIterator[PeerDownloader | None]:
     """Yield downloads from the peers that the node of the home knew last, if there are any."""
     directory = Home(settings.home).koi
     if not Home(settings.home).koi_database.is_file():
         yield None
         return
-    from dpip.ipfs.disk.leaves import ArchiveBlockstore
     from dpip.node.peer_savings import build_peer_downloader
     from dpip.peers.known_peers import KnownPeers
 
