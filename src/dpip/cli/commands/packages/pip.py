@@ -245,11 +245,12 @@ def _guarded(command: Sequence[str], loaded: Settings, node: RunningNode) -> Ite
     """
     from dpip.guard import environments
     from dpip.node.admin.client import Admin
+    from dpip.node.tools.command_files import hashes_in_locks
 
     home, began = loaded.home, time.monotonic()
     since, blocked = time.time(), None
     admin = Admin(home, node)
-    if hashes := loaded.cooldown and environments.hashes_in_locks(command):
+    if hashes := loaded.cooldown and hashes_in_locks(command, Path.cwd(), os.environ):
         admin.post("set_locked_hashes", pid=os.getpid(), hashes=list(hashes))
     try:
         yield
