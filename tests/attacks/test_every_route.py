@@ -82,8 +82,10 @@ def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
             if status < 300 and any(secret and secret in body for secret in secrets)
         }
 
-    flags = {"DPIP_PRIVATE_READERS": "192.0.2.0/24"}
-    with FixtureIndex() as index, node(tmp_path, "--index-url", index.url, **flags) as running:
+    with (
+        FixtureIndex() as index,
+        node(tmp_path, "--index-url", index.url, DPIP_PRIVATE_READERS="192.0.2.0/24") as running,
+    ):
         index.add("demo", BLOCKED)
         assert upload(running, token(running), PRIVATE)[0] == 200
         owner = {"authorization": f"Bearer {Owner(tmp_path).token()}"}

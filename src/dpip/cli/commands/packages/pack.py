@@ -23,6 +23,7 @@ from dpip.resolve.pack.errors import CannotPack
 from dpip.resolve.pack.plan import COMMON_PLATFORMS, LAST_MINOR, NamedPython, PackPlanner
 from dpip.resolve.pack.program import PackedProgram
 from dpip.resolve.pack.wheels import WheelReader
+from dpip.resolve.project.reader import is_project
 from dpip.resolve.resolver import Resolver
 
 if TYPE_CHECKING:
@@ -103,9 +104,7 @@ def _request(
 ) -> ResolveRequest:
     args = _for_target(args, python, platform)
     # Projects and scripts name the Pythons that they support, which is checked as they are read.
-    has_project = args.requirements_from_script or any(
-        map(resolve_input.is_project, args.requirements)
-    )
+    has_project = args.requirements_from_script or any(map(is_project, args.requirements))
     if has_project and "-" not in args.requirements:
         try:
             words = resolve_input.read(args, where)
