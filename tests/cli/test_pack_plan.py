@@ -131,6 +131,19 @@ def test_the_pythons_of_a_project_are_obeyed(index: FixtureIndex, tmp_path: Path
     assert (installs(archive, "3.13.0"), installs(archive, "3.14.0")) == (None, [])
 
 
+def test_sources_follow_the_platform(index: FixtureIndex, tmp_path: Path) -> None:
+    index.add("lib", wheel("lib", "9"))
+    (tmp_path / "lib-1-py3-none-any.whl").write_bytes(wheel("lib", "1").content)
+    project = tmp_path / "pyproject.toml"
+    project.write_text(
+        '[project]\nname = "x"\nversion = "1"\ndependencies = ["lib"]\n[tool.uv.sources]\n'
+        """lib = {path = "lib-1-py3-none-any.whl", marker = "sys_platform == 'win32'"}"""
+    )
+    archive = pack(tmp_path, index, "-r", str(project), "-m", "code")
+    assert installs(archive, "3.12.0") == ["lib-9"]
+    assert installs(archive, "3.12.0", WINDOWS) == ["lib-1"]
+
+
 def test_other_versions_on_old_pythons_are_reported(
     index: FixtureIndex, tmp_path: Path, capsys: Capture
 ) -> None:

@@ -7,6 +7,7 @@ for every Python and platform. If the mirror keeps the newest N releases, each o
 from __future__ import annotations
 
 import time
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,14 +18,16 @@ from dpip.node.tools.pip_config import upstream_of
 from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.fetch.cache_directory import FILE_NAME
 from dpip.resolve.formats import requirements_txt
+from dpip.resolve.formats.requirements_txt import Inputs
 from dpip.resolve.markers.environment import ALIASES, target
+from dpip.resolve.project.reader import to_request
 from dpip.resolve.resolver import IndexConfig, Resolver
 from dpip.resolve.search.facts import Requirement
-from dpip.resolve.search.request import ResolveRequest, UserRequirement
+from dpip.resolve.search.request import UserRequirement
 from dpip.resolve.search.result import Impossible
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Sequence, Set
 
     from dpip.mirror.rules.filters import ClosureResult, FindClosure
     from dpip.resolve.markers.environment import Target
@@ -32,10 +35,11 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 
-def closure_finder(settings: Settings) -> FindClosure:
+def closure_finder(settings: Settings, installs: Sequence[Inputs] = ()) -> FindClosure:
     """Return a function that resolves on the upstream of a home, with a cache in the home.
 
     Projects with other sources are never requested from upstream, not even by a build.
+    `installs` are the requirements that are installed together.
     """
 
     def find(
@@ -48,7 +52,7 @@ def closure_finder(settings: Settings) -> FindClosure:
         places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
         engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
         try:
-            return _find(engine, roots, list(_targets(pythons, platforms)), releases)
+            return _find(engine, roots, installs, list(_targets(pythons, platforms)), releases)
         finally:
             engine.close()
 
@@ -56,17 +60,30 @@ def closure_finder(settings: Settings) -> FindClosure:
 
 
 def _find(
-    engine: Resolver, roots: Sequence[str], targets: Sequence[tuple[str, Target]], releases: int
+    engine: Resolver,
+    roots: Sequence[str],
+    installs: Sequence[Inputs],
+    targets: Sequence[tuple[str, Target]],
+    releases: int,
 ) -> ClosureResult:
     chosen: dict[str, set[str]] = {}
     problems: list[str] = []
+    # Together and under their constraints, they may need older releases than each one alone.
+    for inputs, (_, environment) in product(installs, targets):
+        outcome = engine.solve(to_request(inputs, environment), with_hints=False)
+        for pin in () if isinstance(outcome, Impossible) else outcome.pins:
+            chosen.setdefault(pin.name, set()).add(pin.file.filename)
+    # Upstream may have a stranger's package under the name of a local project.
+    excluded = {name for inputs in installs for name in inputs.excluded}
     for root in roots:
         given = requirements_txt.parse_requirement(
             root, working_directory=str(Path.cwd()), origin="mirror"
         )
         for name, environment in targets:
+            if not environment.matches(given.requirement.marker):
+                continue
             found = 0
-            for pins in _answers(engine, given, environment, releases):
+            for pins in _answers(engine, given, environment, releases, excluded):
                 found += 1
                 for pin in pins:
                     chosen.setdefault(pin.name, set()).add(pin.file.filename)
@@ -76,12 +93,13 @@ def _find(
 
 
 def _answers(
-    engine: Resolver, root: UserRequirement, environment: Target, releases: int
+    engine: Resolver, root: UserRequirement, environment: Target, releases: int, excluded: Set[str]
 ) -> Iterator[tuple[Pin, ...]]:
     """Yield the dependencies of a project's newest releases."""
     wanted = root
     for _ in range(releases):
-        outcome = engine.solve(ResolveRequest((wanted,), environment))
+        alone = Inputs([wanted], excluded=sorted(excluded - {root.requirement.name}))
+        outcome = engine.solve(to_request(alone, environment))
         if isinstance(outcome, Impossible):
             return
         yield tuple(pin for pin in outcome.pins if not pin.url)

@@ -29,6 +29,7 @@ from dpip.mirror.sync.queue import SyncQueue, coverage
 from dpip.mirror.sync.sync import Sync, SyncLimits, SyncRound
 from dpip.node.admin.client import Admin, NodeUnreachable
 from dpip.node.followed_indexes import open_followed_indexes
+from dpip.node.mirroring.required import MirrorInputs, read_inputs
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
 from dpip.peers.downloads.scores import Savings
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.rules.config import MirrorConfig as Selection
-    from dpip.mirror.rules.filters import FindClosure
+    from dpip.mirror.rules.filters import FindClosure, Required
     from dpip.mirror.sync.queue import Coverage
     from dpip.peers.downloads.peer_downloads import PeerDownloader
     from dpip.settings import Settings
@@ -63,13 +64,11 @@ class NoMirror(DpipError):
 
 @dataclass(frozen=True, slots=True)
 class ConfiguredMirror:
-    """A mirror's configuration, with the texts of its requirements files."""
+    """A mirror's configuration, with the contents of its requirements files."""
 
     selection: Selection
     table: dict[str, Any]
-    texts: tuple[str, ...]
-    files: tuple[Path, ...] = ()
-    """The requirements files."""
+    inputs: MirrorInputs
 
 
 def read(home: Path) -> ConfiguredMirror:
@@ -84,22 +83,19 @@ def read(home: Path) -> ConfiguredMirror:
     table = whole.get("mirror")
     if not isinstance(table, dict) or len(whole) != 1:
         raise UsageError(f"{path}: it must have one table, [mirror]")
-    texts: list[str] = []
-    files: list[Path] = []
-
-    def read_text(name: str) -> str:
-        files.append(home / name)
-        texts.append(_requirements(home / name))
-        return texts[-1]
-
-    return ConfiguredMirror(parse_config(table, read_text), table, tuple(texts), tuple(files))
+    return _configured(home, table)
 
 
-def _requirements(path: Path) -> str:
-    try:
-        return path.read_text("utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        raise UsageError(f"mirror: cannot read {path}: {error}") from None
+def _configured(home: Path, table: dict[str, Any]) -> ConfiguredMirror:
+    inputs = MirrorInputs()
+
+    def required(names: list[str]) -> list[Required]:
+        nonlocal inputs
+        inputs = read_inputs(home / name for name in names)
+        return inputs.required
+
+    selection = parse_config(table, required)
+    return ConfiguredMirror(selection, table, inputs)
 
 
 def write(home: Path, table: dict[str, Any]) -> Path:
@@ -108,7 +104,7 @@ def write(home: Path, table: dict[str, Any]) -> Path:
     A different previous one is kept as a backup. Raises UsageError for an invalid table, and
     HomeNotWritable.
     """
-    parse_config(table, lambda name: _requirements(home / name))
+    _configured(home, table)
     path = Home(home).mirror_config
     text = _edited(path, table)
     prepare(home)
@@ -142,7 +138,7 @@ def scope_of(configured: ConfiguredMirror, worklist: SyncQueue) -> MirrorScope:
     found = worklist.get_mark(CLOSURE) if configured.selection.with_dependencies else None
     closure = decode_closure(found) if found else {}
     table = {key: value for key, value in configured.table.items() if key != "publish"}
-    rules = fingerprint(table, configured.texts, closure)
+    rules = fingerprint(table, list(configured.inputs.texts.values()), closure)
     return MirrorScope(configured.selection, closure, rules)
 
 
@@ -161,7 +157,7 @@ class LiveScope:
         seen = self.state()
         if self._scope is None or seen != self._seen:
             configured = read(self._home)
-            self._files = (Home(self._home).mirror_config, *configured.files)
+            self._files = (Home(self._home).mirror_config, *configured.inputs.texts)
             self._seen = self.state()
             self._scope = scope_of(configured, self._worklist)
         return self._scope
@@ -367,7 +363,9 @@ def sync(
     configured = read(settings.home)
     with Databases(settings.home) as databases:
         queue = SyncQueue(databases.catalog)
-        problems = _store_closure(configured, queue, closure_finder(settings))
+        problems = _store_closure(
+            configured, queue, closure_finder(settings, configured.inputs.installs)
+        )
         done = _sync_in_node(settings, limits, progress) or asyncio.run(
             _sync_here(settings, databases, scope_of(configured, queue), limits, progress)
         )

@@ -243,7 +243,7 @@ class PackPlanner:
             error = CannotPack("the requirements have no solution")
             error.unsolved = request
             raise error
-        scope = SolutionScope(request, solution)
+        scope = SolutionScope(request, solution, self._resolver.facts)
         _, minor, patch = python
         too_new = scope.upper_bound_against((3, minor, lowest_patch))
         if too_new and minor not in self._named:
