@@ -13,10 +13,12 @@ from typing import TYPE_CHECKING
 
 from dpip.resolve.markers import parser
 from dpip.resolve.markers.environment import admits, admits_exactly
+from dpip.resolve.search.facts import DirectReference
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from dpip.resolve.search.facts import Facts
     from dpip.resolve.search.request import ResolveRequest
     from dpip.resolve.search.result import Solution
 
@@ -35,14 +37,15 @@ def dotted(version: tuple[int, ...]) -> str:
 class SolutionScope:
     """The conditions under which a solution of a request is right."""
 
-    def __init__(self, request: ResolveRequest, solution: Solution) -> None:
+    def __init__(self, request: ResolveRequest, solution: Solution, facts: Facts) -> None:
         given = (*request.requirements, *request.constraints, *request.overrides)
-        markers = {(each.requirement.marker, "") for each in given} | {
-            (requirement.marker, extra)
-            for pin in solution.pins
-            for requirement in pin.record.requires
-            for extra in ("", *pin.extras)
-        }
+        markers = {(each.requirement.marker, "") for each in given}
+        markers |= {(source.marker, "") for source in request.sources}
+        for pin in solution.pins:
+            texts = [requirement.marker for requirement in pin.record.requires]
+            if pin.url and isinstance(project := facts.direct(pin.url), DirectReference):
+                texts += [source.marker for source in project.sources]
+            markers |= {(text, extra) for text in texts for extra in ("", *pin.extras)}
         self._markers = [(parser.parse(text), extra) for text, extra in markers if text]
         self._target = request.target.variables
         self._decisions = self._decide(self._target)
