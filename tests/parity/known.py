@@ -51,6 +51,15 @@ def _needs_cache(case: Case) -> bool:
     return case.has(state="outage offline")
 
 
+def _outlives_login(case: Case) -> bool:
+    """The earlier command, with a valid login, got past all other differences."""
+    return (
+        case.has(login="wrong", state="warm", files="same-host other-host")
+        and case.page != "latin-1"
+        and not case.has(tool="pip", metadata="no", files="other-host")
+    )
+
+
 KNOWN = [
     Known(
         "Pages announce metadata files that the tool cannot get at the link.",
@@ -105,7 +114,7 @@ KNOWN = [
     ),
     Known(
         "The node logs in to upstream by itself, with what it found at its start.",
-        lambda case: _is_upstream(case) and case.has(login="expiring wrong", state="warm"),
+        lambda case: _is_upstream(case) and (case.login == "expiring" or _outlives_login(case)),
         "anonymous-clients-are-redirected login-that-only-uv-has "
         "new-token-in-pip-conf new-token-in-keyring",
     ),
