@@ -9,6 +9,7 @@ import tracemalloc
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 from hypothesis import given
@@ -26,7 +27,7 @@ from dpip.simple.model import (
     versions_of,
 )
 from dpip.simple.names import normalize
-from dpip.simple.render import file_key, is_file_key, render, served_url
+from dpip.simple.render import file_key, is_file_key, render
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.root import (
     HtmlListReader,
@@ -73,7 +74,7 @@ def located(project: Project) -> Project:
     return replace(
         project,
         files=tuple(
-            structs.replace(file, url=served_url(file).replace("../../", "http://host/"))
+            structs.replace(file, url=f"http://host/{file_key(file)}/{quote(file.filename)}")
             for file in project.files
         ),
     )
@@ -107,7 +108,7 @@ def test_namespaces_are_served_as_upstream_gives_them(keys: dict[str, Any], vers
 def test_html_round_trip(project: Project) -> None:
     project = located(project)
     raw = html_codec.encode_project(project)
-    plain = tuple(structs.replace(file, size=None, upload_time=None) for file in project.files)
+    plain = tuple(structs.replace(file, size=None) for file in project.files)
     expected = replace(project, files=plain, versions=versions_of(plain), namespaces=None)
     assert html_codec.decode_project(raw, name=project.name) == expected
 

@@ -367,11 +367,7 @@ def test_forged_metadata_is_refused(run: Run) -> None:
     run(scenario)
 
 
-def test_a_member_lists_a_file_whose_page_is_still_queued(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("dpip.mirror.catalog.queued_pages.LONG_QUEUE", 0)
-
+def test_a_member_lists_a_file_right_after_its_install(run: Run) -> None:
     async def scenario(local: LocalFleet) -> None:
         await local.install(url := await local.node())
         assert await local.get(url + SIBLINGS, **PROOF) == DEMO.sha256[:16].encode()

@@ -58,6 +58,7 @@ class NodeSync:
         work = mirror.build_sync(
             mirror.scope_of(configured, SyncQueue(catalog)),
             upstream=self._index.upstream,
+            pages=self._index.unfiltered(),
             catalog=catalog,
             archives=self._stored.contents.files,
             downloader=self._downloader,
