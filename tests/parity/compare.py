@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 EXPLANATIONS = {
-    "outage": "stale|outage|does not answer|unreachable|offline",
-    "offline": "offline",
+    "outage": "stale|outage|does not answer|not reached|offline",
+    "offline": "offline|not reached",
     "rule": "cooldown|block|route",
     "uncached": "uncached|not cached|without the cache",
 }

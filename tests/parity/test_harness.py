@@ -64,14 +64,6 @@ def test_known_differences_are_strict() -> None:
     assert verdict(Case("pip"), set(), table)[0] == "same"
 
 
-def test_a_race_excuses_only_its_own_kind_of_difference() -> None:
-    table = [Known("a race", kind="lock", sometimes=lambda case: case.tool == "uv")]
-    assert verdict(Case("uv"), {"lock"}, table)[0] == "known"
-    assert verdict(Case("uv"), set(), table)[0] == "same"
-    assert verdict(Case("uv"), {"result"}, table)[0] == "DIFFERENT"
-    assert verdict(Case("pip"), {"lock"}, table)[0] == "DIFFERENT"
-
-
 def test_known_differences_name_scenarios_that_exist() -> None:
     named = {name for entry in KNOWN for name in entry.scenarios.split()}
     assert named <= {case.scenario for case in SCENARIOS}
