@@ -27,7 +27,7 @@ class Known:
 
 
 KNOWN = [
-    Known("A SOCKS proxy is not used.", scenarios="socks-proxy"),
+    Known("Connection settings of the tool are lost.", scenarios="socks-proxy trusted-host-option"),
     Known(
         "The tool fails in another way if the node finds that a file is forged.",
         scenarios="forged-file-with-md5",
