@@ -36,6 +36,7 @@ from dpip.ipfs.names.keys import PrivateKey
 from dpip.ipfs.wrappers import BlockstoreWrapper
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.files.downloads import Downloader
+from dpip.mirror.files.sources import OriginSource
 from dpip.mirror.published.publish import ProjectChange, Publisher
 from dpip.mirror.published.tree import PublishedFile
 from dpip.mirror.rules.config import parse_config
@@ -106,14 +107,18 @@ def sync(home: Path, projects: int) -> dict[str, float]:
     work = Sync(
         metadata_filter=MetadataFilter(catalog, read_sidecars(upstream)),
         upstream=upstream,
-        scope=MirrorScope(parse_config({}, lambda _: "")),
+        scope=MirrorScope(parse_config({})),
         rules="none",
         is_own=lambda _: True,
         catalog=catalog,
         queue=worklist,
         archives=archives,
         downloader=Downloader(
-            upstream=upstream, archives=archives, catalog=catalog, now=time.time, max_size=2**30
+            sources=[OriginSource(upstream)],
+            archives=archives,
+            catalog=catalog,
+            now=time.time,
+            max_size=2**30,
         ),
         now=time.time,
     )

@@ -302,9 +302,9 @@ class BlockedContent:
                 for child in children(cid, data):
                     self._parts.pop(child.multihash, None)
 
-    def before(self, serve: Application, *forget: Callable[[], None]) -> Application:
+    def wrap(self, serve: Application, forget: Callable[[], None]) -> Application:
         """Guard an application that reads a GuardedBlockstore. `forget` clears its caches."""
-        self._caches += forget
+        self._caches.append(forget)
 
         async def application(scope: Scope, receive: Receive, send: Send) -> None:
             await self._refresh()

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.published.merged import MergedFiles
     from dpip.mirror.published.subscribed import PublishedIndex
-    from dpip.peers.downloads.peer_blocks import PeerBlockstore
+    from dpip.peers.peer_blocks import PeerBlockstore
     from dpip.settings import Settings
 
     Urls = Callable[[Sequence[str]], Sequence[str]]
@@ -192,7 +192,7 @@ def open_followed_indexes(
     from dpip.mirror.published.subscribed import PublishedIndex, SubscribedIndex
     from dpip.node.background.refresh_heads import linked_root
     from dpip.node.ipfs_content import records
-    from dpip.peers.downloads.peer_blocks import PeerBlockstore
+    from dpip.peers.peer_blocks import PeerBlockstore
 
     subscriptions = [Subscription.parse(text) for text in settings.index]
     addresses = dict.fromkeys(url for one in subscriptions for url in one.urls)

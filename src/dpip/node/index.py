@@ -30,13 +30,14 @@ from dpip.node.upstream import ConfiguredUpstream
 from dpip.simple.routing import DEFAULT_SOURCE, RoutedPages
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Awaitable, Callable, Mapping
 
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.connections import Dial
     from dpip.ipfs.unixfs.files import Extent
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.catalog.file_records import FileRecord
+    from dpip.mirror.files.files import Files
     from dpip.mirror.pages.available import PeerFiles
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.node.followed_indexes import FollowedIndexes, Urls
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     from dpip.peers.access import PeerPrivatePages
     from dpip.resolve.closure.protocol import Origin
     from dpip.settings import Settings
+    from dpip.simple.client.upstream import PageExchange
     from dpip.simple.routing import Routes
 
 FIRST_PAUSE = 1.0
@@ -78,8 +80,7 @@ class Index:
         self._settings = settings
         self._stored = stored
         self._peer_pages = peer_pages
-        self.peer_files: list[PeerFiles] = []
-        """Functions that return which files peers have."""
+        self._stored_at_peers: PeerFiles | None = None
         self.upstream = ConfiguredUpstream(
             settings, is_private=self.is_private, recovered=self._recovered
         )
@@ -107,6 +108,22 @@ class Index:
         self.sources = PageSources({}, self._pages)
         self.routes = RoutingTable(stored.state, self._reroute)
         self.pages = RoutedPages(self.routes, self.sources.pages)
+
+    def connect(
+        self,
+        *,
+        pages: Callable[[], Awaitable[PageExchange | None]],
+        stored_at_peers: PeerFiles,
+        files: Files,
+    ) -> None:
+        """Use the peers and the files of the node, which are themselves built on this index.
+
+        `pages` returns the peers that share upstream's pages; `files` reads metadata for the rules
+        of a mirror.
+        """
+        self.upstream.exchange = pages
+        self._stored_at_peers = stored_at_peers
+        self.filtered.files = files
 
     def _recovered(self) -> None:
         self.sources.pages[DEFAULT_SOURCE].forget_failures()
@@ -245,7 +262,7 @@ class Index:
 
     async def _remote_files(self, record: FileRecord) -> set[str]:
         """Return the hashes that peers and publishers have of the project of a file."""
-        found = set[str]().union(*await asyncio.gather(*(ask(record) for ask in self.peer_files)))
+        found = set(await self._stored_at_peers(record) if self._stored_at_peers else ())
         for publisher in self.following.publishers:
             found |= await publisher.available(record.project, self._stored.catalog)
         return found

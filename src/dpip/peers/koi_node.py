@@ -88,6 +88,23 @@ class PeerConfig:
     on_route_change: Callable[[], None] = lambda: None
 
 
+class KoiConnection:
+    """The KOI node once it has started. The parts that are built before it ask here."""
+
+    def __init__(self) -> None:
+        self.node: NodeInterface | None = None
+        self.cache: Cache | None = None
+        """The network's news stored by this node, while it is connected."""
+
+    def get_node(self) -> NodeInterface | None:
+        """Return the node, if it has started."""
+        return self.node
+
+    def get_cache(self) -> Cache | None:
+        """Return the stored news, while the node is connected."""
+        return self.cache
+
+
 class KoiNode:
     """The KOI-net node: an ASGI application and background tasks."""
 
@@ -95,6 +112,7 @@ class KoiNode:
         self,
         config: PeerConfig,
         database: PeerDatabase,
+        connection: KoiConnection,
         *,
         catalog: Catalog,
         pages: Pages,
@@ -107,10 +125,13 @@ class KoiNode:
         self._catalog = catalog
         self._pages = pages
         self._app: App | None = None
-        self.node: NodeInterface | None = None
-        self.cache: Cache | None = None
-        """The network's news stored by this node, while it is connected."""
+        self._connection = connection
         self._untrusted: Mapping[str, KoiNetNode] = {}
+
+    @property
+    def node(self) -> NodeInterface | None:
+        """The KOI node, once it has started."""
+        return self._connection.node
 
     @property
     def known_nodes(self) -> int:
@@ -119,13 +140,13 @@ class KoiNode:
             return 0
         return sum(rid != self.node.identity.rid for rid, _ in self.node.graph.profiles())
 
-    def unreachable_urls(self) -> set[str]:
-        """Return the base URLs of the peers to which events cannot be delivered."""
+    def delivery_problems(self) -> dict[str, str]:
+        """Return the other nodes by RID, each with why it gets no events, or an empty string."""
         if self.node is None:
-            return set()
-        failing = self.node.network.unreachable
-        urls = (one.base_url for rid, one in self.node.graph.profiles() if str(rid) in failing)
-        return {url.removesuffix(PREFIX) for url in urls if url}
+            return {}
+        failing, own = self.node.network.unreachable, self.node.identity.rid
+        rids = (str(rid) for rid, _ in self.node.graph.profiles() if rid != own)
+        return {rid: "events cannot be delivered" if rid in failing else "" for rid in rids}
 
     def untrusted_peer(self, name: str) -> str | None:
         """Return the peer that has reported a project, if it is not trusted."""
@@ -135,7 +156,7 @@ class KoiNode:
     @property
     def problems(self) -> dict[str, str]:
         """Errors of the KOI node's background tasks by name; empty strings for tasks that work."""
-        if self.node is None or self.cache is None:
+        if self.node is None or self._connection.cache is None:
             return {}
         return {f"peers: {name}": text for name, text in self.node.problems.items()}
 
@@ -165,7 +186,7 @@ class KoiNode:
                 node, *_ = await starting
                 await asyncio.to_thread(_close, node)
             raise
-        self.node, self.cache = node, cast("Cache", node.cache)
+        self._connection.node, self._connection.cache = node, cast("Cache", node.cache)
         self._untrusted = importer.untrusted
         self._app = app(node, lifespan=False)
         self._joined.set()
@@ -179,7 +200,7 @@ class KoiNode:
             }
         finally:
             self._joined.clear()
-            self.cache = None
+            self._connection.cache = None
             await asyncio.shield(asyncio.to_thread(self._stop))
 
     async def commands(self) -> PeerCommands:

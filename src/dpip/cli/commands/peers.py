@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 import time
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
@@ -14,6 +15,7 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.errors import NotRunning
 from dpip.home import Home
 from dpip.node import control
+from dpip.peers.peer import PeerStatus
 
 if TYPE_CHECKING:
     import argparse
@@ -81,6 +83,7 @@ def _status(config: Settings, inspection: KoiState, args: argparse.Namespace) ->
 
     found = inspection.status()
     node = read_record(config.home)
+    found["peers"] = len(_peers(config, inspection))
     found["running"] = None if node is None else node.url
     found["trusted_nodes"] = list(config.trusted_nodes)
     found["private_nodes"] = list(config.private_nodes)
@@ -100,48 +103,45 @@ def _status(config: Settings, inspection: KoiState, args: argparse.Namespace) ->
 
 def _list(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
     from dpip.cli.output import print_result
+
+    rows = _peers(config, inspection)
+    print_result(rows, *(list(map(_peer_line, rows)) or ["No peers"]), as_json=args.json)
+
+
+def _peers(config: Settings, inspection: KoiState) -> list[dict[str, Any]]:
+    """Return the nodes of the KOI network, and all others that the running node knows."""
     from dpip.peers.news.trust import key_hash
 
-    trusted = set(map(key_hash, config.trusted_nodes))
-    private = set(map(key_hash, config.private_nodes))
-    rows = [
-        {
-            **row,
-            "trusted": key_hash(row["rid"]) in trusted,
-            "private": key_hash(row["rid"]) in private,
-        }
-        for row in inspection.peers()
-    ]
-    members = _fleet_members(config)
-    lines = [*map(_peer_line, rows), *map(_member_line, members)]
-    print_result(rows + members, *(lines or ["No peers"]), as_json=args.json)
-
-
-def _fleet_members(config: Settings) -> list[dict[str, Any]]:
-    """Return the members of the running node's fleet, with the keys of other peers too."""
     try:
-        health = control.health(control.running(config.home).url, config.home)
+        listed = control.health(control.running(config.home).url, config.home).get("peer_list", ())
     except NotRunning:
-        return []
-    common = {"rid": None, "type": "FLEET", "tells_us": None, "we_tell": None, "waiting": 0}
-    common |= {"journal": False, "trusted": False, "private": False}
-    return sorted((common | one for one in health.get("fleet", ())), key=lambda row: row["url"])
-
-
-def _member_line(row: dict[str, Any]) -> str:
-    files = f"{row['files']:,} file{'' if row['files'] == 1 else 's'}"
-    facts = ["member of the fleet", f"has sent {files}, {row['size']:,} bytes", row["problem"]]
-    return f"{row['url']}\n  {'; '.join(filter(None, facts))}"
+        listed = ()
+    by_rid = {one["rid"]: one for one in listed}
+    rows = [by_rid.get(row["rid"], asdict(PeerStatus())) | row for row in inspection.peers()]
+    no_news = dict.fromkeys(("rid", "type", "tells_us", "we_tell")) | {"waiting": 0}
+    rows += sorted((one | no_news for one in listed if not one["rid"]), key=lambda row: row["url"])
+    for row in rows:
+        key = key_hash(row["rid"] or "")
+        row["trusted"] = key in map(key_hash, config.trusted_nodes)
+        row["private"] = key in map(key_hash, config.private_nodes)
+    return rows
 
 
 def _peer_line(row: dict[str, Any]) -> str:
-    facts = [
+    files = f"{row['files']:,} file{'' if row['files'] == 1 else 's'}"
+    news = [
         _subscription(row["tells_us"], row["we_tell"]),
         f"{row['waiting']} events waiting" if row["waiting"] else "",
         "trusted" if row["trusted"] else "",
         "allowed private packages" if row["private"] else "",
     ]
-    return f"{row['rid']}\n  {row['url'] or 'no address'}; {', '.join(filter(None, facts))}"
+    facts = [row["url"] or "no address", ", ".join(filter(None, news))] if row["rid"] else []
+    facts += [
+        f"also at {', '.join(row['other_urls'])}" if row["other_urls"] else "",
+        f"has sent {files}, {row['size']:,} bytes" if row["files"] or not row["rid"] else "",
+        row["problem"],
+    ]
+    return f"{row['rid'] or row['url']}\n  {'; '.join(filter(None, facts))}"
 
 
 def _subscription(incoming: str | None, outgoing: str | None) -> str:

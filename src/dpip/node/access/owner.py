@@ -198,10 +198,15 @@ def has_session(owner: Owner, scope: Scope) -> bool:
 
 def is_owner(owner: Owner, scope: Scope) -> bool:
     """Return whether a request has the owner's token or session."""
+    return has_token(owner, scope) or has_session(owner, scope)
+
+
+def has_token(owner: Owner, scope: Scope) -> bool:
+    """Return whether a request has the owner's token. A browser's cookie reaches all ports."""
     from dpip.simple.server.upload import token_from_header
 
     secret = token_from_header(header(scope, b"authorization") or "")
-    return (secret is not None and owner.is_token(secret)) or has_session(owner, scope)
+    return secret is not None and owner.is_token(secret)
 
 
 def is_admin(owner: Owner, scope: Scope) -> bool:

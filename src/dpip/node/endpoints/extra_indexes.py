@@ -12,12 +12,10 @@ from dpip.http.urls import index_root
 from dpip.node.http.mounts import send_json
 from dpip.node.tools.relay_protocol import INDEX_AUTHORIZATION
 from dpip.simple.names import normalize
-from dpip.simple.repository import FileNotFound, ProjectNotFound
+from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server.asgi import BadRequest, header
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from dpip.node.index import Index
     from dpip.node.indexes import CachedIndexes
     from dpip.simple.server.asgi import Receive, Scope, Send
@@ -26,17 +24,12 @@ if TYPE_CHECKING:
 class ExtraIndexes:
     """The ASGI application. `…/login` hands over Basic credentials, which stay in memory."""
 
-    def __init__(
-        self, index: Index, indexes: CachedIndexes, is_owner: Callable[[Scope], bool]
-    ) -> None:
+    def __init__(self, index: Index, indexes: CachedIndexes) -> None:
         self._index = index
         self._indexes = indexes
-        self._is_owner = is_owner
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
-        if not self._is_owner(scope):
-            raise FileNotFound(f"there is nothing at {scope['path'][:200]!r}")
         try:
             _, _, encoded, path = scope["path"].split("/", 3)
             url = bytes.fromhex(encoded).decode()

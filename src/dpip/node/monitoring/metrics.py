@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.mirror.catalog.totals import totals
-from dpip.mirror.files.traffic import SOURCES, MissReason
+from dpip.mirror.files.traffic import SOURCES, MissReason, Traffic
 from dpip.node.http.mounts import send_text
 from dpip.node.monitoring.logs import logged_faults
 from dpip.node.monitoring.refusals import RecentRequests
@@ -29,14 +29,13 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.files.downloads import Downloader
-    from dpip.mirror.files.traffic import Traffic
+    from dpip.mirror.files.sources import OriginSource
     from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
     from dpip.node.monitoring.supervisor import Supervisor
-    from dpip.peers.downloads.scores import DownloadTotals, PeerActivity, Savings
+    from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Message, Receive, Scope, Send
 
@@ -82,8 +81,9 @@ class RequestStats:
     """Responses by route and status; 0 if the client left before."""
     package_requests: int = 0
     package_failures: int = 0
-    """Errors of the node or upstream. Not every 5xx is one: peers get 504 for "not stored"."""
+    """Errors of the node or upstream. Not every 5xx is one: 504 also means "not stored"."""
     recent: RecentRequests = field(default_factory=RecentRequests)
+    traffic: Traffic = field(default_factory=Traffic)
 
     def count(self, path: str, status: int, seconds: float, *, failed: bool) -> None:
         """Count one request."""
@@ -96,6 +96,7 @@ class RequestStats:
         if key in _PACKAGE_ROUTES:
             self.package_requests += 1
             self.package_failures += failed
+            self.traffic.add(time.time(), requests=1, failures=failed)
 
 
 class RequestMonitor:
@@ -203,10 +204,10 @@ class Metrics:
     settings: Settings
     catalog: Catalog
     index: Index
-    downloader: Downloader
-    savings: Savings
+    origin: OriginSource
+    traffic: Traffic
     stats: RequestStats
-    peers: Callable[[], dict[str, PeerActivity]]
+    peers: Callable[[], list[PeerStatus]]
     supervisor: Supervisor
     readiness: Readiness
     guarding: Guarding
@@ -217,7 +218,7 @@ class Metrics:
         body, content_type = await asyncio.to_thread(self._exposition, self.peers())
         await send_text(send, 200, body, content_type.encode())
 
-    def _exposition(self, peers: dict[str, PeerActivity]) -> tuple[bytes, str]:
+    def _exposition(self, peers: list[PeerStatus]) -> tuple[bytes, str]:
         from prometheus_client import CollectorRegistry, Gauge, ProcessCollector
         from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
@@ -234,7 +235,7 @@ class Metrics:
             ),
             "dpip_upstream_transfers": (
                 "File downloads started since start.",
-                self.downloader.transfers,
+                self.origin.transfers,
             ),
             "dpip_ready": (
                 "1 if the node is ready, else 0; see /readyz.",
@@ -245,10 +246,10 @@ class Metrics:
                 disk.free,
             ),
             "dpip_disk_size_bytes": ("Size of the disk of the node's home.", disk.total),
-            "dpip_peers": ("Peers that can be asked for files.", len(peers)),
+            "dpip_peers": ("Known peers, as `dpip peers` lists them.", len(peers)),
             "dpip_peers_failing": (
                 "Peers whose last request failed.",
-                sum(bool(peer.problem) for peer in peers.values()),
+                sum(bool(peer.problem) for peer in peers),
             ),
             "dpip_time_seconds": ("The node's clock, in seconds since 1970.", time.time()),
         }
@@ -257,7 +258,7 @@ class Metrics:
                 "1 if the upstream index answered the last request, else 0.",
                 self.index.upstream.failure is None,
             )
-        values |= _download_metrics(self.savings.total)
+        values |= _download_metrics(self.traffic)
         for name, (text, value) in values.items():
             Gauge(name, text, registry=registry).set(value)
         registry.register(self)
@@ -320,7 +321,7 @@ class Metrics:
             tasks.add_metric([name], name not in failing)
         yield tasks
         yield from self.guarding.collect()
-        yield from _savings_metrics(self.savings.traffic)
+        yield from _savings_metrics(self.traffic)
 
 
 def _savings_metrics(traffic: Traffic) -> Iterable[Metric]:
@@ -346,29 +347,15 @@ def _savings_metrics(traffic: Traffic) -> Iterable[Metric]:
     yield ratio
 
 
-def _download_metrics(totals: DownloadTotals) -> dict[str, tuple[str, int]]:
+def _download_metrics(traffic: Traffic) -> dict[str, tuple[str, int]]:
     """Return the metrics of downloads from peers, with their help texts."""
+    total = traffic.total
     return {
-        "dpip_peer_files": ("Files downloaded from peers.", totals.files),
-        "dpip_peer_bytes": ("Size of the files downloaded from peers.", totals.size),
-        "dpip_peer_moved_bytes": (
-            "Bytes transferred for the files downloaded from peers.",
-            totals.moved,
-        ),
-        "dpip_peer_beside_bytes": (
-            "Bytes of the same files that upstream sent in parallel.",
-            totals.beside,
-        ),
-        "dpip_recipe_files": ("Files rebuilt from deltas.", totals.recipe_files),
-        "dpip_recipe_bytes": ("Size of the files rebuilt from deltas.", totals.recipe_size),
-        "dpip_recipe_moved_bytes": (
-            "Bytes transferred for the files rebuilt from deltas.",
-            totals.recipe_moved,
-        ),
-        "dpip_saved_bytes": ("Bandwidth saved by deltas, in bytes.", totals.saved),
-        "dpip_peer_wasted_bytes": ("Bytes from peers that were wasted.", totals.wasted),
-        "dpip_peer_refused_files": (
-            "Files from peers with a wrong hash.",
-            totals.refused,
-        ),
+        "dpip_peer_files": ("Files downloaded from peers.", total["peer_files"]),
+        "dpip_peer_received_bytes": ("Bytes transferred for them.", total["peer_received"]),
+        "dpip_peer_wasted_bytes": ("Bytes from peers that were wasted.", total["peer_wasted"]),
+        "dpip_peer_hash_mismatches": ("Wrong files from peers.", total["hash_mismatches"]),
+        "dpip_delta_files": ("Files rebuilt from deltas.", total["delta_files"]),
+        "dpip_delta_bytes": ("Size of the files rebuilt from deltas.", total["delta_size"]),
+        "dpip_delta_received_bytes": ("Bytes transferred for them.", total["delta_received"]),
     }

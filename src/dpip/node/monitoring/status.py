@@ -22,9 +22,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+    from dpip.mirror.files.traffic import Traffic
     from dpip.node.index import Index
     from dpip.node.monitoring.supervisor import Supervisor
-    from dpip.peers.downloads.scores import PeerActivity, Savings
+    from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Receive, Scope, Send
 
@@ -36,18 +37,16 @@ class Status:
         self,
         settings: Settings,
         *,
-        savings: Savings,
-        peers: Callable[[], int],
-        fleet: Callable[[], dict[str, PeerActivity]],
+        traffic: Traffic,
+        peers: Callable[[], list[PeerStatus]],
         upstream: Callable[[], str],
         readiness: Readiness,
         is_owner: Callable[[Scope], bool],
         is_reader: Callable[[Scope], bool],
     ) -> None:
         self._settings = settings
-        self._savings = savings
+        self._traffic = traffic
         self._peers = peers
-        self._fleet = fleet
         self._upstream = upstream
         self._readiness = readiness
         self._is_owner = is_owner
@@ -56,31 +55,29 @@ class Status:
     async def health(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer that the node runs, with statistics. Only readers see the upstream index."""
         del receive
-        given, lately = self._savings.total, self._savings.since_start
+        total, peers = self._traffic.total, self._peers()
         body = {
             "status": "ok",
             "name": self._settings.name,
             "version": __version__,
             "offline": self._settings.offline,
-            "peers": self._peers(),
-            "savings": asdict(self._savings.traffic.summary(time.time())),
-            "files_from_peers": given.files,
-            "bytes_from_peers": given.size,
-            "bytes_moved_for_them": given.moved,
-            "files_from_recipes": given.recipe_files,
-            "bytes_from_recipes": given.recipe_size,
-            "bytes_moved_for_recipes": given.recipe_moved,
-            "bytes_saved": given.saved,
-            "bytes_wasted": given.wasted,
-            "files_refused": given.refused,
-            "files_from_peers_since_start": lately.files,
-            "bytes_from_peers_since_start": lately.size,
-            "bytes_saved_since_start": lately.saved,
+            "peers": len(peers),
+            "peers_failing": sum(bool(peer.problem) for peer in peers),
+            "savings": asdict(self._traffic.summary(time.time())),
+            "files_from_peers": total["peer_files"],
+            "bytes_from_peers": total["peers"],
+            "peer_bytes_received": total["peer_received"],
+            "files_from_deltas": total["delta_files"],
+            "bytes_from_deltas": total["delta_size"],
+            "delta_bytes_received": total["delta_received"],
+            "bytes_saved_by_deltas": self._traffic.saved_by_deltas,
+            "bytes_wasted": total["peer_wasted"],
+            "hash_mismatches": total["hash_mismatches"],
         }
         if self._is_reader(scope):
             body["upstream"] = self._upstream()
         if self._is_owner(scope):
-            body["fleet"] = [{"url": url, **asdict(one)} for url, one in self._fleet().items()]
+            body["peer_list"] = list(map(asdict, peers))
         await send_json(send, 200, body)
 
     async def ready(self, scope: Scope, receive: Receive, send: Send) -> None:

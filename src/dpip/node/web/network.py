@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.home import Home
-from dpip.peers.downloads.scores import PeerActivity
 from dpip.peers.news.trust import key_hash
+from dpip.peers.peer import PeerStatus
 from dpip.peers.status import KoiState, NoNetworkState
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Sequence
 
     from dpip.settings import Settings
 
@@ -26,7 +26,7 @@ class PeerView:
 
     name: str
     url: str
-    activity: PeerActivity
+    activity: PeerStatus
     rid: str = ""
     is_trusted: bool = False
     sends_news: bool = False
@@ -48,20 +48,20 @@ class PeerPlace(NamedTuple):
     width: float
 
 
-def read_peers(settings: Settings, activity: Mapping[str, PeerActivity]) -> list[PeerView]:
+def read_peers(settings: Settings, activity: Sequence[PeerStatus]) -> list[PeerView]:
     """Return the nodes of the KOI network and the peers in `activity`, busiest first. Blocks."""
     try:
         nodes = KoiState(Home(settings.home).koi).peers()
     except NoNetworkState:
         nodes = []
-    peers = []
+    peers, by_rid = [], {one.rid: one for one in activity}
     for node in nodes:
         url, rid = str(node["url"] or "").removesuffix("/koi-net"), node["rid"]
         peers.append(
             PeerView(
                 rid.split(":", 2)[-1].rpartition("+")[0][:60] or "unnamed",
                 url if url.startswith(("http://", "https://")) else "",
-                activity.get(url, PeerActivity()),
+                by_rid.get(rid, PeerStatus()),
                 rid,
                 is_trusted=key_hash(rid) in map(key_hash, settings.trusted_nodes),
                 sends_news=node["tells_us"] == "approved",
@@ -70,8 +70,7 @@ def read_peers(settings: Settings, activity: Mapping[str, PeerActivity]) -> list
             )
         )
     peers += [
-        PeerView(url.partition("://")[2], url, activity[url])
-        for url in activity.keys() - {peer.url for peer in peers}
+        PeerView(one.url.partition("://")[2], one.url, one) for one in activity if not one.rid
     ]
     return sorted(peers, key=lambda peer: (-peer.activity.size, peer.name))
 

@@ -13,11 +13,10 @@ if TYPE_CHECKING:
     from dpip.node.access.visitors import Visitor
     from dpip.node.guarding import Guarding
     from dpip.node.index import Index
-    from dpip.node.monitoring.history import TrafficHistory
     from dpip.node.monitoring.status import Readiness
     from dpip.node.stores import Stores
     from dpip.node.web.application import WebApplication
-    from dpip.peers.downloads.scores import PeerActivity
+    from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Receive, Scope, Send
 
@@ -34,8 +33,7 @@ class WebSite:
     readiness: Readiness
     guarding: Guarding
     traffic: Traffic
-    history: TrafficHistory
-    peers: Callable[[], dict[str, PeerActivity]]
+    peers: Callable[[], list[PeerStatus]]
     identify: Callable[[Scope], Visitor]
     stop: asyncio.Event = field(default_factory=asyncio.Event)
     """Ends the event streams, for which a server that stops would wait."""
@@ -50,7 +48,6 @@ class WebSite:
         await self._application(scope, receive, send)
 
     async def aclose(self) -> None:
-        """Store the traffic history, and delete the search index."""
-        await self.history.save()
+        """Delete the search index."""
         if self._application is not None:
             await self._application.aclose()

@@ -58,7 +58,7 @@ class Trust:
         nodes: Iterable[str],
         allowed: Iterable[str],
         *,
-        is_private: Callable[[str], bool],
+        is_private: Callable[[str], bool] = lambda _: True,
         is_followed: Callable[[str], bool] = lambda _: False,
         private_elsewhere: Container[str] = frozenset(),
         blocked: Container[KoiNetNode] = frozenset(),

@@ -2,7 +2,7 @@
 
 `Cache-Control` of a request (RFC 9111, 5.2.1) says how current a project page must be. With
 `max-age=0` or `no-cache`, as pip and uv send it to refresh a page, upstream is asked first. With
-`only-if-cached`, peers find out which files are stored here.
+`only-if-cached`, clients find out which files are stored here.
 """
 
 from __future__ import annotations

@@ -1,0 +1,117 @@
+"""The applications for package tools: pages, files, uploads, attestations, and resolvers' facts."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dpip.mirror.pages.sources import PRIVATE
+from dpip.mirror.pages.uploads import PrivateUploads
+from dpip.node.endpoints.as_upstream import AsUpstream
+from dpip.node.endpoints.stored_files import StoredFiles, counting_hits
+from dpip.resolve.closure.server import ClosureApplication
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.server.integrity import IntegrityApplication
+from dpip.simple.server.server import SimpleApplication
+from dpip.simple.server.upload import UploadServer
+
+if TYPE_CHECKING:
+    from dpip.guard.policy import Guard
+    from dpip.mirror.files.files import Files
+    from dpip.mirror.files.provenance import ProvenanceStore
+    from dpip.mirror.files.traffic import Traffic
+    from dpip.node.access.policy import View
+    from dpip.node.endpoints.as_upstream import UpstreamHosts
+    from dpip.node.http.mounts import Application
+    from dpip.node.index import Index
+    from dpip.node.stores import Stores
+    from dpip.settings import Settings
+
+
+@dataclass(frozen=True, slots=True)
+class PackageApplications:
+    """Builds each application for the `View` of its callers."""
+
+    settings: Settings
+    stored: Stores
+    index: Index
+    files: Files
+    provenances: ProvenanceStore
+    guard: Guard
+    hosts: UpstreamHosts
+    traffic: Traffic
+
+    def pages(self, view: View) -> Application:
+        """Build `/simple/`."""
+        return SimpleApplication(
+            pages=view.pages,
+            files=self.files,
+            offline=self.settings.offline,
+            stored_metadata=self.stored.catalog.metadata,
+        )
+
+    def archives(self, view: View) -> Application:
+        """Build `/files/`."""
+        contents, metadata = self.stored.contents, self.stored.catalog.metadata
+        served = StoredFiles(
+            self.pages(view), files=self.files, archives=contents, metadata=metadata
+        )
+        return counting_hits(served, self.traffic)
+
+    def as_upstream(self, serve_files: Application, view: View) -> Application:
+        """Build `/upstream/`, which hands requests for files to `serve_files`."""
+
+        def may_pass_on(name: str) -> bool:
+            return view.is_reader and self._is_unrestricted() and not self.index.is_closed(name)
+
+        return AsUpstream(
+            self.hosts,
+            view.pages,
+            self.stored.catalog,
+            serve=serve_files,
+            read_metadata=self.files.any_metadata if view.is_reader else view.files.metadata,
+            is_private=self.index.is_private,
+            may_pass_on=may_pass_on,
+            check_name=partial(self.guard.check, ""),
+        )
+
+    def uploads(self, _: View) -> Application:
+        """Build `/legacy/`."""
+        stored, index = self.stored, self.index
+        uploads = PrivateUploads(
+            private=stored.private,
+            archives=stored.contents.files,
+            catalog=stored.catalog,
+            pages=index.sources.pages[PRIVATE],
+            on_route_change=index.routes.reload,
+            private_files=index.private_files,
+        )
+        scratch, limit = stored.contents.files.scratch, self.settings.max_file_size
+        return UploadServer(stored.private, uploads, scratch, max_file_size=limit)
+
+    def attestations(self, view: View) -> Application:
+        """Build `/integrity/`."""
+        of_uploads = self.stored.private.attestations if view.is_reader else lambda _: None
+        return IntegrityApplication(of_uploads, self.provenances.get)
+
+    def closures(self, view: View) -> Application:
+        """Build `/resolve/`. It has no builder: a node never runs code from an index."""
+        return ClosureApplication(
+            pages=view.pages,
+            files=view.files,
+            validator=view.pages.validator,
+            origin=partial(self.index.origin, for_reader=view.is_reader),
+            confirmed_at=self.stored.catalog.confirmed_at,
+            plain_upstream=self._plain_upstream,
+        )
+
+    def _is_unrestricted(self) -> bool:
+        # A rule that hides a file also holds for its host.
+        has_rules = self.index.filtered.has_rules or self.guard.policy.has_rules
+        return not (self.settings.offline or has_rules)
+
+    def _plain_upstream(self) -> str:
+        index = self.index
+        is_only_source = index.routes().sources == {DEFAULT_SOURCE} and not index.following.indexes
+        return index.upstream.url if is_only_source and self._is_unrestricted() else ""
