@@ -27,7 +27,10 @@ class Known:
 
 
 KNOWN = [
-    Known("Connection settings of the tool are lost.", scenarios="socks-proxy trusted-host-option"),
+    Known(
+        "Connection settings of the tool are lost.",
+        scenarios="socks-proxy trusted-host-option trusted-host-in-requirements",
+    ),
     Known(
         "The tool fails in another way if the node finds that a file is forged.",
         scenarios="forged-file-with-md5",
