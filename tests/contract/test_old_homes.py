@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -20,6 +21,7 @@ from dpip.guard.store import RulingLog
 from dpip.home import Home
 from dpip.mirror.check.backup import restore
 from dpip.mirror.databases import Databases
+from dpip.node.stores import Stores
 
 pytestmark = pytest.mark.process
 
@@ -49,6 +51,26 @@ def check_state(home: Path, facts: dict[str, str]) -> None:
         assert facts["private"] in databases.private.listed_hashes()
         assert databases.catalog.archive(facts["whole"])
     assert not Home(home).has_old_layout()
+
+
+def test_an_extra_index_moves_into_the_one_store(old: tuple[Path, dict[str, str]]) -> None:
+    source, facts = old
+    home = source.with_name("other")
+    folder = home / "extra-indexes" / "0123"
+    # It had the layout of a home.
+    shutil.copytree(source / "archives", folder / "archives")
+    for name in ("catalog.sqlite3", "private.sqlite3"):
+        shutil.copy(source / name, home)
+    shutil.copy(source / "catalog.sqlite3", folder)
+    (folder / "url").write_text(OTHER_INDEX)
+    with closing(sqlite3.connect(home / "catalog.sqlite3")) as database, database:
+        database.execute("DELETE FROM archives")
+    with Stores(home) as stores:
+        [file] = stores.catalog.for_index(OTHER_INDEX).files("warm")
+        assert file.sha256 == facts["whole"] in stores.owner_files
+        assert stores.catalog.archive(facts["whole"])
+        assert stores.contents.files.find(facts["whole"], file.filename)
+    assert not Home(home).extra_indexes.exists()
 
 
 def test_a_home_of_an_earlier_release_opens(old: tuple[Path, dict[str, str]]) -> None:
