@@ -40,8 +40,8 @@ from dpip.mirror.files.sources import OriginSource
 from dpip.mirror.published.publish import ProjectChange, Publisher
 from dpip.mirror.published.tree import PublishedFile
 from dpip.mirror.rules.config import parse_config
-from dpip.mirror.rules.filters import MirrorScope
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_sidecars
+from dpip.mirror.rules.scope import MirrorScope
 from dpip.mirror.sync.plan import RULES
 from dpip.mirror.sync.queue import SyncQueue, coverage
 from dpip.mirror.sync.sync import Sync

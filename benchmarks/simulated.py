@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from dpip.mirror.catalog import schema, totals
+from dpip.mirror.catalog import schema, triggers
 from dpip.mirror.catalog.file_records import key_prefix
 from dpip.mirror.catalog.page_values import encode_value
 from dpip.simple.client.upstream import Fetched, Validators
@@ -74,7 +74,7 @@ def project_of(number: int, serial: int = SERIAL) -> Project:
 def make(home: Path, projects: int) -> None:
     """Fill the catalog of a home."""
     database, _ = schema.open_catalog(home / "cache.db")
-    for trigger in totals.TRIGGERS:
+    for trigger in triggers.TRIGGERS:
         database.execute(f"DROP TRIGGER {trigger}")
     for index in _INDEXES:
         database.execute(f"DROP INDEX {index}")

@@ -10,8 +10,8 @@ from typing import Any
 from tests.mirror.conftest import Mirror
 
 from dpip.mirror.rules.config import parse_config
-from dpip.mirror.rules.filters import MirrorScope, fingerprint
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
+from dpip.mirror.rules.scope import MirrorScope, fingerprint
 from dpip.mirror.sync.due import RetryDelays
 from dpip.mirror.sync.plan import ChangelogSource
 from dpip.mirror.sync.queue import SyncQueue

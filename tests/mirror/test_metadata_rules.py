@@ -208,8 +208,8 @@ def test_upstream_failure_is_retried(releases: Releases) -> None:
 def test_rules_apply_to_requests(releases: Releases) -> None:
     from dpip.mirror.rules.config import parse_config
     from dpip.mirror.rules.filtered_source import FilteredPages
-    from dpip.mirror.rules.filters import MirrorScope
     from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
+    from dpip.mirror.rules.scope import MirrorScope
 
     releases.licensed("a", "1.0", "GPL")
     m = releases.mirror

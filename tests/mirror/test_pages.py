@@ -14,8 +14,8 @@ from dpip.mirror.catalog.file_records import FileRecord
 from dpip.mirror.pages.available import AvailableFiles
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.filtered_source import FilteredPages
-from dpip.mirror.rules.filters import MirrorScope
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
+from dpip.mirror.rules.scope import MirrorScope
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.model import File, Project
 from dpip.simple.repository import ProjectNotFound, StoredPage, UpstreamUnavailable

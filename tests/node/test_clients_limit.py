@@ -13,15 +13,8 @@ from typing import Any, cast
 import pytest
 from tests.node.test_server import body_of, connected, get, hello, loop_factory, running, talk
 
-from dpip.node.http.limits import (
-    FILES_PER_CONNECTION,
-    GRACE_PERIOD,
-    RESERVED_FILES,
-    ClientConnections,
-    Limits,
-    client_network,
-    raise_file_limit,
-)
+from dpip.node.http.connection import GRACE_PERIOD, ClientConnections, client_network
+from dpip.node.http.limits import FILES_PER_CONNECTION, RESERVED_FILES, Limits, raise_file_limit
 
 
 class Peer:

@@ -10,8 +10,8 @@ from typing import Any
 from aiohttp import web
 
 from dpip.node.http.asgi_adapter import answer
-from dpip.node.http.connection import Connection
-from dpip.node.http.limits import ClientConnections, Limits
+from dpip.node.http.connection import ClientConnections, Connection
+from dpip.node.http.limits import Limits
 
 
 class Wire(asyncio.Transport):

@@ -13,13 +13,13 @@ from dpip.ipfs.names.records import MemoryRecords
 from dpip.mirror.catalog.catalog import Catalog
 from dpip.mirror.pages.freshness import FreshnessPolicy
 from dpip.mirror.pages.pages import Pages
+from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.handlers import NewsHandlers
 from dpip.peers.news.importer import NewsImporter
 from dpip.peers.news.index_heads import IndexHeads
 from dpip.peers.news.publisher import NewsPublisher
 from dpip.peers.news.rids import KINDS, IpnsName
 from dpip.peers.news.trust import Trust, TrustPolicy
-from dpip.peers.state import PeerDatabase
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from koinode import Cache, KnowledgeObject, KnowledgeSource
 from koinode.processor.default_handlers import coordinator_handlers

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from dpip.peers.access import HEADER, MAX_AGE, RequestSignatures
 from dpip.peers.discovery.koi import PeerGraph
+from dpip.peers.signatures import HEADER, MAX_AGE, RequestSignatures
 from koinode.testing import Ring
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip.mirror.files.content_store import opened
 from dpip.mirror.pages.sources import NETWORK, add_peer_routes
 from dpip.mirror.state import State
-from dpip.peers.access import PeerPrivateNames
+from dpip.peers.news.private import PeerPrivateNames
 from koinode import KoiNetNode
 
 pytestmark = pytest.mark.process

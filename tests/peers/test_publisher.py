@@ -9,8 +9,8 @@ from tests.peers.processes import until
 
 from dpip.mirror.catalog.catalog import Catalog, PageRecord
 from dpip.peers.news import publisher
+from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.publisher import NewsPublisher
-from dpip.peers.state import PeerDatabase
 from dpip.simple.model import Project
 from koinode import Cache, KnowledgeObject
 

@@ -10,14 +10,9 @@ from pathlib import Path
 import pytest
 
 from dpip.mirror.state import State
+from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.rids import PypiProject
-from dpip.peers.state import (
-    PeerDatabase,
-    recover_identity,
-    recover_news,
-    recover_peer_names,
-    recover_state,
-)
+from dpip.peers.recovery import recover_identity, recover_news, recover_peer_names, recover_state
 from koinode import Bundle, Cache, KoiNetNode
 from koinode.identity import NodeIdentity
 from koinode.protocol.node import NodeProfile, NodeType

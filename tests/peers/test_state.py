@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dpip.peers.state import PeerDatabase
+from dpip.peers.news.database import PeerDatabase
 
 
 def test_pending_projects_are_stored(tmp_path: Path) -> None:

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from dpip.peers.client import PeerClient
 from dpip.peers.peer import LocalNode, Peer, PeerLocation
 from dpip.peers.table import MAX_PEERS, PeerTable
-from dpip.peers.transfer.client import PeerClient
 
 
 def with_table(check: Callable[[PeerTable], None]) -> None:

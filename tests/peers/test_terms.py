@@ -2,8 +2,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.trust import TrustTerms, load_terms, save_terms
-from dpip.peers.state import PeerDatabase
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -12,7 +12,7 @@ from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 from dpip.http.errors import Unreachable
 from dpip.http.transport import Request, Response, Transport
 from dpip.resolve.fetch.cache import ResolveCache
-from dpip.resolve.fetch.fetcher import WorkerPool, in_parallel
+from dpip.resolve.fetcher import WorkerPool, in_parallel
 from dpip.resolve.formats import lockfile
 from dpip.resolve.formats.requirement import parse
 from dpip.resolve.markers.environment import current_target

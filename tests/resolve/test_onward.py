@@ -4,7 +4,7 @@ import time
 
 from tests.resolve.indexes import LINUX, World, given
 
-from dpip.resolve.fetch.fetcher import FactFetcher
+from dpip.resolve.fetcher import FactFetcher
 from dpip.resolve.search.facts import (
     CandidateFile,
     Dependencies,

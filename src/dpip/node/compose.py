@@ -47,13 +47,15 @@ from dpip.node.monitoring.status import Readiness, Status
 from dpip.node.monitoring.supervisor import Supervisor
 from dpip.node.network_settings import peer_config
 from dpip.node.stores import Stores, save_index_url
-from dpip.node.web.site import WEB_PATHS, WebSite
-from dpip.peers.access import PeerPrivateNames, PeerPrivatePages, RequestSignatures
+from dpip.node.web.lazy import WEB_PATHS, LazyWebApplication
+from dpip.node.web.site import WebSite
 from dpip.peers.discovery.koi import PeerGraph
 from dpip.peers.koi_node import KoiConnection, KoiNode
 from dpip.peers.network import PeerNetwork
+from dpip.peers.news.database import PeerDatabase
+from dpip.peers.news.private import PeerPrivateNames, PeerPrivatePages
 from dpip.peers.news.trust import Trust
-from dpip.peers.state import PeerDatabase
+from dpip.peers.signatures import RequestSignatures
 from dpip.peers.transfer.deltas import Recipes
 from dpip.peers.transfer.exchange import PeerExchange
 from dpip.peers.transfer.server import PeerServer
@@ -129,7 +131,7 @@ class _MonitoringParts:
     readiness: Readiness
     status: Status
     metrics: Metrics
-    web: WebSite
+    web: LazyWebApplication
 
 
 def build(
@@ -378,7 +380,7 @@ def _build_monitoring(core: _CoreParts, downloads: _DownloadParts) -> _Monitorin
         guarding=core.guarding,
         readiness=readiness,
     )
-    web = WebSite(
+    site = WebSite(
         settings,
         core.stored,
         index,
@@ -388,7 +390,7 @@ def _build_monitoring(core: _CoreParts, downloads: _DownloadParts) -> _Monitorin
         peers=core.peer_list,
         identify=partial(identify, core.access, core.owner),
     )
-    return _MonitoringParts(supervisor, stats, readiness, status, metrics, web)
+    return _MonitoringParts(supervisor, stats, readiness, status, metrics, LazyWebApplication(site))
 
 
 def _build_admin(

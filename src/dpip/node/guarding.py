@@ -22,12 +22,11 @@ from dpip.guard.alarms import ALARMS, POPULAR, by_age
 from dpip.guard.catalogs import Guards
 from dpip.guard.news import VerdictNews
 from dpip.guard.policy import ClientActivity, Guard, GuardPolicy, listed_files
-from dpip.guard.rules import Subject, version_of
+from dpip.guard.rules import NoticeKind, Subject, version_of
 from dpip.guard.serving import BlockedContent, GuardedPages
 from dpip.guard.watch import Holding, Watch
 from dpip.ipfs.connections import ConnectionPool, HttpRequest
 from dpip.ipfs.errors import IpfsError
-from dpip.node.access.visitors import WITHHELD
 from dpip.node.http.mounts import send_text
 from dpip.node.process import start_time
 from dpip.peers.news.trust import key_hash
@@ -49,12 +48,14 @@ if TYPE_CHECKING:
     from dpip.node.index import Index
     from dpip.node.monitoring.supervisor import Supervisor
     from dpip.node.stores import Stores
-    from dpip.peers.access import RequestSignatures
     from dpip.peers.discovery.koi import PeerGraph
+    from dpip.peers.signatures import RequestSignatures
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Receive, Scope, Send
     from koinode import NodeInterface
 
+WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
+"""The kinds of notices that say why a file is not served."""
 INTERVAL = 2.0
 MAX_DELAY = 10
 """Seconds by which alarms wait for a pause between requests."""

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.node.followed_indexes import FollowedIndexes, Urls
     from dpip.node.stores import Stores
-    from dpip.peers.access import PeerPrivatePages
+    from dpip.peers.news.private import PeerPrivatePages
     from dpip.resolve.closure.protocol import Origin
     from dpip.settings import Settings
     from dpip.simple.client.upstream import PageExchange

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from dpip.node.monitoring.status import Readiness
     from dpip.node.monitoring.supervisor import Supervisor
     from dpip.node.stores import Stores
-    from dpip.node.web.site import WebSite
+    from dpip.node.web.lazy import LazyWebApplication
     from dpip.peers.koi_node import KoiNode
     from dpip.peers.network import PeerNetwork
     from dpip.peers.transfer.deltas import Recipes
@@ -79,7 +79,7 @@ class Node:
     """The archives that were served since their use was last written."""
     supervisor: Supervisor
     readiness: Readiness
-    web: WebSite
+    web: LazyWebApplication
     kubo: KuboConnection | None = None
     versions: DiskVersions = field(default_factory=DiskVersions)
 
@@ -97,7 +97,7 @@ class Node:
         """
         start, index, stored = self.supervisor.start, self.index, self.stored
         self.versions.change = stored.catalog.last_change()
-        self.web.stop = stop
+        self.web.site.stop = stop
         if self.settings.tls_certificate:
             start("HTTPS", lambda: self._serve_https(stop))
         start("peer discovery", self.peer_port.run)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
     from dpip.mirror.state import State
     from dpip.node.index import Index
-    from dpip.peers.access import PeerPrivateNames
+    from dpip.peers.news.private import PeerPrivateNames
     from dpip.settings import Settings
 
 

@@ -38,11 +38,11 @@ from dpip.node.tools.relay_protocol import INDEX_AUTHORIZATION
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.fetch.cache_directory import default_directory
-from dpip.resolve.fetch.fetcher import in_parallel
+from dpip.resolve.fetcher import in_parallel
 from dpip.resolve.formats.pyproject import PROJECT_FILE
 from dpip.resolve.metadata import core_metadata, records
+from dpip.resolve.metadata.local_archives import wheel_metadata
 from dpip.resolve.metadata.sdist import UnbuiltSdistReader
-from dpip.resolve.metadata.sources import wheel_metadata
 from dpip.resolve.resolver import IndexConfig, Resolver, run_session
 from dpip.resolve.search.candidates import Candidates
 from dpip.resolve.search.facts import (

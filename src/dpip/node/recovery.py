@@ -18,7 +18,7 @@ from dpip.mirror.files.content_store import ipfs_errors, opened
 from dpip.mirror.pages.sources import NETWORK, PRIVATE
 from dpip.mirror.state import TABLES, State, StateLost
 from dpip.node.process import home_lock
-from dpip.peers.state import recover_peer_names
+from dpip.peers.recovery import recover_peer_names
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:

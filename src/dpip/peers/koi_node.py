@@ -16,7 +16,7 @@ from dpip.peers.news.publisher import IDLE_INTERVAL, NewsPublisher
 from dpip.peers.news.quota import UnlistedNodeQuota
 from dpip.peers.news.rids import KINDS, IpnsName, PypiVerdict
 from dpip.peers.news.trust import TrustPolicy, TrustTerms, load_terms, save_terms
-from dpip.peers.state import recover_identity, recover_news, recover_state
+from dpip.peers.recovery import recover_identity, recover_news, recover_state
 from dpip.simple.server.asgi import send_error
 from koinode import Cache, KoiError, KoiNetEdge, KoiNetNode, NodeInterface
 from koinode.network.contact import Contact, introduce
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.pages.pages import Pages
-    from dpip.peers.access import PeerPrivateNames
+    from dpip.peers.news.database import PeerDatabase
     from dpip.peers.news.index_heads import IndexHeads
+    from dpip.peers.news.private import PeerPrivateNames
     from dpip.peers.news.trust import BlockedNodes, Trust
-    from dpip.peers.state import PeerDatabase
     from dpip.simple.server.asgi import Receive, Scope, Send
     from koinode import KnowledgeHandler
     from koinode.server import App

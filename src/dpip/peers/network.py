@@ -7,19 +7,19 @@ import contextlib
 import time
 from typing import TYPE_CHECKING, NoReturn
 
+from dpip.peers.client import PeerClient
 from dpip.peers.discovery.addresses import PeerAddresses
 from dpip.peers.discovery.dns import DnsDiscovery
 from dpip.peers.discovery.multicast import MulticastDiscovery
 from dpip.peers.peer import LocalNode, PeerStatus
 from dpip.peers.table import PeerTable
-from dpip.peers.transfer.client import PeerClient
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
+    from dpip.peers.client import Sign
     from dpip.peers.discovery.koi import PeerGraph, StoredPeers
     from dpip.peers.peer import Discovery
-    from dpip.peers.transfer.client import Sign
     from dpip.settings import Settings
 
 LAN_TIMEOUT = 1.0

@@ -19,7 +19,7 @@ from dpip.peers.peer import LONGEST_PAUSE, Peer, PeerFailed, PeerLocation, PeerS
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Container
 
-    from dpip.peers.transfer.client import PeerClient
+    from dpip.peers.client import PeerClient
 
 log = logging.getLogger(__name__)
 MAX_PEERS = 256

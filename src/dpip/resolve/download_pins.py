@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from dpip.resolve.errors import BadMetadata, CannotWrite, MetadataDiffers
 from dpip.resolve.fetch.downloads import hash_of
-from dpip.resolve.fetch.fetcher import in_parallel
-from dpip.resolve.metadata import sources
+from dpip.resolve.fetcher import in_parallel
+from dpip.resolve.metadata import local_archives, sources
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -80,9 +80,9 @@ def verify(pin: Pin, path: Path) -> None:
     differently.
     """
     if pin.file.kind != "wheel":
-        sources.check_source(path, pin.file.filename)
+        local_archives.check_source(path, pin.file.filename)
         return
-    text = sources.wheel_metadata(path, pin.file.filename)
+    text = local_archives.wheel_metadata(path, pin.file.filename)
     if pin.read_from.kind != "wheel":
         return
     found = sources.parse_checked(text, pin.file)

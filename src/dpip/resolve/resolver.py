@@ -1,7 +1,7 @@
 """The resolver: fetches facts from indexes or a node, and runs the solver on them.
 
 `Resolver` connects the search, which does no I/O, with the modules that fetch pages, metadata and
-files. It also resolves the requirements of isolated builds, see `metadata/build_requires.py`.
+files. It also resolves the requirements of isolated builds, see `BuildRequirements`.
 """
 
 from __future__ import annotations
@@ -15,24 +15,25 @@ import msgspec
 
 from dpip.errors import DpipError
 from dpip.http.transport import Transport
+from dpip.resolve.errors import BuildFailed
 from dpip.resolve.search.requirement_chain import with_requirement_chain
+from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Sequence
     from pathlib import Path
 
     from dpip.http.connection_settings import ConnectionSettings
     from dpip.resolve.fetch.cache import ResolveCache
     from dpip.resolve.fetch.downloads import Downloads
-    from dpip.resolve.fetch.fetcher import FactFetcher
     from dpip.resolve.fetch.find_links import FindLinks
-    from dpip.resolve.fetch.project_pages import IndexClient, PageRead
-    from dpip.resolve.metadata.build_requires import BuildRequirements
+    from dpip.resolve.fetch.project_pages import IndexClient, PageRead, SharedPages
+    from dpip.resolve.fetcher import FactFetcher
     from dpip.resolve.metadata.direct_url import DirectUrlReader
     from dpip.resolve.metadata.isolated_build import BuildOptions, BuildProcesses
     from dpip.resolve.metadata.sdist import SdistReader
     from dpip.resolve.metadata.sources import MetadataReader
-    from dpip.resolve.search.facts import Facts
+    from dpip.resolve.search.facts import Facts, PackageSource
     from dpip.resolve.search.report import Explanation
     from dpip.resolve.search.request import ResolveRequest
     from dpip.resolve.search.result import Impossible, Pin, Solution
@@ -185,7 +186,7 @@ class Resolver:
     @cached_property
     def facts(self) -> FactFetcher:
         """Fetches the pages and metadata that the solver needs."""
-        from dpip.resolve.fetch.fetcher import FactFetcher
+        from dpip.resolve.fetcher import FactFetcher
 
         return FactFetcher(
             self.indexes, lambda: self.metadata, lambda: self.direct_urls, progress=self._progress
@@ -268,7 +269,7 @@ class Resolver:
 
     @cached_property
     def _build_requirements(self) -> BuildRequirements:
-        from dpip.resolve.metadata.build_requires import BuildRequirements, SharedPages
+        from dpip.resolve.fetch.project_pages import SharedPages
 
         return BuildRequirements(self, SharedPages(self.indexes))
 
@@ -280,6 +281,100 @@ class Resolver:
         # Since Python 3.12, several threads may get here, and `stop` must reach all their builds.
         first: BuildProcesses = self.__dict__.setdefault("processes", BuildProcesses())
         return first
+
+
+BUILD_ORIGIN = "[build-system] requires"
+MAX_REASON = 300
+"""Maximum length of the reason in an error message."""
+
+
+class BuildRequirements:
+    """Provides build requirements. `chain` names the projects whose builds are in progress.
+
+    A build runs in a worker thread of a resolve. Its requirements (PEP 518) are resolved with
+    separate facts and threads, because two runs that share them could wait for each other. A
+    project that is being built cannot be a build requirement from source of itself, even
+    indirectly; this ends cycles.
+    """
+
+    def __init__(self, resolver: Resolver, pages: SharedPages, chain: tuple[str, ...] = ()) -> None:
+        self._resolver = resolver
+        self._pages = pages
+        self._chain = chain
+
+    def sdist_reader(self) -> SdistReader:
+        """Return a reader of source archives whose builds use these build requirements."""
+        from dpip.resolve.metadata.isolated_build import IsolatedBuilder
+        from dpip.resolve.metadata.sdist import SdistReader
+
+        return SdistReader(
+            IsolatedBuilder(self.provide, self._resolver.processes, self._resolver.config.builds)
+        )
+
+    def provide(
+        self, requires: Sequence[str], where: str, sources: Sequence[PackageSource] = ()
+    ) -> list[Path]:
+        """Return the wheels to install for the build of `where`. Raises BuildFailed."""
+        from dpip.resolve.search.result import Solution
+
+        name = _project_of(where)
+        if name in self._chain:
+            chain = " > ".join((*self._chain, name))
+            raise BuildFailed(f"{where} requires itself to build ({chain})")
+        inner = BuildRequirements(self._resolver, self._pages, (*self._chain, name))
+        facts = inner.facts()
+        try:
+            request = _build_request(requires, self._resolver.config.builds, sources)
+            solution = self._resolver.solve(request, facts, with_hints=False)
+        finally:
+            facts.close()
+        if not isinstance(solution, Solution):
+            reason = _reason(solution.explanation.lines[-1])
+            raise BuildFailed(f"{where}: its build requirements cannot be met: {reason}")
+        return [self._resolver.wheel(pin, inner) for pin in solution.pins]
+
+    def facts(self) -> FactFetcher:
+        """Return facts for one resolve. Only the pages are shared."""
+        from dpip.resolve.fetcher import FactFetcher
+
+        return FactFetcher(self._pages, self._metadata, self.direct_urls)
+
+    def direct_urls(self) -> DirectUrlReader:
+        """Return a reader of direct references whose builds use these build requirements."""
+        return self._resolver.direct_url_reader(self._metadata(), self.sdist_reader())
+
+    def _metadata(self) -> MetadataReader:
+        return self._resolver.metadata_reader(self.sdist_reader)
+
+
+def _project_of(where: str) -> str:
+    """Return the project name in a source archive's file name; a path is returned as it is."""
+    stem, dash, _ = where.rpartition("-")
+    return normalize(stem) if dash and "/" not in where else where
+
+
+def _reason(line: str) -> str:
+    """Return the reason in the last sentence of an explanation, without its standard phrases."""
+    from dpip.resolve.search.report import CONCLUSION
+
+    _, _, rest = line.partition(f"({BUILD_ORIGIN})")
+    reason = (rest or line).removesuffix(f", {CONCLUSION}.")
+    return reason.removeprefix(",").strip().removeprefix("and ").removeprefix("but ")[:MAX_REASON]
+
+
+def _build_request(
+    requires: Sequence[str], options: BuildOptions | None, sources: Sequence[PackageSource]
+) -> ResolveRequest:
+    from dpip.resolve.markers.environment import current_target
+    from dpip.resolve.metadata import records
+    from dpip.resolve.search.request import ResolveRequest, UserRequirement
+
+    given = tuple(
+        UserRequirement(records.parse_requirement(line, BUILD_ORIGIN), BUILD_ORIGIN)
+        for line in requires
+    )
+    constraints = options.constraints if options else ()
+    return ResolveRequest(given, current_target(), constraints, sources=tuple(sources))
 
 
 HINT_SECONDS = 2.0, 10.0

@@ -19,7 +19,7 @@ from dpip.resolve.formats import pyproject
 from dpip.resolve.locations import file_url, path_of, without_password
 from dpip.resolve.markers import algebra
 from dpip.resolve.metadata import core_metadata, records
-from dpip.resolve.metadata.sources import wheel_metadata
+from dpip.resolve.metadata.local_archives import wheel_metadata
 from dpip.resolve.names import file_version, wheel_name
 from dpip.resolve.project.reader import (
     ProjectReader,

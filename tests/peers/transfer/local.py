@@ -16,8 +16,8 @@ from tests.simple.fixture_index import Archive, wheel
 from dpip.node.compose import build
 from dpip.node.http.server import serve
 from dpip.node.lifecycle import Node
-from dpip.peers.transfer.client import HELLO, ContentKey
-from dpip.peers.transfer.rules import ContentKind, proof
+from dpip.peers.client import HELLO, ContentKey
+from dpip.peers.protocol import ContentKind, proof
 from dpip.settings import Settings
 from dpip.simple.server.asgi import Scope, Send, header, send_whole
 

@@ -10,9 +10,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
+from dpip.peers.client import ContentKey, PeerClient
 from dpip.peers.peer import LocalNode, Peer, PeerFailed, PeerLocation
-from dpip.peers.transfer.client import ContentKey, PeerClient
-from dpip.peers.transfer.rules import ContentKind, PeerHolding
+from dpip.peers.protocol import ContentKind, PeerHolding
 from koinode.network.address import AddressPolicy
 
 OUTSIDE = AddressPolicy.for_node("https://node.example/koi-net")

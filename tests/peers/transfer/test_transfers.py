@@ -31,7 +31,7 @@ from dpip.node import ipfs_content
 from dpip.node.access.peer_access import PeerAccess
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.compose import build
-from dpip.peers.transfer.client import HELLO
+from dpip.peers.client import HELLO
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
 from dpip.simple.server.asgi import Scope, Send, header

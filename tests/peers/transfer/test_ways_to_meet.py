@@ -23,9 +23,9 @@ from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
 from dpip.mirror.sync.sync import SyncLimits
 from dpip.node.mirroring import mirror
-from dpip.peers.transfer.client import HELLO, ContentKey
+from dpip.peers.client import HELLO, ContentKey
+from dpip.peers.protocol import ContentKind
 from dpip.peers.transfer.deltas import Recipes
-from dpip.peers.transfer.rules import ContentKind
 from dpip.settings import Settings
 
 WAYS = pytest.mark.parametrize("way", ["cluster", "first_contact"])

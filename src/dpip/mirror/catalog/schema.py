@@ -10,7 +10,7 @@ import secrets
 from typing import TYPE_CHECKING
 
 from dpip.ipfs.database import DatabaseFormat
-from dpip.mirror.catalog import totals, upgrade
+from dpip.mirror.catalog import triggers, upgrade
 from dpip.mirror.catalog.database import open_database
 
 if TYPE_CHECKING:
@@ -84,13 +84,13 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
     connection, aside = open_database(path, FORMAT, synchronous="NORMAL")
     # Savepoints would otherwise copy all changed pages to a temporary file.
     connection.execute("PRAGMA temp_store=MEMORY")
-    totals.enable_triggers(connection)
+    triggers.enable_triggers(connection)
     return connection, aside
 
 
 def _upgrade(connection: sqlite3.Connection, version: int) -> str:
     """Return the SQL that creates a catalog, or upgrades one of the last format."""
-    made = f"{_DDL} {totals.DDL}"
+    made = f"{_DDL} {triggers.DDL}"
     if version:
         return upgrade.from_version_9(connection, made)
     return f"{made} PRAGMA application_id={secrets.randbelow(2**31)};"

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.mirror.catalog import totals
+from dpip.mirror.catalog import triggers
 from dpip.mirror.catalog.file_records import key_prefix
 from dpip.mirror.catalog.page_values import encode_value, project_in
 from dpip.simple.json_codec import decode_project
@@ -58,7 +58,7 @@ def from_version_9(connection: sqlite3.Connection, create: str) -> str:
     connection.create_function("from_rendered", 2, _from_rendered)
     connection.create_function("from_journal", 1, _from_journal)
     connection.create_function("listings_in", 2, _listings_in)
-    before = [f"DROP TRIGGER {name};" for name in totals.TRIGGERS] + ["DROP INDEX quarantined;"]
+    before = [f"DROP TRIGGER {name};" for name in triggers.TRIGGERS] + ["DROP INDEX quarantined;"]
     before += [f"ALTER TABLE {name} RENAME TO old_{name};" for name in _CHANGED]
     return "".join([*before, create, _COPY, *(f"DROP TABLE old_{name};" for name in _CHANGED)])
 

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.protocols import PageFetcher
-    from dpip.mirror.rules.filters import MirrorScope
     from dpip.mirror.rules.read_metadata import MetadataFilter
+    from dpip.mirror.rules.scope import MirrorScope
     from dpip.simple.client.upstream import Fetched
 
 _MARK = "rules-"

@@ -27,8 +27,9 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.files import Files
     from dpip.mirror.protocols import FileFetcher
-    from dpip.mirror.rules.filters import ExcludedReleases, MirrorScope, ParsedFile
+    from dpip.mirror.rules.filters import ExcludedReleases, ParsedFile
     from dpip.mirror.rules.metadata_rules import MetadataRules
+    from dpip.mirror.rules.scope import MirrorScope
     from dpip.simple.model import File, Project
 
 AT_ONCE = 8

@@ -17,7 +17,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.rules.filters import MirrorScope
+    from dpip.mirror.rules.scope import MirrorScope
     from dpip.mirror.sync.queue import SyncQueue
 
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.protocols import PageFetcher
-    from dpip.mirror.rules.filters import MirrorScope
+    from dpip.mirror.rules.scope import MirrorScope
     from dpip.mirror.sync.queue import SyncQueue
     from dpip.simple.client.changelog import ChangelogEvent
 

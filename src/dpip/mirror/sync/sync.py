@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.downloads import Downloader
     from dpip.mirror.protocols import PageFetcher
-    from dpip.mirror.rules.filters import MirrorScope
     from dpip.mirror.rules.read_metadata import MetadataFilter
+    from dpip.mirror.rules.scope import MirrorScope
     from dpip.mirror.sync.due import FollowedProject
     from dpip.mirror.sync.plan import FindChangelog
     from dpip.mirror.sync.queue import Coverage, SyncQueue

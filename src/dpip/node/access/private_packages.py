@@ -35,8 +35,9 @@ if TYPE_CHECKING:
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.stores import Stores
-    from dpip.peers.access import PeerPrivateNames, RequestSignatures
+    from dpip.peers.news.private import PeerPrivateNames
     from dpip.peers.news.trust import Trust
+    from dpip.peers.signatures import RequestSignatures
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
     from dpip.simple.repository import ArrivingFile, FileSource, StoredPage, WholeFile

@@ -6,18 +6,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.guard.rules import NoticeKind
 from dpip.node.access.owner import is_owner
+from dpip.node.guarding import WITHHELD
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
+    from dpip.guard.rules import NoticeKind
     from dpip.node.access.owner import Owner
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.index import Index
     from dpip.simple.routing import Routes
     from dpip.simple.server.asgi import Scope
-
-WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
 
 
 class SignInRequired(DpipError):

@@ -8,19 +8,25 @@ can the connection be closed to make room for another.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
+import socket
+from collections import Counter
+from itertools import chain
 from math import inf
 from typing import TYPE_CHECKING, Any, cast
 
 from aiohttp import web
 
-from dpip.node.http.limits import ClientConnections, Limits, client_network
-
 if TYPE_CHECKING:
-    import socket
     import ssl
+    from collections.abc import Iterator
+
+    from dpip.node.http.limits import Limits
 
 log = logging.getLogger(__name__)
+GRACE_PERIOD = 1.0
+"""Seconds for which a client that does not read its response is not evicted."""
 
 
 class Connection(web.RequestHandler):
@@ -144,3 +150,82 @@ class Connection(web.RequestHandler):
             self._wire.abort()
         elif self._opening is not None:
             self._opening.cancel()
+
+
+class ClientConnections:
+    """Holds `max_connections` connections, at most three quarters of them from one address.
+
+    A full server must still answer new clients, so it closes the connection that has waited longest
+    for its client. No address may have all connections: it could evict everybody else.
+    """
+
+    def __init__(self, max_connections: int) -> None:
+        self._max_connections = max_connections
+        self._max_per_address = max(1, max_connections * 3 // 4)
+        self._all: set[Connection] = set()
+        self._each: Counter[bytes] = Counter()
+        # Longest waiting first: dictionaries keep the order in which connections are marked.
+        self._idle: dict[Connection, None] = {}
+        self._blocked: dict[Connection, float] = {}
+
+    def __len__(self) -> int:
+        return len(self._all)
+
+    def __iter__(self) -> Iterator[Connection]:
+        return iter(tuple(self._all))
+
+    def add(self, connection: Connection, now: float) -> bool:
+        """Add a connection. Returns False if the pool is full and nothing can be evicted."""
+        address = connection.address
+        is_admitted = True
+        if self._each[address] >= self._max_per_address:
+            is_admitted = self.evict(now, address)
+        elif len(self._all) >= self._max_connections:
+            is_admitted = self.evict(now)
+        self._all.add(connection)
+        self._each[address] += 1
+        return is_admitted
+
+    def remove(self, connection: Connection) -> None:
+        """Remove a connection that is closed."""
+        self.mark_busy(connection)
+        if connection in self._all:
+            self._all.remove(connection)
+            self._each[connection.address] -= 1
+            if not self._each[connection.address]:
+                del self._each[connection.address]
+
+    def mark_idle(self, connection: Connection) -> None:
+        """Record that the server waits for the client's next request or data."""
+        self.mark_busy(connection)
+        if connection in self._all:
+            self._idle[connection] = None
+
+    def mark_blocked(self, connection: Connection, now: float) -> None:
+        """Record that the server waits for the client to read its response."""
+        self.mark_busy(connection)
+        if connection in self._all:
+            self._blocked[connection] = now
+
+    def mark_busy(self, connection: Connection) -> None:
+        """Record that the client waits for the server."""
+        self._idle.pop(connection, None)
+        self._blocked.pop(connection, None)
+
+    def evict(self, now: float, address: bytes | None = None) -> bool:
+        """Close the longest waiting connection (of an address); False if there is none."""
+        blocked = (c for c, since in self._blocked.items() if since <= now - GRACE_PERIOD)
+        for connection in chain(self._idle, blocked):
+            if address is None or connection.address == address:
+                self.remove(connection)
+                connection.abort()
+                return True
+        return False
+
+
+def client_network(address: str) -> bytes:
+    """Return the network of a client: with IPv6, it has 2**64 addresses."""
+    with contextlib.suppress(OSError, ValueError):
+        packed = socket.inet_pton(socket.AF_INET6, address.partition("%")[0])
+        return packed[:8] if any(packed[:8]) else packed
+    return address.encode()

@@ -3,17 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import socket
-from collections import Counter
 from dataclasses import dataclass
-from itertools import chain
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from dpip.node.http.connection import Connection
-
 
 FILES_PER_CONNECTION = 2
 """File descriptors of a connection: its socket, and the file being sent."""
@@ -64,86 +54,3 @@ def raise_file_limit(connections: int) -> int:
     if soft == unlimited or soft >= needed:
         return connections
     return max(1, (soft - min(RESERVED_FILES, soft // 2)) // FILES_PER_CONNECTION)
-
-
-# A full server must still answer new clients, so it closes the connection that has waited longest
-# for its client. No address may have all connections: it could evict everybody else.
-
-
-GRACE_PERIOD = 1.0
-"""Seconds for which a client that does not read its response is not evicted."""
-
-
-class ClientConnections:
-    """Holds `most` connections, at most three quarters of them from one address."""
-
-    def __init__(self, most: int) -> None:
-        self._most = most
-        self._most_each = max(1, most * 3 // 4)
-        self._all: set[Connection] = set()
-        self._each: Counter[bytes] = Counter()
-        # Longest waiting first: dictionaries keep the order in which connections are marked.
-        self._idle: dict[Connection, None] = {}
-        self._blocked: dict[Connection, float] = {}
-
-    def __len__(self) -> int:
-        return len(self._all)
-
-    def __iter__(self) -> Iterator[Connection]:
-        return iter(tuple(self._all))
-
-    def add(self, connection: Connection, now: float) -> bool:
-        """Add a connection. Returns False if the pool is full and nothing can be evicted."""
-        address = connection.address
-        is_admitted = True
-        if self._each[address] >= self._most_each:
-            is_admitted = self.evict(now, address)
-        elif len(self._all) >= self._most:
-            is_admitted = self.evict(now)
-        self._all.add(connection)
-        self._each[address] += 1
-        return is_admitted
-
-    def remove(self, connection: Connection) -> None:
-        """Remove a connection that is closed."""
-        self.mark_busy(connection)
-        if connection in self._all:
-            self._all.remove(connection)
-            self._each[connection.address] -= 1
-            if not self._each[connection.address]:
-                del self._each[connection.address]
-
-    def mark_idle(self, connection: Connection) -> None:
-        """Record that the server waits for the client's next request or data."""
-        self.mark_busy(connection)
-        if connection in self._all:
-            self._idle[connection] = None
-
-    def mark_blocked(self, connection: Connection, now: float) -> None:
-        """Record that the server waits for the client to read its response."""
-        self.mark_busy(connection)
-        if connection in self._all:
-            self._blocked[connection] = now
-
-    def mark_busy(self, connection: Connection) -> None:
-        """Record that the client waits for the server."""
-        self._idle.pop(connection, None)
-        self._blocked.pop(connection, None)
-
-    def evict(self, now: float, address: bytes | None = None) -> bool:
-        """Close the longest waiting connection (of an address); False if there is none."""
-        blocked = (c for c, since in self._blocked.items() if since <= now - GRACE_PERIOD)
-        for connection in chain(self._idle, blocked):
-            if address is None or connection.address == address:
-                self.remove(connection)
-                connection.abort()
-                return True
-        return False
-
-
-def client_network(address: str) -> bytes:
-    """Return the network of a client: with IPv6, it has 2**64 addresses."""
-    with contextlib.suppress(OSError, ValueError):
-        packed = socket.inet_pton(socket.AF_INET6, address.partition("%")[0])
-        return packed[:8] if any(packed[:8]) else packed
-    return address.encode()

@@ -15,8 +15,8 @@ from aiohttp import web
 
 from dpip.errors import PortTaken, UsageError
 from dpip.node.http.asgi_adapter import answer
-from dpip.node.http.connection import Connection
-from dpip.node.http.limits import ClientConnections, Limits, raise_file_limit
+from dpip.node.http.connection import ClientConnections, Connection
+from dpip.node.http.limits import Limits, raise_file_limit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine

@@ -29,7 +29,7 @@ from dpip.resolve.search.result import Impossible
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence, Set
 
-    from dpip.mirror.rules.filters import ClosureResult, FindClosure
+    from dpip.mirror.rules.scope import ClosureResult, FindClosure
     from dpip.resolve.markers.environment import Target
     from dpip.resolve.search.result import Pin
     from dpip.settings import Settings

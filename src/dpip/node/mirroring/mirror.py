@@ -25,8 +25,8 @@ from dpip.mirror.files.provenance import ProvenanceStore
 from dpip.mirror.files.sources import BucketSource, OriginSource
 from dpip.mirror.files.traffic import Traffic
 from dpip.mirror.rules.config import parse_config
-from dpip.mirror.rules.filters import MirrorScope, decode_closure, encode_closure, fingerprint
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
+from dpip.mirror.rules.scope import MirrorScope, decode_closure, encode_closure, fingerprint
 from dpip.mirror.sync.queue import SyncQueue, coverage
 from dpip.mirror.sync.sync import Sync, SyncLimits, SyncRound
 from dpip.node.admin.client import Admin, NodeUnreachable
@@ -45,7 +45,8 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.rules.config import MirrorConfig as Selection
-    from dpip.mirror.rules.filters import FindClosure, Required
+    from dpip.mirror.rules.filters import Required
+    from dpip.mirror.rules.scope import FindClosure
     from dpip.mirror.sync.queue import Coverage
     from dpip.settings import Settings
 

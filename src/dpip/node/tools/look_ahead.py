@@ -31,7 +31,7 @@ from dpip.http.urls import index_root
 from dpip.node.tools.pip_config import configuration
 from dpip.node.tools.safe_path import with_safe_path
 from dpip.resolve.closure import protocol
-from dpip.resolve.fetch.fetcher import in_parallel
+from dpip.resolve.fetcher import in_parallel
 from dpip.resolve.formats import requirements_txt
 from dpip.resolve.markers.environment import target
 from dpip.resolve.names import normalize

@@ -1,4 +1,4 @@
-"""The entry point of the web page: its paths, its data sources, and its shutdown."""
+"""The parts of the node that the web page shows."""
 
 from __future__ import annotations
 
@@ -15,17 +15,14 @@ if TYPE_CHECKING:
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
     from dpip.node.stores import Stores
-    from dpip.node.web.application import WebApplication
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
-    from dpip.simple.server.asgi import Receive, Scope, Send
-
-WEB_PATHS = ("", "search", "project", "network", "mirror", "sign-in", "events", "static")
+    from dpip.simple.server.asgi import Scope
 
 
 @dataclass(slots=True)
 class WebSite:
-    """The application for `WEB_PATHS`. Most nodes are never visited, so it loads at first use."""
+    """The data sources of the web page."""
 
     settings: Settings
     stored: Stores
@@ -37,17 +34,3 @@ class WebSite:
     identify: Callable[[Scope], Visitor]
     stop: asyncio.Event = field(default_factory=asyncio.Event)
     """Ends the event streams, for which a server that stops would wait."""
-    _application: WebApplication | None = None
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        if self._application is None:
-            from dpip.node.web.application import WebApplication
-
-            self._application = WebApplication(self)
-        await self._application(scope, receive, send)
-
-    async def aclose(self) -> None:
-        """Delete the search index."""
-        if self._application is not None:
-            await self._application.aclose()

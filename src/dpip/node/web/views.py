@@ -16,7 +16,8 @@ from dpip.errors import DpipError
 from dpip.home import Home
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.sync import queue
-from dpip.node.access.visitors import WITHHELD, may_describe
+from dpip.node.access.visitors import may_describe
+from dpip.node.guarding import WITHHELD
 from dpip.node.web.display import plot_week
 from dpip.node.web.network import PeerView, arrange, read_peers
 from dpip.node.web.readme import ReadmeRenderer

@@ -24,8 +24,8 @@ from koinode.protocol.edge import EdgeStatus
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.peers.access import PeerPrivateNames
     from dpip.peers.news.index_heads import IndexHeads
+    from dpip.peers.news.private import PeerPrivateNames
     from dpip.peers.news.trust import Trust
     from koinode.processor.handler import StopChain
     from koinode.processor.interface import ProcessorInterface

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 
     from dpip.mirror.catalog.catalog import Catalog, PageRecord
     from dpip.mirror.pages.pages import Pages
+    from dpip.peers.news.database import PeerDatabase
     from dpip.peers.news.records import ProjectClaim
-    from dpip.peers.state import PeerDatabase
     from dpip.simple.model import Project
     from koinode import Cache, KoiNetNode
 

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.mirror.catalog.catalog import Catalog, PageRecord
-    from dpip.peers.state import PeerDatabase
+    from dpip.peers.news.database import PeerDatabase
     from dpip.simple.model import Project
     from dpip.simple.repository import StoredPage
     from koinode import Cache, KnowledgeObject

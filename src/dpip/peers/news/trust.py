@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
 
     from dpip.mirror.state import State
+    from dpip.peers.news.database import PeerDatabase
     from dpip.peers.news.quota import UnlistedNodeQuota
-    from dpip.peers.state import PeerDatabase
     from koinode import RID
 
 

@@ -19,10 +19,10 @@ from dpip.home import disk_errors
 from dpip.ipfs.disk.archive_store import is_sha256
 from dpip.mirror.files.sources import BlobReader
 from dpip.mirror.files.traffic import MissReason
+from dpip.peers.client import ContentKey
 from dpip.peers.peer import PeerFailed
-from dpip.peers.transfer.client import ContentKey
+from dpip.peers.protocol import PREFIX_LENGTH, ContentKind, Stage
 from dpip.peers.transfer.follow import SLOW_PENALTY, Follower, Wanted
-from dpip.peers.transfer.rules import PREFIX_LENGTH, ContentKind, Stage
 from dpip.peers.transfer.server import SharedContent
 from dpip.peers.transfer.verification import DigestVerifier, page_verifier
 

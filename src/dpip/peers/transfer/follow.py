@@ -31,8 +31,9 @@ from dpip.ipfs.errors import IpfsError
 from dpip.mirror.files import hedging
 from dpip.mirror.files.traffic import MissReason
 from dpip.peers.peer import PeerFailed
+from dpip.peers.protocol import PeerHolding, Stage
 from dpip.peers.transfer import deltas
-from dpip.peers.transfer.rules import PeerHolding, Stage, ancestors, choose_source, ranked_before
+from dpip.peers.transfer.rules import ancestors, choose_source, ranked_before
 from dpip.peers.transfer.verification import LeafVerifier
 from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavailable
 

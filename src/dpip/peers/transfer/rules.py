@@ -7,56 +7,22 @@ asks upstream. A node never downloads a file just because a peer wants it.
 The order is also a tree, numbered like a heap. A node asks its ancestors first and follows the
 nearest one that wants the file too; only if there is none does it ask everybody. A node waits only
 for nodes before it in the order, or for one that has a source already, so there are no cycles.
-
-Requests name content by the start of its hash, and prove that the sender knows the rest. So a peer
-learns no name, and cannot download content that it was merely asked for.
 """
 
 from __future__ import annotations
 
-import enum
 import hashlib
-import hmac
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from dpip.peers.protocol import Stage
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from dpip.peers.peer import Peer
+    from dpip.peers.protocol import PeerHolding
 
 CHILDREN = 3
-PREFIX_LENGTH = 16
-
-
-class ContentKind(enum.StrEnum):
-    """What a request asks for. All but pages have the SHA-256 of a file as their key."""
-
-    FILE = "file"
-    METADATA = "metadata"
-    PAGE = "page"
-    BLOCKS = "blocks"
-    STORED = "stored"
-
-
-class Stage(enum.StrEnum):
-    """How far a node is with some content."""
-
-    FOLLOWING = "following"
-    """It gets the content from peers, or looks for a source."""
-    FETCHING = "fetching"
-    """It gets the content from upstream."""
-    COMPLETE = "complete"
-
-
-@dataclass(frozen=True, slots=True)
-class PeerHolding:
-    """What a peer claims to have: the first `available` bytes, and the CID of a `recipe`."""
-
-    peer: Peer
-    stage: Stage
-    available: int
-    recipe: str = ""
 
 
 def ranked_before(key: str, own_id: str, peers: Iterable[Peer]) -> list[Peer]:
@@ -86,8 +52,3 @@ def choose_source(holdings: Sequence[PeerHolding], before: Sequence[Peer]) -> Pe
             return max(found, key=lambda one: one.available)
     by_peer = {one.peer: one for one in holdings}
     return next((by_peer[peer] for peer in before if peer in by_peer), None)
-
-
-def proof(key: str, *subject: str) -> str:
-    """Return the proof of knowing a key. It is valid only for `subject`, such as one node."""
-    return hmac.digest(ascii(key).encode(), ascii(subject).encode(), "sha256").hex()

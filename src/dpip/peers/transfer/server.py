@@ -26,10 +26,10 @@ from typing import TYPE_CHECKING, BinaryIO, Protocol
 import msgspec
 
 from dpip.errors import DpipError
+from dpip.peers.client import HELLO, ROOT, Hello
 from dpip.peers.peer import PeerLocation
+from dpip.peers.protocol import PREFIX_LENGTH, ContentKind, Stage, proof
 from dpip.peers.table import MAX_PEERS
-from dpip.peers.transfer.client import HELLO, ROOT, Hello
-from dpip.peers.transfer.rules import PREFIX_LENGTH, ContentKind, Stage, proof
 from dpip.simple.server.asgi import header, send_file, send_whole
 
 if TYPE_CHECKING:
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import StoredArchive
+    from dpip.peers.client import ContentKey
     from dpip.peers.network import PeerNetwork
-    from dpip.peers.transfer.client import ContentKey
     from dpip.peers.transfer.deltas import Recipes
     from dpip.simple.server.asgi import Headers, Message, Receive, Scope, Send
 

@@ -255,3 +255,24 @@ def max_age(headers: Mapping[str, str]) -> float:
             age = float(value.strip('"'))
     spent = headers.get("age", "")
     return max(0.0, age - (float(spent) if spent.isdigit() else 0.0))
+
+
+class SharedPages:
+    """Project pages, cached in memory for all builds of a run."""
+
+    def __init__(self, pages: IndexClient) -> None:
+        self._pages = pages
+        self._kept: dict[str, ProjectPage | UnavailableFact] = {}
+        self._lock = threading.Lock()
+
+    def cached(self, name: str) -> ProjectPage | UnavailableFact | None:
+        """Return a page without any request, or None."""
+        with self._lock:
+            found = self._kept.get(name)
+        return found or self._pages.cached(name)
+
+    def project(self, name: str) -> ProjectPage | UnavailableFact:
+        """Return a page, and request it if needed."""
+        found = self._pages.project(name)
+        with self._lock:
+            return self._kept.setdefault(name, found)

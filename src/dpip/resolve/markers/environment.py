@@ -12,7 +12,7 @@ import re
 import sys
 from contextlib import suppress
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 from packaging.specifiers import InvalidSpecifier, Specifier
@@ -24,8 +24,6 @@ from dpip.resolve.solver.version_set import clauses
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
-
-    from dpip.resolve.search.facts import CandidateFile, Requirement
 
 
 Tag = TypeVar("Tag")
@@ -84,42 +82,6 @@ def _best(ranks: Mapping[Tag, int], tags: Iterable[Tag]) -> int | None:
     return found
 
 
-class Environment(Protocol):
-    """One or several environments to resolve for."""
-
-    def matches(self, marker: str, extra: str = "") -> bool:
-        """Return whether a marker can be true, with the given extra or none."""
-        ...
-
-    def admits_python(self, requires_python: str) -> bool:
-        """Return whether a Requires-Python admits the Python version. Upper bounds are ignored."""
-        ...
-
-    def rank(self, filename: str) -> int | None:
-        """Return a wheel's rank, lowest is best, or None if it is incompatible."""
-        ...
-
-    def forks(self, requirements: Iterable[tuple[Requirement, str]]) -> tuple[Environment, ...]:
-        """Return the parts to solve separately because requirements differ, or ()."""
-        ...
-
-    def python_forks(self, requires_python: str) -> tuple[Environment, ...]:
-        """Return the parts to solve separately because a version needs a newer Python, or ()."""
-        ...
-
-    def platform_forks(self, files: Sequence[CandidateFile]) -> tuple[Environment, ...] | None:
-        """Return the parts to solve separately because of missing wheels; None if unusable."""
-        ...
-
-
-class Forked(Exception):
-    """The environment must be split into parts, which are solved separately."""
-
-    def __init__(self, parts: tuple[Environment, ...]) -> None:
-        super().__init__(parts)
-        self.parts = parts
-
-
 class Target(msgspec.Struct, frozen=True):
     """A single environment. `variables` are the marker variables (PEP 508)."""
 
@@ -146,15 +108,15 @@ class Target(msgspec.Struct, frozen=True):
         """Return a wheel's rank, lowest is best, or None if it is incompatible."""
         return self.tags.rank(filename)
 
-    def forks(self, _requirements: Iterable[tuple[Requirement, str]]) -> tuple[Environment, ...]:
+    def forks(self, _requirements: Iterable[object]) -> tuple[()]:
         """Return (): a single environment is never split."""
         return ()
 
-    def python_forks(self, _requires_python: str) -> tuple[Environment, ...]:
+    def python_forks(self, _requires_python: str) -> tuple[()]:
         """Return (): a single environment is never split."""
         return ()
 
-    def platform_forks(self, _files: Sequence[CandidateFile]) -> tuple[Environment, ...] | None:
+    def platform_forks(self, _files: Sequence[object]) -> tuple[()]:
         """Return (): `rank` has already excluded incompatible files."""
         return ()
 

@@ -131,7 +131,7 @@ class IsolatedBuilder:
             prepared = build.call("prepare_metadata_for_build_wheel", str(out), settings)
             if "missing" not in prepared:
                 return _text(out / str(prepared["value"]) / "METADATA", where)
-            from dpip.resolve.metadata.sources import wheel_metadata
+            from dpip.resolve.metadata.local_archives import wheel_metadata
 
             wheel = str(build.call("build_wheel", str(out), settings, None).get("value"))
             try:

@@ -27,6 +27,7 @@ from dpip.ipfs.archive import zips
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolve.errors import BadMetadata, BuildFailed, HashMismatch, NotOffline
 from dpip.resolve.metadata import cached_records, core_metadata, records
+from dpip.resolve.metadata.local_archives import wheel_metadata
 from dpip.resolve.metadata.remote_zip import RangeMode, RemoteFile
 from dpip.resolve.names import file_version, normalize, wheel_name
 from dpip.resolve.search.facts import Dependencies, UnavailableFact
@@ -274,26 +275,6 @@ def identified(text: bytes, file: CandidateFile) -> CoreMetadata:
         raise BadMetadata(f"{file.filename}: its metadata is for {found.name!r}")
     core_metadata.check_identity(found, name, str(claimed), file.filename)
     return found
-
-
-def wheel_metadata(path: Path, filename: str) -> bytes:
-    """Return the METADATA of a wheel on disk.
-
-    Raises BadMetadata, also for a zip archive that different programs would read differently.
-    """
-    try:
-        return archive_metadata.read_wheel(path, filename)
-    except (InvalidArchive, OSError) as error:
-        raise BadMetadata(f"{filename}: {error}") from None
-
-
-def check_source(path: Path, filename: str) -> None:
-    """Raise BadMetadata for a zip archive that different programs would read differently."""
-    try:
-        if archive_metadata.is_zip(path):
-            archive_metadata.read_source(path)
-    except (InvalidArchive, OSError) as error:
-        raise BadMetadata(f"{filename}: {error}") from None
 
 
 def is_readable(url: str) -> bool:

@@ -22,7 +22,7 @@ from dpip.resolve.bootstrap import download, wheel_install
 from dpip.resolve.closure.origins import find_origins
 from dpip.resolve.errors import BuildFailed
 from dpip.resolve.fetch.downloads import hash_of
-from dpip.resolve.fetch.fetcher import in_parallel
+from dpip.resolve.fetcher import in_parallel
 from dpip.resolve.metadata.remote_zip import RemoteFile, RunRangeMemory
 from dpip.resolve.pack.errors import CannotPack
 

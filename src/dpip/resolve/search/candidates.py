@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier
 
-from dpip.resolve.markers.environment import Forked
 from dpip.resolve.names import wheel_name
+from dpip.resolve.search.environment import Forked
 from dpip.resolve.search.facts import Dependencies, Requirement, UnavailableFact
 from dpip.resolve.search.reasons import MissingProject, Obstacle, Unusable
 from dpip.resolve.solver.version_set import Universe
@@ -16,7 +16,7 @@ from dpip.resolve.solver.version_set import Universe
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from dpip.resolve.markers.environment import Environment
+    from dpip.resolve.search.environment import Environment
     from dpip.resolve.search.facts import CandidateFile, ProjectPage
     from dpip.resolve.search.request import ResolveRequest, UserRequirement
     from dpip.resolve.solver.incompatibility import Versions

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from dpip.errors import DpipError
 from dpip.resolve.locations import same_place, without_password
-from dpip.resolve.markers.environment import Forked
+from dpip.resolve.search.environment import Forked
 from dpip.resolve.search.facts import (
     DirectReference,
     FactRequest,
@@ -32,7 +32,7 @@ from dpip.resolve.search.sources import for_extras, sources_of
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
-    from dpip.resolve.markers.environment import Environment
+    from dpip.resolve.search.environment import Environment
     from dpip.resolve.search.facts import Facts
     from dpip.resolve.search.request import ResolveRequest, UserRequirement
 

@@ -17,9 +17,7 @@ from typing import TYPE_CHECKING, Literal, Protocol
 import msgspec
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from dpip.resolve.search.prefetch import FollowUpPredictor
+    from collections.abc import Iterable, Sequence
 
 FileKind = Literal["wheel", "sdist"]
 
@@ -173,6 +171,18 @@ class Facts(Protocol):
         ...
 
 
+class FollowUp(Protocol):
+    """Predicts what the solver will need after a fact that has just arrived."""
+
+    def next_file(self, key: str, /) -> CandidateFile | None:
+        """Return the file whose metadata will be needed after a page."""
+        ...
+
+    def next_projects(self, record: Dependencies | UnavailableFact, /) -> Iterable[str]:
+        """Return the pages that will be needed after the metadata of a file."""
+        ...
+
+
 class FactRequest(msgspec.Struct, frozen=True):
     """Facts that the solver needs, in order of need and without duplicates.
 
@@ -184,7 +194,7 @@ class FactRequest(msgspec.Struct, frozen=True):
     metadata: tuple[CandidateFile, ...] = ()
     direct: tuple[str, ...] = ()
     ahead: tuple[CandidateFile, ...] = ()
-    follow_up: FollowUpPredictor | None = None
+    follow_up: FollowUp | None = None
     """Predicts further requests from each fact that arrives. Its use is optional."""
 
     def __bool__(self) -> bool:

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from dpip.resolve.locations import same_place
-from dpip.resolve.markers.environment import Forked
 from dpip.resolve.search.candidates import Candidates
+from dpip.resolve.search.environment import Forked
 from dpip.resolve.search.facts import ProjectPage, Requirement, UnavailableFact, page_key
 from dpip.resolve.search.reasons import Constrained, MissingProject, Requires, SameVersion, Unusable
 from dpip.resolve.search.request import FormatControl, ReleaseControl
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from dpip.resolve.markers.algebra import Marker
-    from dpip.resolve.markers.environment import Environment
     from dpip.resolve.search.direct_requirements import Gathered
+    from dpip.resolve.search.environment import Environment
     from dpip.resolve.search.facts import CandidateFile, Dependencies, Facts
     from dpip.resolve.search.request import ResolveRequest, UserRequirement
     from dpip.resolve.solver.incompatibility import Package, Versions

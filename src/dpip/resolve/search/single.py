@@ -15,7 +15,7 @@ from dpip.resolve.solver.pubgrub import NoSolution, Solver
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from dpip.resolve.markers.environment import Environment
+    from dpip.resolve.search.environment import Environment
     from dpip.resolve.search.facts import Facts
     from dpip.resolve.search.request import ResolveRequest
     from dpip.resolve.search.result import Outcome

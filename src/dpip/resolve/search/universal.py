@@ -27,8 +27,9 @@ from packaging.version import Version
 
 from dpip.resolve.markers import algebra, wheel_tags
 from dpip.resolve.markers.algebra import FALSE, PYTHON, TRUE, Cut, and_, and_not, or_
-from dpip.resolve.markers.environment import Forked, lower_bounds
+from dpip.resolve.markers.environment import lower_bounds
 from dpip.resolve.names import wheel_name
+from dpip.resolve.search.environment import Forked
 from dpip.resolve.search.result import Impossible, NeedMore, Pin, Solution, Statistics
 from dpip.resolve.search.single import EnvironmentSearch
 

@@ -6,25 +6,15 @@ the catalog has the page. So an interrupted import is repeated.
 
 from __future__ import annotations
 
-import json
-import logging
 import sqlite3
 import threading
-from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
-from dpip.ipfs.database import DatabaseFormat, is_damage, rename_damaged
+from dpip.ipfs.database import DatabaseFormat
 from dpip.mirror.catalog.database import handle_sqlite_error, open_database
-from dpip.peers.news.rids import project_of
-from koinode import RID, KoiError, KoiNetNode
-from koinode.cache import FILE_NAME
-from koinode.signing import PrivateKey
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-    from dpip.mirror.state import State
-    from koinode import Cache
 
 
 _DDL = """
@@ -110,101 +100,3 @@ class PeerDatabase:
                 self._connection.execute(statement, values)
         except sqlite3.Error as error:
             raise handle_sqlite_error(error, self._path) from None
-
-
-# Recovery: damaged files of the KOI state are renamed before they are opened, so that the node can
-# start. Peers send lost news again. A lost key cannot be restored: the node gets a new identity.
-
-
-log = logging.getLogger(__name__)
-FULL_CHECK_SIZE = 64 * 2**20
-"""Size up to which a database is checked completely; of larger ones only the schema is read."""
-_PRIVATE = """
-SELECT rid, source FROM bundle
-WHERE type='orn:pypi.project' AND source<>'' AND json_extract(CAST(contents AS TEXT), '$.private')
-"""
-
-
-def recover_state(directory: Path) -> None:
-    """Rename the database of a node if it is damaged."""
-    database = directory / FILE_NAME
-    if database.exists() and _is_damaged(database):
-        log.warning(
-            "%s is damaged; it is now %s",
-            database,
-            rename_damaged(database),
-            extra={"fault": "damaged-state"},
-        )
-
-
-def recover_peer_names(state: State, directory: Path) -> None:
-    """Restore the names that are private to other nodes from their news in a KOI directory."""
-    path = directory.resolve() / FILE_NAME
-    try:
-        with closing(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True)) as connection:
-            rows = connection.execute(_PRIVATE).fetchall()
-    except sqlite3.Error:
-        return
-    for rid, source in rows:
-        name, owner = project_of(RID.from_string(rid)), RID.from_string(source)
-        if name is not None and isinstance(owner, KoiNetNode):
-            state.add_peer_name(name, owner.id)
-
-
-def recover_news(database: PeerDatabase, cache: Cache, epoch: int) -> None:
-    """Publish everything again if the database with this node's news was lost."""
-    if database.cursor(epoch) and cache.store.row("SELECT 1 FROM bundle LIMIT 1") is None:
-        database.set_cursor(epoch, 0)
-
-
-def recover_identity(directory: Path, cache: Cache) -> None:
-    """Rename an unreadable identity file or key, so that a new one is created."""
-    identity, key = directory / "identity.json", directory / "identity.pem"
-    rid = _rid_in(identity)
-    if rid is None and identity.exists():
-        log.warning(
-            "%s is damaged; it is restored from the key", identity, extra={"fault": "damaged-state"}
-        )
-        rename_damaged(identity)
-    is_used = key.exists() if rid is None else rid.names_key
-    if is_used and _is_lost(key):
-        log.warning(
-            "%s is missing or damaged: this node gets a new identity without trust",
-            key,
-            extra={"fault": "damaged-state"},
-        )
-        rename_damaged(identity)
-        rename_damaged(key)
-        if rid is not None:
-            cache.delete(rid)
-
-
-def _rid_in(identity: Path) -> KoiNetNode | None:
-    try:
-        rid = RID.from_string(json.loads(identity.read_bytes())["rid"])
-    except (KoiError, LookupError, OSError, TypeError, ValueError):
-        return None
-    return rid if isinstance(rid, KoiNetNode) else None
-
-
-def _is_damaged(database: Path) -> bool:
-    is_small = database.stat().st_size < FULL_CHECK_SIZE
-    query = "PRAGMA quick_check(1)" if is_small else "SELECT 'ok' FROM sqlite_master"
-    try:
-        with closing(sqlite3.connect(database)) as connection:
-            found = connection.execute(query).fetchone()
-    except sqlite3.Error as error:
-        return is_damage(error)
-    return found not in {None, ("ok",)}
-
-
-def _is_lost(key: Path) -> bool:
-    """Return whether a key is missing or damaged, whatever its password."""
-    try:
-        if b"ENCRYPTED" not in key.read_bytes():
-            PrivateKey.load(key)
-    except (FileNotFoundError, KoiError):
-        return True
-    except OSError:
-        return False  # not readable for this user
-    return False

@@ -22,8 +22,7 @@ from dpip.resolve.search.requirement_chain import PROJECT_KEY
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable, Sequence
 
-    from dpip.resolve.fetch.project_pages import IndexClient
-    from dpip.resolve.metadata.build_requires import SharedPages
+    from dpip.resolve.fetch.project_pages import IndexClient, SharedPages
     from dpip.resolve.metadata.direct_url import DirectUrlReader
     from dpip.resolve.metadata.sources import MetadataReader
     from dpip.resolve.search.facts import (
@@ -31,10 +30,10 @@ if TYPE_CHECKING:
         Dependencies,
         DirectReference,
         FactRequest,
+        FollowUp,
         ProjectPage,
         UnavailableFact,
     )
-    from dpip.resolve.search.prefetch import FollowUpPredictor
 
 
 Result = TypeVar("Result")
@@ -126,7 +125,7 @@ class FactFetcher:
         self._wait_for_all(keys)
         return [self._facts.pop(key) for key in keys]
 
-    def _fetch_page(self, name: str, follow_up: FollowUpPredictor | None = None) -> Hashable:
+    def _fetch_page(self, name: str, follow_up: FollowUp | None = None) -> Hashable:
         def then(_page: Any) -> None:
             file = follow_up.next_file(name) if follow_up else None
             if file is not None:
@@ -135,9 +134,7 @@ class FactFetcher:
         project = name.partition(" ")[0]  # See `page_key`.
         return self._start(("page", name), lambda: self._pages.project(name), project, then)
 
-    def _fetch_file(
-        self, file: CandidateFile, follow_up: FollowUpPredictor | None = None
-    ) -> Hashable:
+    def _fetch_file(self, file: CandidateFile, follow_up: FollowUp | None = None) -> Hashable:
         def then(record: Any) -> None:
             for name in follow_up.next_projects(record) if follow_up else ():
                 self._fetch_page(name, follow_up)

@@ -1,4 +1,4 @@
-"""Requests to peers; `server.py` answers them."""
+"""Requests to peers; `transfer/server.py` answers them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import aiohttp
 import msgspec
 
 from dpip.peers.peer import PeerFailed
-from dpip.peers.transfer.rules import PREFIX_LENGTH, ContentKind, PeerHolding, Stage, proof
+from dpip.peers.protocol import PREFIX_LENGTH, ContentKind, PeerHolding, Stage, proof
 from koinode import KoiError
 from koinode.network.transport import CheckedResolver
 
