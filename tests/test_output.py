@@ -85,7 +85,7 @@ def test_a_new_file_has_the_mode_that_the_user_set(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("before", "executable", "private"), [(0o600, 0o700, 0o600), (0o644, 0o755, 0o600)]
 )
-def test_options_change_no_more_than_they_say(
+def test_options_change_only_the_named_permissions(
     tmp_path: Path, before: int, executable: int, private: int
 ) -> None:
     for option, wanted in (("executable", executable), ("private", private)):
@@ -111,7 +111,7 @@ def test_links_are_followed_and_stay(tmp_path: Path) -> None:
     assert names(tmp_path / "dotfiles") == ["new", "real"]
 
 
-def test_a_second_name_of_a_file_shows_the_same(tmp_path: Path) -> None:
+def test_hard_links_show_the_new_content(tmp_path: Path) -> None:
     (tmp_path / "one").write_text("much longer than the new content")
     (tmp_path / "two").hardlink_to(tmp_path / "one")
     output.write(tmp_path / "one", BODY)
@@ -233,7 +233,7 @@ def test_a_file_that_is_mounted_by_itself(tmp_path: Path) -> None:
     assert names(tmp_path / "inside") == ["lock.txt"]
 
 
-def test_what_cannot_be_written_is_said_at_once(tmp_path: Path) -> None:
+def test_unwritable_output_is_reported_at_once(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     (tmp_path / "loop").symlink_to("loop")
     for path, reason in (
@@ -251,7 +251,7 @@ def test_what_cannot_be_written_is_said_at_once(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("there", [True, False])
 @pytest.mark.parametrize("error", [KeyboardInterrupt, OSError])
-def test_nothing_is_left_of_an_interrupted_one(
+def test_interrupted_write_leaves_nothing(
     tmp_path: Path, error: type[BaseException], there: bool
 ) -> None:
     path = tmp_path / "out"

@@ -24,7 +24,7 @@ def test_booleans_are_words(text: str, value: bool, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("line", ["port = 'many'", "colour = 'red'", "port = ["])
-def test_a_senseless_file_is_a_usage_error(line: str, tmp_path: Path) -> None:
+def test_invalid_file_is_a_usage_error(line: str, tmp_path: Path) -> None:
     (tmp_path / "config.toml").write_text(line)
     with pytest.raises(UsageError):
         settings.load({}, {"DPIP_HOME": str(tmp_path)})
@@ -44,7 +44,7 @@ def test_numbers_have_a_range(key: str, value: str, tmp_path: Path) -> None:
         settings.load({"home": tmp_path}, {f"DPIP_{key.upper()}": value})
 
 
-def test_lists_are_read_with_blanks_and_without_what_is_empty(tmp_path: Path) -> None:
+def test_lists_ignore_spaces_and_empty_items(tmp_path: Path) -> None:
     found = settings.load(
         {"home": tmp_path}, {"DPIP_PEER_NETWORKS": " 10.0.0.0/8, 192.168.0.0/16,,"}
     )

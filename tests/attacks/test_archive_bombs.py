@@ -223,7 +223,7 @@ needs_proc = pytest.mark.skipif(
 
 @needs_proc
 @pytest.mark.parametrize("kind", BOMBS)
-def test_a_closure_of_a_bomb(kind: str, running: NodeProcess) -> None:
+def test_resolving_an_archive_bomb_does_not_stall_the_node(kind: str, running: NodeProcess) -> None:
     environment = protocol.closure_request(ResolveRequest((), current_target())).environment
     question = msgspec.json.encode({"requirements": [kind], "environment": environment})
     with Watch(running) as watch:
@@ -241,7 +241,7 @@ def test_an_uploaded_bomb(kind: str, running: NodeProcess, token: str) -> None:
     assert watch.growth < GROWTH
 
 
-def test_the_watch_sees_a_good_upload(running: NodeProcess, token: str) -> None:
+def test_latency_is_measured_during_a_valid_upload(running: NodeProcess, token: str) -> None:
     with Watch(running) as watch:
         assert upload(running, token, sdist("fine", "1.0")) == 200
     assert watch.slowest > 0

@@ -109,7 +109,7 @@ def test_a_form_on_another_site_makes_no_node_build(
     assert not (running.home.parent / "trap").exists()
 
 
-def test_a_link_into_content_carries_no_private_name_off(
+def test_script_from_the_gateway_cannot_read_private_names(
     running: NodeProcess, evil: EvilSite, tmp_path: Path
 ) -> None:
     # A CID holds 127 bytes at the most: enough to load the rest from elsewhere.

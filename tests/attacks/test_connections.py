@@ -71,7 +71,7 @@ def fetch(running: NodeProcess, path: str, source: str) -> int:
 
 
 @pytest.mark.parametrize("sent", WAITS.values(), ids=list(WAITS))
-def test_idle_connections_silence_nobody(limited: NodeProcess, sent: bytes) -> None:
+def test_idle_connections_do_not_block_other_clients(limited: NodeProcess, sent: bytes) -> None:
     address = urlsplit(limited.url).hostname, urlsplit(limited.url).port
     with contextlib.ExitStack() as held:
         for _ in range(HELD):

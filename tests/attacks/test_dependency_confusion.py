@@ -189,7 +189,7 @@ def test_an_upload_does_not_take_over_a_public_project(
     assert asked_for(upstream, "new") == []
 
 
-def test_a_release_is_in_the_next_answer(running: NodeProcess, tmp_path: Path) -> None:
+def test_uploaded_release_is_resolved_at_once(running: NodeProcess, tmp_path: Path) -> None:
     secret = token(running)
     for minor in range(3):
         assert upload(running, secret, wheel("acme", f"1.{minor}"))[0] == 200

@@ -54,13 +54,15 @@ def route(running: NodeProcess, company: FixtureIndex) -> None:
     until(lambda: ask(running.url, "/simple/acme-tool/").status == 200)
 
 
-def test_a_name_that_begins_like_our_address_is_not_ours(running: NodeProcess) -> None:
+def test_host_name_that_starts_with_the_nodes_address_is_refused(running: NodeProcess) -> None:
     for host in ("127.0.0.1%2A.evil.example", "127.0.0.1%20.evil.example:80", "0.0.0.0%2A.evil"):
         found = ask(running.url, "/simple/", Host=host)
         assert (found.status, b"acme" in found.body) == (421, False)
 
 
-def test_a_browser_reads_nothing_under_such_a_name(running: NodeProcess, tmp_path: Path) -> None:
+def test_browser_is_refused_under_a_lookalike_host_name(
+    running: NodeProcess, tmp_path: Path
+) -> None:
     """Whoever owns evil.example may point all names below it at this machine."""
     port = running.url.rpartition(":")[2]
     url = f"http://127.0.0.1*.evil.example:{port}/simple/"
@@ -164,12 +166,12 @@ def status(running: NodeProcess, *lines: str) -> int:
             return int(answer.readline().split()[1])
 
 
-def test_a_host_in_the_target_counts(running: NodeProcess) -> None:
+def test_host_in_the_request_target_is_checked(running: NodeProcess) -> None:
     """HTTP/1.0 needs no Host header, and a proxy may send it the whole URL."""
     assert status(running, "GET http://evil.example/simple/demo/ HTTP/1.0") == 421
 
 
-def test_clients_of_a_proxy_are_strangers(running: NodeProcess) -> None:
+def test_clients_of_a_proxy_are_untrusted(running: NodeProcess) -> None:
     """Nginx with nothing but `proxy_pass`, and proxies that say little of a client."""
     host, path = f"Host: {running.url.removeprefix('http://')}", "/simple/acme-tool/"
     assert status(running, f"GET {path} HTTP/1.1", host) == 200

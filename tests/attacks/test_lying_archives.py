@@ -70,9 +70,7 @@ def publishing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[NodeP
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_an_upload_that_programs_read_differently(
-    kind: str, publishing: tuple[NodeProcess, str]
-) -> None:
+def test_upload_of_an_ambiguous_archive(kind: str, publishing: tuple[NodeProcess, str]) -> None:
     running, token = publishing
     accepted = kind in HONEST and kind != STREAMED
     assert upload(running, token.strip(), wheel(kind)) == (200 if accepted else 400)
@@ -89,9 +87,7 @@ def get(running: NodeProcess, archive: Archive, suffix: str = "") -> tuple[int, 
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_node_reads_no_metadata_from_a_lie_but_passes_it_on(
-    kind: str, running: NodeProcess
-) -> None:
+def test_ambiguous_wheel_is_served_without_metadata(kind: str, running: NodeProcess) -> None:
     made = wheel(kind)
     page = f"{running.simple}{name_of(kind)}/"
     with urllib.request.urlopen(page, timeout=30) as answer:
@@ -102,7 +98,7 @@ def test_a_node_reads_no_metadata_from_a_lie_but_passes_it_on(
     assert get(running, made, ".metadata")[0] == before[0], "read from disk now"
 
 
-def test_installers_read_such_a_wheel_themselves(index: FixtureIndex, tmp_path: Path) -> None:
+def test_installers_read_an_ambiguous_wheel_themselves(index: FixtureIndex, tmp_path: Path) -> None:
     """The page promises metadata until the node has seen the wheel; pip gives up without it."""
     kind = "data in front"
     pip = [sys.executable, "-m", "pip", "download", "--no-cache-dir", "-d", str(tmp_path)]
@@ -120,7 +116,7 @@ def test_installers_read_such_a_wheel_themselves(index: FixtureIndex, tmp_path: 
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_resolving_on_a_lie(
+def test_resolve_refuses_ambiguous_wheels(
     kind: str, index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
     done = main.main(["resolve", name_of(kind), "--index-url", index.url])
@@ -129,7 +125,7 @@ def test_resolving_on_a_lie(
 
 @pytest.mark.parametrize("metadata", [True, False], ids=["metadata file", "ranges"])
 @pytest.mark.parametrize("kind", ["plain", "another size in front", "two members of one name"])
-def test_what_the_end_does_not_show_is_seen_after_the_download(
+def test_ambiguity_missed_by_range_requests_is_found_after_the_download(
     kind: str, metadata: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     made = wheel(kind, size=100_000, metadata=metadata)

@@ -48,7 +48,7 @@ def test_the_owners_commands_read_private_packages(running: NodeProcess, tmp_pat
     assert as_owner(running, "run", "--", *pip).returncode == 0
 
 
-def test_the_secret_is_the_owners_alone(running: NodeProcess) -> None:
+def test_only_the_owner_can_read_the_secret(running: NodeProcess) -> None:
     as_owner(running, "open", "--print")
     assert stat.S_IMODE((running.home / "owner.key").stat().st_mode) == 0o600
 

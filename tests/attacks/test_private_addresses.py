@@ -63,7 +63,9 @@ def read(index_url: str, url: str) -> bytes:
     return asyncio.run(main())
 
 
-def test_names_count_by_their_address(index: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_host_names_are_checked_by_their_address(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A public name may point at loopback; an index that is inside itself may name anything."""
     hosts = {
         "files.example": "127.0.0.1",

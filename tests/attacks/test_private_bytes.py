@@ -190,7 +190,7 @@ def wheel_file(archive: Archive) -> bytes:
         return next(members.read(name) for name in members.namelist() if name.endswith("/WHEEL"))
 
 
-def test_a_cache_in_front_keeps_nothing_private(tmp_path: Path) -> None:
+def test_shared_caches_may_not_store_private_responses(tmp_path: Path) -> None:
     """Some caches keep answers to requests with a password, unless the answer forbids it."""
     made = wheel("acme-tool", "1.0")
     with FixtureIndex() as index, node(tmp_path, "--index-url", index.url, **NOBODY_HERE) as found:

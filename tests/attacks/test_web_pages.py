@@ -134,7 +134,9 @@ def question(name: str) -> bytes:
     ],
     ids=str,
 )
-def test_no_question_makes_a_node_build(running: NodeProcess, headers: dict[str, str]) -> None:
+def test_no_resolve_request_makes_a_node_build(
+    running: NodeProcess, headers: dict[str, str]
+) -> None:
     found = ask(running.url, protocol.PATH, method="POST", body=question("trap"), **headers)
     assert found.status == (200 if not headers else 421 if "Host" in headers else 403)
     assert not (running.home.parent / "trap").exists()
@@ -192,14 +194,14 @@ def test_names_that_the_owner_has_set_are_answered(tmp_path: Path) -> None:
     ],
     ids=str,
 )
-def test_another_site_reads_as_a_stranger(running: NodeProcess, headers: dict[str, Any]) -> None:
+def test_cross_site_requests_are_anonymous(running: NodeProcess, headers: dict[str, Any]) -> None:
     for path in PATHS:
         assert ask(running.url, path, **headers).status == 404
     assert b"acme" not in ask(running.url, "/simple/", **headers).body
     assert ask(running.url, "/simple/demo/", **headers).status == 200
 
 
-def test_the_pages_of_the_node_itself_are_no_other_site(running: NodeProcess) -> None:
+def test_requests_from_the_nodes_pages_are_not_cross_site(running: NodeProcess) -> None:
     for path in PATHS:
         own = ask(running.url, path, Origin=running.url, Sec_Fetch_Site="same-origin")
         assert own.status == 200

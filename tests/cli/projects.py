@@ -40,7 +40,7 @@ class Checkout:
     own: FixtureIndex
     """The company's index, with inhouse 1.0."""
     capsys: pytest.CaptureFixture[str]
-    talk: str = ""
+    stderr: str = ""
     """Standard error of the last command."""
 
     def write(self, files: dict[str, str]) -> None:
@@ -52,8 +52,8 @@ class Checkout:
     def run(self, command: str, code: int = 0) -> str:
         cache = ["--cache-dir", str(self.folder.parent / "cache")]
         found = main.main([*command.split(), *cache, "--index-url", self.public.url])
-        printed, self.talk = self.capsys.readouterr()
-        assert found == code, self.talk
+        printed, self.stderr = self.capsys.readouterr()
+        assert found == code, self.stderr
         return printed
 
     def pins(self, words: str) -> list[str]:
@@ -62,7 +62,7 @@ class Checkout:
 
     def error(self, words: str, code: int = 2) -> str:
         self.run(f"resolve {words}", code)
-        return self.talk
+        return self.stderr
 
 
 @pytest.fixture(name="checkout")

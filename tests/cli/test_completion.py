@@ -31,7 +31,7 @@ pytestmark = pytest.mark.process
         ("dpip install -r ", []),
     ],
 )
-def test_words(line: str, words: list[str]) -> None:
+def test_completions_of_a_command_line(line: str, words: list[str]) -> None:
     assert complete(line, COMMANDS) == words
 
 
@@ -49,7 +49,7 @@ def test_no_code_of_the_folder_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         ("fish", "--no-config", "dpip completion fish | source"),
     ],
 )
-def test_tab(shell: str, option: str, load: str, tmp_path: Path) -> None:
+def test_tab_completes_in_real_shells(shell: str, option: str, load: str, tmp_path: Path) -> None:
     (tmp_path / "wanted.txt").touch()
     path = f"{Path(sys.executable).parent}:{os.defpath}"
     terminal, device = pty.openpty()

@@ -18,7 +18,7 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("VIRTUAL_ENV", sys.prefix)
 
 
-def test_nothing_to_find(capsys: pytest.CaptureFixture[str]) -> None:
+def test_doctor_reports_that_nothing_bypasses_the_node(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["doctor"]) == 0
     assert "nothing bypasses the node" in capsys.readouterr().out
 

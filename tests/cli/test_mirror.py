@@ -42,7 +42,7 @@ def get(url: str) -> dict[str, Any]:
         return found
 
 
-def test_a_filtered_mirror_serves_alone_what_it_keeps(tmp_path: Path) -> None:
+def test_filtered_mirror_serves_its_files_without_upstream(tmp_path: Path) -> None:
     with upstream() as index:
         words = ["--allow", "Flask", "--latest", "2", "--no-sdists", "--index-url", index.url]
         made = dpip("mirror", "init", "--home", str(tmp_path), *words)
@@ -126,7 +126,7 @@ def test_a_running_node_shows_what_a_sync_changed(tmp_path: Path) -> None:
     assert gone == {"quarantined": 1}
 
 
-def test_a_filter_by_metadata_is_asked_for_in_words(tmp_path: Path) -> None:
+def test_metadata_filter_is_set_on_the_command_line(tmp_path: Path) -> None:
     with upstream() as index:
         index.add("bound", wheel("bound", "1.0", requires_python=">=3.12"))
         index.add("bound", wheel("bound", "0.9", requires_python=">=3.8"))

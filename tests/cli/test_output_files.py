@@ -92,7 +92,7 @@ def test_a_resolve_writes_to_standard_output_by_its_name(
     ]  # fmt: skip
 
 
-def test_a_pack_adds_the_right_to_execute_and_no_other(index: FixtureIndex, tmp_path: Path) -> None:
+def test_pack_adds_only_the_execute_permission(index: FixtureIndex, tmp_path: Path) -> None:
     packed = tmp_path / "app.pyz"
     with index:
         words = ["pack", "app", "-q", "-m", "code", "--index-url", index.url, "-o", str(packed)]
@@ -137,7 +137,7 @@ def test_a_backup_can_be_written_to_a_pipe(tmp_path: Path) -> None:
         assert archive.getnames() == [".gitignore", "config.toml"]
 
 
-def test_a_file_that_was_prepared_beside_a_backup_is_not_written(tmp_path: Path) -> None:
+def test_backup_does_not_write_to_an_existing_temporary_file(tmp_path: Path) -> None:
     assert dpip("config", "set", "port", "4848").returncode == 0
     prepared = tmp_path / "backup.tar.part"
     prepared.write_text("somebody's")

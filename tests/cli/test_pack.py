@@ -348,7 +348,7 @@ def test_an_old_python_is_told_what_is_needed(
     assert start(pack(tmp_path, index, "app"), python=python) == (1, "", message)
 
 
-def test_a_wheel_that_showed_other_names_when_packing_stays_inside(
+def test_wheel_swapped_after_packing_cannot_write_outside(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
     """Ranges are not covered by the hash, so a server can answer them with another wheel."""

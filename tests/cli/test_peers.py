@@ -94,7 +94,7 @@ def _what_is_known_is_shown(a: NodeProcess, b: NodeProcess) -> None:
     found = peers(b, "get", file)
     assert found["contents"]["filename"] == "demo-1.0-py3-none-any.whl"
     assert found["source"] == rid(a.url)
-    assert refused(b, "get", "orn:pypi.project:none")["error"] == "not-held"
+    assert refused(b, "get", "orn:pypi.project:none")["error"] == "object-not-found"
     text = dpip("peers", "status", DPIP_HOME=str(b.home)).stdout
     assert text.startswith(status["rid"])
     assert "Peers: 1\n" in text

@@ -140,7 +140,7 @@ def test_a_repository_keeps_its_user_and_has_its_tags(
     monkeypatch.setenv("BOTH", "stool@work")
     checkout.write({"v.txt": "git+ssh://git@git.invalid/${BOTH}"})
     assert checkout.pins("-r v.txt") == ["stool @ git+ssh://git@git.invalid/${BOTH}"]
-    assert "not pinned to a commit" in checkout.talk
+    assert "not pinned to a commit" in checkout.stderr
     [package] = tomllib.loads(checkout.run("resolve -r in.txt --format pylock"))["packages"]
     assert (package["vcs"]["url"], package["vcs"]["commit-id"]) == (url[4:], last)
 

@@ -57,7 +57,7 @@ def test_a_member_inherits_the_sources_of_its_workspace(checkout: Checkout) -> N
     checkout.write({"pyproject.toml": WORKSPACE + OWN + uv('{index = "own"}')})
     checkout.write({"packages/web/pyproject.toml": project("web", "inhouse", "lamp")})
     assert checkout.pins("-r packages/web/pyproject.toml") == ["inhouse==1.0", "lamp==2.0"]
-    assert "cannot tie inhouse to one index" in checkout.talk
+    assert "cannot tie inhouse to one index" in checkout.stderr
     assert f"--extra-index-url {checkout.own.url}\n" in checkout.run("resolve packages/web")
 
 
@@ -101,7 +101,7 @@ def test_a_source_that_cannot_be_followed_is_an_error_where_it_is_needed(
     checkout.write({"pyproject.toml": project("app", "lamp", more=uv(source))})
     assert checkout.pins("-r pyproject.toml") == ["lamp==2.0"]
     assert reason in checkout.error("-r pyproject.toml plugin", 1)
-    assert "pyproject.toml, line 6" in checkout.talk
+    assert "pyproject.toml, line 6" in checkout.stderr
 
 
 def test_an_index_that_lacks_its_package_is_not_replaced(checkout: Checkout) -> None:
@@ -186,7 +186,7 @@ def test_settings_are_obeyed(checkout: Checkout, setting: str, pins: list[str] |
     if pins is None:
         assert "no solution" in checkout.error("-r pyproject.toml", 1)
     else:
-        assert (checkout.pins("-r pyproject.toml"), checkout.talk) == (pins, "")
+        assert (checkout.pins("-r pyproject.toml"), checkout.stderr) == (pins, "")
 
 
 def test_limits_on_releases_do_not_apply_to_local_projects(checkout: Checkout) -> None:
@@ -222,7 +222,7 @@ def test_other_settings_are_named_in_warnings(checkout: Checkout) -> None:
     tables += '[tool.pdm.resolution]\nexcludes = ["lamp"]'
     checkout.write({"pyproject.toml": project("app", "lamp", more=tables)})
     checkout.pins("-r pyproject.toml")
-    assert checkout.talk.splitlines() == [
+    assert checkout.stderr.splitlines() == [
         "warning: pyproject.toml, line 7: tool.uv.index-strategy is ignored",
         "warning: pyproject.toml, line 8: tool.uv.future is ignored",
         "warning: pyproject.toml, line 10: tool.pdm.resolution.excludes is ignored",

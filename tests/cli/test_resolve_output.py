@@ -245,7 +245,7 @@ def test_locks_name_the_index_of_the_files_not_the_node(
         assert {each["url"].rpartition("/")[0] for each in files} == {f"{index.origin}/packages"}
 
 
-def test_only_readers_hear_which_other_index_has_a_package(
+def test_only_readers_are_told_which_other_index_has_a_package(
     index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ours = FixtureIndex()

@@ -43,7 +43,7 @@ def fields(entry: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]
             yield from fields(value[0], f"{prefix}{name}[].")
 
 
-def test_the_fields_stay() -> None:
+def test_json_fields_are_unchanged() -> None:
     given: dict[str, Any] = {**FILE, "kind": "wheel", "index": PACKAGE["index"]}
     file = CandidateFile(**given)
     pin = Pin(

@@ -58,7 +58,7 @@ def test_the_examples(heading: str, expected: str, request: pytest.FixtureReques
     assert not project.changes()
 
 
-def test_the_commands_of_the_three_parts(index: FixtureIndex) -> None:
+def test_commands_in_the_readme_table_run(index: FixtureIndex) -> None:
     commands = re.findall(
         r"^\| \*\*.*?`dpip ([^`]+)`", (ROOT / "README.md").read_text("utf-8"), re.MULTILINE
     )

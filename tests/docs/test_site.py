@@ -19,7 +19,7 @@ PAGES = sorted(page for page in TUTORIALS.glob("*.md") if page.stem != "install"
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda path: path.stem)
-def test_a_tutorial_word_by_word(page: Path, tmp_path: Path) -> None:
+def test_tutorial_runs_as_written(page: Path, tmp_path: Path) -> None:
     done = follow(page, tmp_path, DPIP, require("uv"))
     assert done.returncode == 0, done.stdout
     assert "Successfully installed" in done.stdout

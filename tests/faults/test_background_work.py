@@ -76,7 +76,7 @@ def too_new(path: Path) -> None:
 
 @pytest.mark.parametrize("damage", [rubbish, too_new])
 @pytest.mark.parametrize("file", ["koi.sqlite3", "ledger.sqlite3"])
-def test_a_damaged_database_lets_no_private_name_out(
+def test_damaged_database_leaks_no_private_name(
     tmp_path: Path, index: FixtureIndex, file: str, damage: Callable[[Path], None]
 ) -> None:
     home = tmp_path / "home"

@@ -65,7 +65,9 @@ def upload(running: NodeProcess, archive: Archive) -> None:
 
 
 @pytest.mark.parametrize("damage", [cut, empty, lose])
-def test_a_public_package_comes_again(tmp_path: Path, damage: Callable[[Path], None]) -> None:
+def test_damaged_public_package_is_downloaded_again(
+    tmp_path: Path, damage: Callable[[Path], None]
+) -> None:
     home = tmp_path / "home"
     with FixtureIndex() as index:
         index.add("demo", DEMO)
@@ -98,7 +100,7 @@ def test_a_private_package_is_named_and_can_be_uploaded_again(
 
 
 @pytest.mark.parametrize("damage", [cut, lose])
-def test_a_package_is_made_again_from_its_blocks(
+def test_damaged_package_is_rebuilt_from_its_blocks(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
     home = tmp_path / "home"

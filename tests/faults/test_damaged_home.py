@@ -111,7 +111,7 @@ def problems(home: Path, name: str, index: FixtureIndex) -> Iterator[str]:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("damage", "names"), [(emptied, ESSENTIAL), *ALL])
-def test_any_one_damaged_file(
+def test_node_survives_any_single_damaged_file(
     damage: Callable[[Path], None],
     names: tuple[str, ...],
     used: Path,
@@ -158,9 +158,7 @@ def test_a_home_without_its_state_is_refused_until_it_is_recovered(
     assert not [one for one in index.requests if any(name in str(one) for name in NAMES)]
 
 
-def test_a_start_that_was_killed_leaves_empty_files_and_no_trouble(
-    tmp_path: Path, index: FixtureIndex
-) -> None:
+def test_empty_files_of_a_killed_start_are_harmless(tmp_path: Path, index: FixtureIndex) -> None:
     home = tmp_path / "home"
     (home / "koi").mkdir(parents=True)
     for name in ("cache.db", "state.db", "koi/ledger.sqlite3", "koi/identity.json"):

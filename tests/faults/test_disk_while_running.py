@@ -100,7 +100,7 @@ def test_pip_gets_a_file_that_broke_off_while_it_was_passed_on(
             assert index.failed[fault] >= 1
 
 
-def test_a_disk_with_room_again(disk: Path) -> None:
+def test_files_are_stored_again_when_space_is_freed(disk: Path) -> None:
     with FixtureIndex() as index:
         index.add("new", wheel("new", "1.0", size=50_000))
         with node(disk / "home", "--index-url", index.url) as running:

@@ -42,7 +42,9 @@ def is_kept(home: Path, archive: Archive) -> bool:
     return any((home / "archives" / "whole").glob(f"??/{archive.sha256}/*"))
 
 
-def test_a_home_on_a_full_disk(request: pytest.FixtureRequest, tmp_path: Path) -> None:
+def test_start_serving_and_gc_work_on_a_full_disk(
+    request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
     if not in_own_mounts(request):
         return
     disk = small_disk(tmp_path / "disk", 64 * MEGABYTE)
@@ -71,9 +73,7 @@ def test_a_home_on_a_full_disk(request: pytest.FixtureRequest, tmp_path: Path) -
         assert is_kept(home, NEW)
 
 
-def test_the_reserve_leaves_a_small_disk_its_room(
-    request: pytest.FixtureRequest, tmp_path: Path
-) -> None:
+def test_reserve_does_not_fill_a_small_disk(request: pytest.FixtureRequest, tmp_path: Path) -> None:
     if not in_own_mounts(request):
         return
     for size in (1, 8, 64):

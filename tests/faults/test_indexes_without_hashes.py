@@ -63,7 +63,9 @@ def install(running: NodeProcess, into: Path) -> None:
 
 
 @pytest.mark.parametrize("through", ["index", "node"])
-def test_resolve_downloads_and_pins_them(tmp_path: Path, plain: str, through: str) -> None:
+def test_resolve_downloads_and_hashes_files_listed_without_hashes(
+    tmp_path: Path, plain: str, through: str
+) -> None:
     into, cache = tmp_path / "into", str(tmp_path / "cache")
     words = ("resolve", "app", "--download", str(into), "--generate-hashes", "--cache-dir", cache)
     if through == "index":
@@ -77,7 +79,7 @@ def test_resolve_downloads_and_pins_them(tmp_path: Path, plain: str, through: st
         assert f"--hash=sha256:{archive.sha256}" in done.stdout
 
 
-def test_a_file_that_cannot_be_had_is_named(tmp_path: Path, plain: str) -> None:
+def test_unavailable_file_is_named(tmp_path: Path, plain: str) -> None:
     with FixtureIndex() as index:
         index.switches.hashes = index.switches.metadata = False
         index.add("app", APP)
@@ -90,7 +92,7 @@ def test_a_file_that_cannot_be_had_is_named(tmp_path: Path, plain: str) -> None:
     assert APP.filename in done.stderr
 
 
-def test_they_are_published_like_any_others(tmp_path: Path, plain: str) -> None:
+def test_files_listed_without_hashes_are_published(tmp_path: Path, plain: str) -> None:
     with node(tmp_path / "home", "--index-url", plain) as running:
         before = page(running.simple, "app")["files"][0]
         assert before["hashes"] == {}

@@ -41,7 +41,9 @@ def get(url: str, known: str = "") -> tuple[int, bytes, str, str]:
 
 
 @pytest.mark.parametrize("old_home", [False, True])
-def test_the_wheel_wins_as_soon_as_it_is_here(tmp_path: Path, old_home: bool) -> None:
+def test_metadata_of_the_downloaded_wheel_replaces_a_wrong_metadata_file(
+    tmp_path: Path, old_home: bool
+) -> None:
     assert HONEST.metadata != LIE
     cache = ("--cache-dir", str(tmp_path / "cache"))
     with Unsure() as index:
@@ -72,7 +74,7 @@ def test_the_wheel_wins_as_soon_as_it_is_here(tmp_path: Path, old_home: bool) ->
             assert "immutable" in caching
 
 
-def test_resolvers_and_pages_learn_it_too(tmp_path: Path) -> None:
+def test_corrected_metadata_reaches_resolvers_and_pages(tmp_path: Path) -> None:
     cache = ("--cache-dir", str(tmp_path / "cache"))
     with Unsure() as index:
         index.add("app", Archive(HONEST.filename, HONEST.content, LIE))

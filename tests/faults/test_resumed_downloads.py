@@ -73,7 +73,7 @@ def is_wrong(target: Path) -> bool:
         ("wget", "after another client"),
     ],
 )
-def test_a_wrong_beginning_never_gets_the_right_end(
+def test_download_with_a_corrupt_start_is_never_completed(
     tmp_path: Path, index: FaultyIndex, tool: str, then: str
 ) -> None:
     index.fail("flipped", under="/packages/")
@@ -95,7 +95,7 @@ def test_a_wrong_beginning_never_gets_the_right_end(
     assert not is_wrong(target)
 
 
-def test_a_client_with_if_range_begins_anew(tmp_path: Path, index: FaultyIndex) -> None:
+def test_client_with_if_range_restarts_its_download(tmp_path: Path, index: FaultyIndex) -> None:
     index.fail("flipped", under="/packages/")
     with node(tmp_path / "home", "--index-url", index.url) as running:
         url = listed(running)
@@ -117,7 +117,7 @@ def interrupted(home: Path, index: FaultyIndex) -> bytes:
 
 
 @pytest.mark.parametrize("tool", ["curl", "wget"])
-def test_a_right_beginning_is_completed_after_the_node_was_killed(
+def test_valid_partial_download_is_completed_after_a_kill(
     tmp_path: Path, index: FaultyIndex, tool: str
 ) -> None:
     target = tmp_path / BIG.filename

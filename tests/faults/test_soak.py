@@ -17,7 +17,7 @@ pytestmark = pytest.mark.process
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(sys.platform != "linux", reason="the run reads /proc and uses prlimit")
-def test_a_short_soak_breaks_no_promise(tmp_path: Path) -> None:
+def test_short_soak_keeps_all_invariants(tmp_path: Path) -> None:
     found = tmp_path / "summary.json"
     command = [sys.executable, "-m", "tests.faults.soak", "--minutes", "3", "--clients", "3"]
     done = subprocess.run(

@@ -39,7 +39,9 @@ def answer(url: str) -> tuple[int, bytes, str | None]:
             return error.code, error.read(), error.headers["Retry-After"]
 
 
-def test_each_fault_once_is_not_noticed(tmp_path: Path, index: FaultyIndex) -> None:
+def test_single_upstream_fault_is_hidden_from_the_client(
+    tmp_path: Path, index: FaultyIndex
+) -> None:
     """Pages, metadata files and packages, each with one fault that may pass, then another."""
     index.delay = 1.0
     made = {fault: wheel(f"after-{fault}", "1.0", size=5000) for fault in ONCE}
@@ -63,7 +65,7 @@ def test_each_fault_once_is_not_noticed(tmp_path: Path, index: FaultyIndex) -> N
     assert all(index.failed[fault] == 3 for fault in ONCE if fault != "flipped"), index.failed
 
 
-def test_a_file_that_was_replaced_is_found_as_soon_as_it_turns_out(
+def test_hash_mismatch_refreshes_the_page_of_a_replaced_file(
     tmp_path: Path, index: FaultyIndex
 ) -> None:
     old, new = wheel("demo", "1.0", size=1000), wheel("demo", "1.0", size=2000)
@@ -89,7 +91,7 @@ def test_a_fault_does_not_hide_a_new_release(
         assert index.failed[fault] == 1
 
 
-def test_what_lasts_longer_is_left_to_the_client(tmp_path: Path, index: FaultyIndex) -> None:
+def test_persistent_faults_are_reported_to_the_client(tmp_path: Path, index: FaultyIndex) -> None:
     index.add("demo", wheel("demo", "1.0"))
     index.fail(*["503"] * 4, under="/simple/")
     with node(tmp_path / "home", "--index-url", index.url) as running:
@@ -99,7 +101,7 @@ def test_what_lasts_longer_is_left_to_the_client(tmp_path: Path, index: FaultyIn
         assert answer(f"{running.simple}demo/")[0] == 200
 
 
-def test_an_index_that_asks_for_patience_gets_it(tmp_path: Path, index: FaultyIndex) -> None:
+def test_retry_after_of_the_index_is_respected(tmp_path: Path, index: FaultyIndex) -> None:
     index.retry_after = 1
     index.add("demo", wheel("demo", "1.0"))
     index.add("other", wheel("other", "1.0"))

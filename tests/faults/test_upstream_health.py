@@ -44,7 +44,7 @@ def answering(port: int) -> Iterator[None]:
             thread.join()
 
 
-def test_an_upstream_that_goes_and_comes_back(tmp_path: Path) -> None:
+def test_upstream_outage_and_recovery(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     with node(tmp_path, "--index-url", f"http://127.0.0.1:{port}/simple/") as running:

@@ -54,7 +54,9 @@ def assert_refused(one: NodeProcess, paths: list[str]) -> None:
             assert (status in {403, 410}, WHY.encode() in body) == (True, True), path
 
 
-def test_rehearsal(tmp_path: Path, record_property: Callable[[str, object], None]) -> None:
+def test_malicious_release_is_blocked_on_all_nodes(
+    tmp_path: Path, record_property: Callable[[str, object], None]
+) -> None:
     with FixtureIndex() as index, ExitStack() as stack:
 
         def start(name: str, *flags: str, trusted: str = "") -> NodeProcess:

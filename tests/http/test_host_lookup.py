@@ -103,7 +103,7 @@ def test_a_failure_is_not_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
     transport.close()
 
 
-def test_a_silent_address_does_not_hold_up_for_long(
+def test_unresponsive_address_causes_only_a_short_delay(
     index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A full queue of connections looks like an address that drops every packet."""

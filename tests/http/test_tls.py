@@ -39,12 +39,12 @@ def page_with(url: str, variables: dict[str, str], *trusted: str) -> bytes:
 
 
 @pytest.mark.parametrize("variable", ["PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"])
-def test_a_bundle_of_ones_own(index: FixtureIndex, ca: Authority, variable: str) -> None:
+def test_custom_ca_bundle(index: FixtureIndex, ca: Authority, variable: str) -> None:
     with over_tls(index, ca.certify("server")) as url:
         assert b"app-1.0" in page_with(url, {variable: str(ca.bundle)})
 
 
-def test_a_stranger_is_refused_at_once_and_by_name(index: FixtureIndex, ca: Authority) -> None:
+def test_unknown_certificate_is_a_permanent_error(index: FixtureIndex, ca: Authority) -> None:
     with over_tls(index, ca.certify("server")) as url, pytest.raises(Unreachable) as caught:
         page_with(url, {})
     assert caught.value.permanent
@@ -56,7 +56,7 @@ def test_a_trusted_host_is_not_checked(index: FixtureIndex, ca: Authority) -> No
         assert b"app-1.0" in page_with(url, {}, "127.0.0.1")
 
 
-def test_a_certificate_of_ones_own_is_shown(index: FixtureIndex, ca: Authority) -> None:
+def test_client_certificate_is_sent(index: FixtureIndex, ca: Authority) -> None:
     mine = ca.certify("me")
     bundle = {"PIP_CERT": str(ca.bundle)}
     with over_tls(index, ca.certify("server"), clients=ca.bundle) as url:

@@ -84,7 +84,7 @@ def test_connections_are_kept(site: Site, transport: Transport) -> None:
     assert site.connections == 1
 
 
-def test_gzip_is_undone_and_bounded(site: Site, transport: Transport) -> None:
+def test_gzip_is_decompressed_with_a_limit(site: Site, transport: Transport) -> None:
     packed = gzip.compress(bytes(10**6))
     site.on("/z", 200, packed, Content_Encoding="gzip")
     assert get(transport, site.url + "/z", {}, 10**6) == bytes(10**6)
@@ -98,13 +98,13 @@ def test_gzip_is_undone_and_bounded(site: Site, transport: Transport) -> None:
         get(transport, site.url + "/odd", {}, 10**7)
 
 
-def test_a_body_that_breaks_off_is_no_body(site: Site, transport: Transport) -> None:
+def test_truncated_body_is_an_error(site: Site, transport: Transport) -> None:
     site.on("/short", 200, b"half", Content_Length="8")
     with pytest.raises(Unreachable):
         get(transport, site.url + "/short", {}, 100)
 
 
-def test_redirects_are_followed_and_secrets_stay_at_home(site: Site) -> None:
+def test_redirects_are_followed_without_leaking_credentials(site: Site) -> None:
     other = site.url.replace("127.0.0.1", "localhost")
     site.on("/here", 302, Location="/there")
     site.on("/there", 301, Location=f"{other}/elsewhere")
@@ -121,7 +121,7 @@ def test_redirects_are_followed_and_secrets_stay_at_home(site: Site) -> None:
     transport.close()
 
 
-def test_circles_and_other_schemes_are_refused(site: Site, transport: Transport) -> None:
+def test_redirect_loops_and_other_schemes_are_refused(site: Site, transport: Transport) -> None:
     site.on("/loop", 302, Location="/loop")
     site.on("/file", 302, Location="file:///etc/passwd")
     site.on("/none", 302, Location="http://[::1/x")
@@ -131,9 +131,7 @@ def test_circles_and_other_schemes_are_refused(site: Site, transport: Transport)
             get(transport, site.url + path, {}, 100)
 
 
-def test_what_may_pass_is_tried_again_and_what_will_not_is_not(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_only_temporary_errors_are_retried(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     waits: list[float] = []
     monkeypatch.setattr(time, "sleep", waits.append)
     transport = Transport()
@@ -211,7 +209,7 @@ def test_the_keyring_library_is_asked_by_index_and_then_by_host(
     transport.close()
 
 
-def test_a_keyring_library_of_old_knows_passwords_only(
+def test_old_keyring_library_returns_passwords_only(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     keyring_of("def get_password(service, user): return f'pw of {user}'", monkeypatch)
@@ -243,7 +241,7 @@ def test_a_keyring_that_fails_is_no_error(
 
 
 @pytest.mark.process
-def test_a_library_that_cannot_be_imported_leaves_the_command(
+def test_keyring_command_is_used_if_the_library_cannot_be_imported(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "keyring.py").write_text("raise RuntimeError('no back end')")
@@ -292,7 +290,7 @@ def test_a_forward_proxy_gets_absolute_targets(site: Site) -> None:
     transport.close()
 
 
-def test_secrets_are_cut_out() -> None:
+def test_secrets_are_redacted() -> None:
     assert without_credentials("https://me:pw@h.example/a@b") == "https://h.example/a@b"
     transport = Transport()
     with pytest.raises(Unreachable) as caught:

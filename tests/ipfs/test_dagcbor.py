@@ -95,6 +95,6 @@ def test_depth_is_limited_both_ways() -> None:
 @pytest.mark.parametrize(
     "value", [math.nan, math.inf, 1 << 64, -(1 << 64) - 1, {1: 2}, "\ud800", {1}]
 )
-def test_has_no(value: Value) -> None:
+def test_unsupported_values_are_not_encoded(value: Value) -> None:
     with pytest.raises(InvalidBlock):
         dagcbor.encode(value)

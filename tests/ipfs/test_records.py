@@ -55,7 +55,7 @@ class TestDiskRecords(RecordStoreConformance):
     def records(self, tmp_path: Path) -> RecordStore:
         return DiskRecords(tmp_path / "ipns")
 
-    def test_outlives_the_process_and_damage(self, tmp_path: Path) -> None:
+    def test_records_persist_and_damaged_ones_are_replaced(self, tmp_path: Path) -> None:
         DiskRecords(tmp_path).put(KEY.name, signed(1), NOW)
         assert DiskRecords(tmp_path).get(KEY.name).sequence == 1
         next(tmp_path.glob("k*")).write_bytes(b"damaged")

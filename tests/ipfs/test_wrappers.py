@@ -89,7 +89,7 @@ class TestSingleFlight(BlockstoreConformance):
     def store(self) -> Blockstore:
         return SingleFlight(MemoryBlockstore())
 
-    def test_asks_once_for_many(self) -> None:
+    def test_concurrent_calls_share_one_request(self) -> None:
         inner = Slow([block(b"wanted")])
         store = SingleFlight(inner)
         answers: list[bytes] = []
@@ -106,7 +106,7 @@ class TestSingleFlight(BlockstoreConformance):
         assert answers == [b"wanted"] * 8
         assert len(inner.reads) < 8
 
-    def test_everyone_gets_the_error_and_the_next_asks_anew(self) -> None:
+    def test_all_waiters_get_the_error_and_the_next_call_retries(self) -> None:
         inner = MemoryBlockstore()
         store = SingleFlight(inner)
         with pytest.raises(NotFound):

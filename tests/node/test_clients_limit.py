@@ -116,7 +116,7 @@ def test_a_hard_limit_reserves_file_descriptors(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_a_lack_of_files_stops_no_server(
+def test_server_survives_running_out_of_file_descriptors(
     limit: Any, loop: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """An idle connection is closed for a new one; if there is none, the new one waits."""
@@ -159,7 +159,7 @@ async def _ask(sock: socket.socket) -> bytes:
     return answer
 
 
-def test_a_full_server_says_so() -> None:
+def test_full_server_returns_503() -> None:
     begun, finish = asyncio.Event(), asyncio.Event()
 
     async def slow(scope: Any, receive: Any, send: Any) -> None:

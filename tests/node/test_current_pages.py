@@ -160,9 +160,7 @@ def test_the_newest_stored_release_installs_during_an_outage(
         assert install(installer, running.simple, tmp_path / "project", "demo") == "1.0"
 
 
-def test_a_file_that_cannot_come_is_refused_without_retries(
-    tmp_path: Path, index: FixtureIndex
-) -> None:
+def test_unavailable_file_is_refused_without_retries(tmp_path: Path, index: FixtureIndex) -> None:
     with node(tmp_path, "--index-url", index.url) as running:
         assert listed(running) == [OLD.filename]
     index.stop()

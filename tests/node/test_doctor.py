@@ -45,7 +45,7 @@ def test_a_variable_may_name_the_nodes_upstream() -> None:
         assert [finding.bypasses for finding in findings if finding.bypasses] == bypasses
 
 
-def test_what_bypasses_comes_first() -> None:
+def test_bypasses_are_listed_first() -> None:
     settings = {"global": {"index-url": "http://a.invalid", "find-links": "/wheels"}}
     assert [finding.bypasses for finding in found(settings)] == [True, False]
 
@@ -63,13 +63,13 @@ def test_what_bypasses_comes_first() -> None:
         "git+https://other.invalid/thing.git",
     ],
 )
-def test_requirements_lines_that_go_elsewhere(line: str) -> None:
+def test_requirements_lines_that_bypass_the_node(line: str) -> None:
     (finding,) = found(lines=["flask", line])
     assert (finding.where, finding.bypasses) == ("r.txt:2", True)
 
 
 @pytest.mark.parametrize("line", ["flask>=2", "# --index-url x", "", "-r other.txt", "-e ."])
-def test_requirements_lines_that_do_not(line: str) -> None:
+def test_requirements_lines_that_use_the_node(line: str) -> None:
     assert found(lines=[line]) == []
 
 

@@ -117,7 +117,7 @@ def read_until_cut_or_refused(url: str, path: str) -> None:
         sha256_of(url, path)
 
 
-def test_the_metadata_of_a_large_wheel_costs_its_tail(tmp_path: Path) -> None:
+def test_metadata_of_a_large_wheel_is_read_from_its_tail(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         archive, path = served(index, 3 * 2**20)
         index.switches.metadata = False

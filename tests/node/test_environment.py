@@ -159,7 +159,7 @@ def test_a_missing_program() -> None:
 @pytest.mark.parametrize(
     ("number", "code"), [(signal.SIGTERM, 33), (signal.SIGINT, 44)], ids=["term", "interrupt"]
 )
-def test_signals_reach_the_child_and_its_answer_comes_back(number: int, code: int) -> None:
+def test_signals_reach_the_child_and_its_exit_code_is_returned(number: int, code: int) -> None:
     child = (
         "import signal, sys, time\n"
         "signal.signal(signal.SIGTERM, lambda *_: sys.exit(33))\n"

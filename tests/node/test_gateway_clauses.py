@@ -93,7 +93,7 @@ def environment(readers: str | None) -> dict[str, Any]:
 
 
 @by_anybody
-def test_content_that_comes_to_a_running_node(
+def test_clauses_hold_for_content_added_to_a_running_node(
     readers: str | None, fixtures: made.Fixtures, tmp_path: Path
 ) -> None:
     home = tmp_path / "home"
@@ -108,7 +108,7 @@ def test_content_that_comes_to_a_running_node(
 
 
 @by_anybody
-def test_content_that_was_there_before_the_node(
+def test_clauses_hold_for_content_added_before_the_start(
     readers: str | None, fixtures: made.Fixtures, tmp_path: Path
 ) -> None:
     home = tmp_path / "home"

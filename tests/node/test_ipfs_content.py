@@ -110,7 +110,7 @@ def by_hand(home: Path, root: CID, target: Path) -> bytes:
     return data
 
 
-def test_archives_are_files_of_ipfs_whole_or_taken_apart(tmp_path: Path) -> None:
+def test_whole_and_split_archives_are_ipfs_files(tmp_path: Path) -> None:
     home, wheel = tmp_path / "home", tmp_path / "demo-1.0-py3-none-any.whl"
     with zipfile.ZipFile(wheel, "w", zipfile.ZIP_DEFLATED) as archive:
         for number in range(20):

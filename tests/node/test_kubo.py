@@ -161,7 +161,7 @@ def test_kubo_publishes_names_through_our_node(tmp_path: Path) -> None:
         assert rpc.name_inspect(record, key.id)["Validation"]["Valid"] is True
 
 
-def test_the_engine_hands_over_what_comes_in_also_after_an_outage(tmp_path: Path) -> None:
+def test_new_content_is_sent_to_the_daemon_also_after_an_outage(tmp_path: Path) -> None:
     program = programs.require("kubo")
     daemon = scratch.create(program, tmp_path / "kubo", Routing={"Type": "none"})
     api = free_port()

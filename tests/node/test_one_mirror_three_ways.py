@@ -37,7 +37,7 @@ def travels(home: Path, folder: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_small_index_travels(tmp_path: Path) -> None:
+def test_small_mirror_installs_in_all_three_ways(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         index.add("flask", *(wheel("flask", v, requires=["click<3"]) for v in ("1.0", "2.0")))
         index.add("click", *(wheel("click", f"{v}.0") for v in (1, 2, 3, 4, 5)))
@@ -46,6 +46,6 @@ def test_a_small_index_travels(tmp_path: Path) -> None:
 
 
 @pytest.mark.outside
-def test_a_part_of_the_real_index_travels(tmp_path: Path) -> None:
+def test_mirror_of_the_real_index_installs_in_all_three_ways(tmp_path: Path) -> None:
     mirrored(tmp_path / "home")
     travels(tmp_path / "home", tmp_path)

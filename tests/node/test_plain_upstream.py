@@ -40,7 +40,7 @@ def sync(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:
 
 @pytest.mark.parametrize("hashes", [True, False], ids=["hashes", "no hashes"])
 @pytest.mark.parametrize("etag", [True, False], ids=["etags", "no etags"])
-def test_a_sync_of_it_is_complete_and_later_ones_take_what_changed(
+def test_first_sync_is_complete_and_later_ones_are_incremental(
     tmp_path: Path, hashes: bool, etag: bool
 ) -> None:
     mirror.write(tmp_path, {})
@@ -74,7 +74,7 @@ def test_a_sync_of_it_is_complete_and_later_ones_take_what_changed(
     catalog.close()
 
 
-def test_rules_that_need_what_it_does_not_tell_find_it_or_leave_out(tmp_path: Path) -> None:
+def test_rules_read_missing_fields_from_files_or_exclude_them(tmp_path: Path) -> None:
     mirror.write(tmp_path, {"metadata": {"requires-dist": ["!other*"]}, "latest": 1})
     with plain(hashes=True, etag=True) as index:
         index.add("plain", NEW)

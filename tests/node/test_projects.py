@@ -58,7 +58,7 @@ def test_projects_are_found_and_environments_skipped(tmp_path: Path) -> None:
     assert sorted(found(environments=True)) == sorted([*plain, *more])
 
 
-def test_a_folder_without_end_is_an_error(tmp_path: Path) -> None:
+def test_too_large_folder_is_an_error(tmp_path: Path) -> None:
     for name in "abc":
         (tmp_path / name).mkdir()
     with pytest.raises(UsageError, match="more than 3 folders"):
@@ -143,7 +143,7 @@ def test_setup_cfg_counts_if_setup_py_adds_nothing(
     assert bool(found.problems) != is_known
 
 
-def test_what_lies_in_the_project_is_not_asked_of_an_index(tmp_path: Path) -> None:
+def test_local_packages_are_not_requested_from_an_index(tmp_path: Path) -> None:
     inhouse = wheel("inhouse", "1.0", requires=["deep", "never ; extra == 'x'"])
     write(tmp_path / "wheels" / inhouse.filename).write_bytes(inhouse.content)
     assert names(needs(tmp_path, "requirements.txt", "-f wheels\ninhouse\nlamp")) == [

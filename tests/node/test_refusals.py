@@ -31,7 +31,7 @@ def test_the_most_serious_refusal_comes_first() -> None:
     assert refused(recent.since(3, "127.0.0.1")) == refused(recent.since(0, "10.0.0.1")) == []
 
 
-def test_a_request_that_succeeded_when_repeated_is_none() -> None:
+def test_request_that_succeeded_on_retry_is_not_a_refusal() -> None:
     recent = requests(("/simple/demo/", UpstreamUnavailable("down")), ("/simple/demo/", None))
     assert refused(recent.since(0, "127.0.0.1")) == []
 

@@ -33,7 +33,7 @@ def run(test: Callable[[Supervisor], Awaitable[None]]) -> None:
     asyncio.run(until_stopped())
 
 
-def test_pauses_grow_up_to_a_limit() -> None:
+def test_retry_delays_grow_up_to_a_limit() -> None:
     pauses = [restart_pause(failures) for failures in range(1, 40)]
     assert pauses == sorted(pauses)
     assert pauses[0] < pauses[1]

@@ -36,7 +36,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ({"CONDA_PREFIX": "active", "CONDA_DEFAULT_ENV": "base"}, ".venv"),
     ],
 )
-def test_the_order(environ: dict[str, str], chosen: str) -> None:
+def test_priority_of_environments(environ: dict[str, str], chosen: str) -> None:
     for name in (".venv", "active"):
         venv.create(name, symlinks=True)
     assert target_python(environ) == Path.cwd() / chosen / "bin" / "python"

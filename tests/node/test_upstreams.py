@@ -53,7 +53,7 @@ def slow(switches: Switches) -> None:
         (slow, 503, "upstream-unavailable"),
     ],
 )
-def test_an_upstream_that_fails_has_a_name(
+def test_upstream_failures_have_error_slugs(
     tmp_path: Path, fault: Callable[[Switches], None], status: int, slug: str
 ) -> None:
     home = tmp_path / "home"
@@ -132,7 +132,7 @@ def test_no_upstream_at_all(tmp_path: Path) -> None:
         "/simple/" + "a" * 5000 + "/",
     ],
 )
-def test_path_tricks_get_nowhere(tmp_path: Path, target: str) -> None:
+def test_path_traversal_is_refused(tmp_path: Path, target: str) -> None:
     with node(tmp_path / "home", "--offline") as running:
         head = raw(running.url, f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
         assert head.split()[1] in {b"400", b"404", b"414", b"431"}, head
@@ -155,7 +155,7 @@ def test_path_tricks_get_nowhere(tmp_path: Path, target: str) -> None:
     ],
     ids=["long header", "many headers", "version", "tls", "ranges", "length", "accept"],
 )
-def test_absurd_requests_do_not_hurt(tmp_path: Path, request_bytes: bytes) -> None:
+def test_absurd_requests_are_harmless(tmp_path: Path, request_bytes: bytes) -> None:
     home = tmp_path / "home"
     with node(home, "--offline") as running:
         raw(running.url, request_bytes)

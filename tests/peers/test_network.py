@@ -18,7 +18,7 @@ pytestmark = pytest.mark.process
     "count",
     [3, pytest.param(20, marks=[pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(600)])],
 )
-def test_a_network(tmp_path: Path, count: int) -> None:
+def test_news_spreads_in_a_network_of_processes(tmp_path: Path, count: int) -> None:
     first = wheel("demo", "1.0", size=100_000)
     with network(tmp_path, count) as net:
         net.index.add("demo", first)

@@ -13,7 +13,7 @@ def terms(trusted: str = "", withheld: str = "") -> TrustTerms:
     return TrustTerms(frozenset(trusted.split()), frozenset(withheld.split()))
 
 
-def test_wider_terms_are_detected() -> None:
+def test_wider_trust_settings_are_detected() -> None:
     before = terms("a b", "tool")
     assert not before.widens(before)
     assert terms("a b c", "tool").widens(before)
@@ -22,7 +22,7 @@ def test_wider_terms_are_detected() -> None:
     assert not terms("a", "tool other").widens(before)
 
 
-def test_terms_are_stored(tmp_path: Path) -> None:
+def test_trust_settings_are_stored(tmp_path: Path) -> None:
     database = PeerDatabase(tmp_path / "ledger.sqlite3")
     assert load_terms(database) == terms()
     save_terms(database, terms("a", "tool private"))

@@ -121,7 +121,7 @@ def test_in_an_empty_environment(kind: str, python: str) -> None:
 
 
 @pytest.mark.parametrize("line", INSTALLS)
-def test_as_a_tool(line: str) -> None:
+def test_installation_as_a_tool(line: str) -> None:
     run("git", "-C", ROOT, "checkout-index", "--all", f"--prefix={Path.cwd()}/")
     Path("dist").symlink_to(DIST)
     run("sh", "-c", line)

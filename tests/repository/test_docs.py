@@ -23,7 +23,7 @@ def generator() -> Any:
 
 
 @pytest.mark.parametrize("page", ["errors", "settings", "commands", "resolve-json"])
-def test_no_row_is_missing(page: str) -> None:
+def test_reference_tables_are_complete(page: str) -> None:
     rows, _ = generator().TABLES[page]
     text = (REFERENCE / f"{page}.md").read_text("utf-8")
     missing = [row for row in rows() if row not in text]

@@ -16,7 +16,7 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 pytestmark = pytest.mark.process
 
 
-def test_a_stranger_cannot_take_its_name(tmp_path: Path) -> None:
+def test_koinode_is_not_installed_from_an_index(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         index.add("koinode", wheel("koinode", "99.0"))
         for text in {*dependencies(), *KOINODE["dependencies"]}:

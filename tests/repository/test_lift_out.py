@@ -46,13 +46,13 @@ sys.exit(pytest.main(["--import-mode=importlib", *sys.argv[1:]]))
 """
 
 
-def test_a_part_of_it(tmp_path: Path) -> None:
+def test_some_ipfs_tests_pass_without_the_rest_of_dpip(tmp_path: Path) -> None:
     lift(tmp_path)
     run(tmp_path, *(f"tests/ipfs/{name}" for name in LEAN))
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_all_of_it(tmp_path: Path) -> None:
+def test_all_ipfs_tests_pass_without_the_rest_of_dpip(tmp_path: Path) -> None:
     lift(tmp_path)
     run(tmp_path, "tests/ipfs", "-m", "not slow and not outside", "-n", "2")

@@ -39,7 +39,7 @@ def _tracked() -> list[Path]:
 
 
 @pytest.mark.parametrize("what", FORBIDDEN)
-def test_no_file_names(what: str) -> None:
+def test_no_file_contains_forbidden_text(what: str) -> None:
     pattern = re.compile(FORBIDDEN[what])
     found = [
         f"{path.relative_to(ROOT)}: {match.group()}"
@@ -61,7 +61,7 @@ def test_every_module_has_one_subject() -> None:
     assert not long, f"more than {MOST_LINES} lines is two subjects: {long}"
 
 
-def test_every_test_folder_mirrors_a_room() -> None:
+def test_every_test_folder_mirrors_a_package() -> None:
     rooms = {path.name for path in (ROOT / "src" / "dpip").iterdir() if path.is_dir()}
     # Folders for what crosses rooms: attackers, faulty surroundings, what must never change.
     others = {"attacks", "contract", "docs", "faults", "parity", "repository", "release"}

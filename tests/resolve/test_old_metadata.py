@@ -69,7 +69,7 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIn
         yield index
 
 
-def test_a_bad_line_is_no_lie_of_the_host(
+def test_malformed_requirement_does_not_discredit_metadata_files(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
     words = ["resolve", "--index-url", index.url]

@@ -96,7 +96,9 @@ def test_override_is_named(world: World) -> None:
          "allow all file types of wheelless (--only-binary, --no-binary)"),
     ],
 )  # fmt: skip
-def test_obstacles(world: World, root: str, kind: str, words: str, hint: str | None) -> None:
+def test_reasons_for_unusable_versions_are_explained(
+    world: World, root: str, kind: str, words: str, hint: str | None
+) -> None:
     rules: dict[str, Any] = {}
     if kind == "date":
         rules["exclude_newer"] = 1_700_000_000.0

@@ -82,7 +82,7 @@ def version_of(expected: str | dict[str, str]) -> Version:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_case(name: str) -> None:
+def test_resolvelib_case(name: str) -> None:
     data = programs.bench_data("resolvelib-cases")
     case = json.loads((data / "case" / f"{name}.json").read_text("utf-8"))
     world = world_of(load_index(data, case["index"]))

@@ -1,1 +1,1 @@
-"""Words in, words out: the `dpip` command."""
+"""The command-line interface."""

@@ -2,14 +2,14 @@
 
 A directory beside the facts store has one file for each command line, with these parts:
 
-    line    the key: arguments, relevant variables, this Python and the user's, this machine
-    plan    the output file (empty: standard output) and flags ("q": no warnings, "k": the file
-            had pins, which were kept); then rows
-            "text", a requirements file and its content
-            "state", a configuration file and its size and times
-    term    when the result expires, in seconds since the epoch
-    talk    the warnings
-    body    the result
+    key         arguments, relevant variables, this Python and the user's, this machine
+    inputs      the output file (empty: standard output) and flags ("q": no warnings, "k": the
+                file had pins, which were kept); then rows
+                "text", a requirements file and its content
+                "state", a configuration file and its size and times
+    expires_at  in seconds since the epoch
+    warnings    for standard error
+    body        the result
 
 A result is valid until it expires or one of those files changes. Everything else is left to
 `commands/packages/resolve.py`, which can also revalidate the result. This module does without
@@ -40,33 +40,35 @@ _SECRETS = frozenset({"DPIP_FLEET_SECRET", "DPIP_KUBO_AUTHORIZATION"})
 """The variables of `settings.SECRETS`, which is too slow to import. They change no result."""
 
 
-def print_cached(words: "Sequence[str]") -> bool:
+def print_cached(argv: "Sequence[str]") -> bool:
     """Print the cached result for the arguments of `dpip resolve`; False if there is none."""
-    line, directory = _line(words), _facts_directory(words)
-    found = _read(_place(directory, line)) if line and directory else None
-    if found is None or found[0] != line:
+    key, directory = _key(argv), _facts_directory(argv)
+    found = _read(_path(directory, key)) if key and directory else None
+    if found is None or found[0] != key:
         return False
-    _, plan, term, talk, body = found
-    rows = [row.split(_FIELD) for row in plan.split(_ROW)]
-    if not is_fresh(float(term), time.time()) or not all(_holds(*row) for row in rows[1:]):
+    _, inputs, expires_at, warnings, body = found
+    rows = [row.split(_FIELD) for row in inputs.split(_ROW)]
+    if not is_fresh(float(expires_at), time.time()):
+        return False
+    if not all(_is_unchanged(*row) for row in rows[1:]):
         return False
     output, flags = rows[0]
     if output and not _has_same_pins(output, body, had_pins="k" in flags):
         return False
-    print_result(body, talk, output, quiet="q" in flags)
+    print_result(body, warnings, output, quiet="q" in flags)
     return True
 
 
 def store(
-    words: "Sequence[str]",
+    argv: "Sequence[str]",
     directory: str,
     *,
     output: str | None,
     quiet: bool,
     texts: "Mapping[str, str]",
     states: "Mapping[str, str]",
-    term: float,
-    talk: str,
+    expires_at: float,
+    warnings: str,
     body: str,
     kept_pins: bool,
 ) -> None:
@@ -75,21 +77,22 @@ def store(
     `texts` and `states` are those of files by path, read before resolving. `kept_pins`: the output
     file had pins, which were preferred.
     """
-    line = _line(words)
+    key = _key(argv)
     flags = ("q" if quiet else "") + ("k" if kept_pins else "")
     rows: list[tuple[str, ...]] = [(output or "", flags)]
     rows += [("text", path, text) for path, text in texts.items()]
     rows += [("state", path, found) for path, found in states.items()]
-    if line is None or any(_FIELD in part or _ROW in part for row in rows for part in row):
+    if key is None or any(_FIELD in part or _ROW in part for row in rows for part in row):
         return
-    plan = _ROW.join(map(_FIELD.join, rows))
-    if _PART in line + plan + talk:
+    inputs = _ROW.join(map(_FIELD.join, rows))
+    if _PART in key + inputs + warnings:
         return
-    data = _PART.join((line, plan, repr(term), talk, body)).encode("utf-8", "surrogateescape")
-    place = _place(directory, line)
+    text = _PART.join((key, inputs, repr(expires_at), warnings, body))
+    data = text.encode("utf-8", "surrogateescape")
+    target = _path(directory, key)
     try:
-        os.makedirs(os.path.dirname(place), exist_ok=True)
-        replace(place, b"%08x" % crc32(data) + data)
+        os.makedirs(os.path.dirname(target), exist_ok=True)
+        replace(target, b"%08x" % crc32(data) + data)
     except OSError:
         return
 
@@ -104,10 +107,10 @@ def clear(directory: str) -> None:
         return
 
 
-def print_result(body: str, talk: str, output: str | None, *, quiet: bool) -> None:
+def print_result(body: str, warnings: str, output: str | None, *, quiet: bool) -> None:
     """Write a result to its file or standard output, and warnings to standard error."""
-    if talk and not quiet:
-        sys.stderr.write(talk)
+    if warnings and not quiet:
+        sys.stderr.write(warnings)
     if output:
         from dpip.output import write_text
 
@@ -116,7 +119,7 @@ def print_result(body: str, talk: str, output: str | None, *, quiet: bool) -> No
         sys.stdout.write(body)
 
 
-def _line(words: "Sequence[str]") -> str | None:
+def _key(argv: "Sequence[str]") -> str | None:
     """Return the key of a command line; None if it must not be cached.
 
     It must not if it may contain a secret, or if `_facts_directory` could misread it.
@@ -126,10 +129,10 @@ def _line(words: "Sequence[str]") -> str | None:
         for name, value in sorted(os.environ.items())
         if (name.startswith(("DPIP_", "PIP_")) and name not in _SECRETS) or name in _NAMED
     ]
-    inputs = [*variables, *words]
+    inputs = [*variables, *argv]
     if any("@" in each or _FIELD in each for each in inputs):
         return None
-    if "--" in words:
+    if "--" in argv:
         return None
     machine = tuple(os.uname()) if hasattr(os, "uname") else (sys.platform,)
     return _FIELD.join((__version__, sys.version, sys.prefix, *machine, *_pythons(), *inputs))
@@ -143,19 +146,19 @@ def _pythons() -> list[str]:
     return [state(os.path.join(folder, name)) for folder in folders if folder for name in names]
 
 
-def _facts_directory(words: "Sequence[str]") -> str | None:
+def _facts_directory(argv: "Sequence[str]") -> str | None:
     """Return the cache directory of a command line; None if --cache-dir has no value."""
     directory = None
-    for at, word in enumerate(words):
+    for at, word in enumerate(argv):
         if word.startswith("--cache-dir="):
             directory = word.partition("=")[2]
         elif word == "--cache-dir":
-            directory = words[at + 1] if at + 1 < len(words) else None
+            directory = argv[at + 1] if at + 1 < len(argv) else None
     return os.path.expanduser(directory) if directory else default_directory()
 
 
-def _place(directory: str, line: str) -> str:
-    number = crc32(line.encode("utf-8", "surrogateescape")) % FILES
+def _path(directory: str, key: str) -> str:
+    number = crc32(key.encode("utf-8", "surrogateescape")) % FILES
     return os.path.join(directory, FOLDER, f"{number:03x}")
 
 
@@ -186,7 +189,7 @@ def _has_same_pins(output: str, body: str, *, had_pins: bool) -> bool:
         return False
 
 
-def _holds(kind: str, path: str, before: str) -> bool:
+def _is_unchanged(kind: str, path: str, before: str) -> bool:
     if kind == "state":
         return state(path) == before
     try:

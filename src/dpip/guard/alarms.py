@@ -12,7 +12,13 @@ if TYPE_CHECKING:
 
     from dpip.guard.rules import ListedFile
 
-ALARMS = tuple(NoticeKind)[3:]
+ALARMS = (
+    NoticeKind.VANISHED,
+    NoticeKind.LATE_FILE,
+    NoticeKind.PROVENANCE_LOST,
+    NoticeKind.PUBLISHER_CHANGED,
+    NoticeKind.SIMILAR_NAME,
+)
 LATE = 14 * DAY
 LATE_FILES_REFUSED = datetime(2026, 8, 1, tzinfo=UTC).timestamp()
 """Until July 2026 the public index accepted late files, and many honest projects added some."""

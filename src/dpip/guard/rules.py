@@ -44,7 +44,7 @@ class PackageBlocked(DpipError):
 
 
 class NoticeKind(enum.StrEnum):
-    """The first three decide about a file. The others are alarms, which only inform."""
+    """BLOCKED, ALLOWED and COOLDOWN decide about a file. The others only inform: alarms."""
 
     BLOCKED = "blocked"
     ALLOWED = "allowed"

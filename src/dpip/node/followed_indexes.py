@@ -71,7 +71,7 @@ class FollowedIndexes:
             _first_use(one.marker(self.settings.home)) if one.only else 0.0 for one in followed
         )
 
-    def before(
+    def wrap(
         self, pages: PageFetcher, files: FileFetcher, catalog: Catalog
     ) -> tuple[PageFetcher, FileFetcher]:
         """Return upstream's pages and files with the followed indexes in front of them."""

@@ -190,7 +190,7 @@ class Index:
 
     def unfiltered(self) -> PageFetcher:
         """Return upstream and the followed indexes, without the rules of a mirror."""
-        return self.following.before(self.upstream, self.upstream, self._stored.catalog)[0]
+        return self.following.wrap(self.upstream, self.upstream, self._stored.catalog)[0]
 
     def client(self, url: str) -> ConfiguredUpstream:
         """Return the client for another index than upstream."""
@@ -258,7 +258,7 @@ class Index:
             await following.aclose()
 
     def _with_followed(self) -> tuple[PageFetcher, FileFetcher]:
-        return self.following.before(self.filtered, self.upstream, self._stored.catalog)
+        return self.following.wrap(self.filtered, self.upstream, self._stored.catalog)
 
     async def _remote_files(self, record: FileRecord) -> set[str]:
         """Return the hashes that peers and publishers have of the project of a file."""

@@ -56,7 +56,7 @@ class Stores(Databases):
         was_full = disk_reserve.release(home)
         super().__init__(home)
         archives = open_archives(home) if archives is None else archives
-        self.blocks, remade = open_blocks(home, most=REINDEXED_AT_START)
+        self.blocks, remade = open_blocks(home, max_size=REINDEXED_AT_START)
         self._opened.callback(self.blocks.close)
         self.contents = Archives(self.blocks, archives)
         """All archives; complete files are in `contents.files`."""

@@ -50,7 +50,7 @@ HEAD_INTERVAL = 0.25
 class NodeStarting(DpipError):
     """The node is not connected to its peers yet."""
 
-    slug = "not-yet"
+    slug = "node-starting"
     default_hint = "try again in a moment"
 
 

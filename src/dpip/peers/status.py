@@ -34,7 +34,7 @@ class NoNetworkState(DpipError):
 class ObjectNotFound(DpipError):
     """The node has no object with this RID."""
 
-    slug = "not-held"
+    slug = "object-not-found"
     default_hint = "list its objects with `dpip peers rids`"
 
 

@@ -118,9 +118,9 @@ class PeerTable:
         if counts[location.host] >= MAX_PER_HOST:
             return False
         if len(others) >= MAX_PEERS:
-            [(crowded, most)] = counts.most_common(1)
+            [(crowded, count)] = counts.most_common(1)
             spare = [one for one in others if not one.id and one.failures]
-            if not spare and most > counts[location.host] + 1:
+            if not spare and count > counts[location.host] + 1:
                 spare = [one for one in others if one.location.host == crowded]
             if not spare:
                 return False

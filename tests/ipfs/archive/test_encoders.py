@@ -19,7 +19,7 @@ TEXT = memoryview(made.text(1, 400_000))
 
 
 @pytest.mark.parametrize("encoder", encoders.ALL.values(), ids=lambda one: one.name)
-def test_every_encoder_writes_deflate_and_the_same_twice(encoder: encoders.Encoder) -> None:
+def test_every_encoder_writes_valid_and_reproducible_deflate(encoder: encoders.Encoder) -> None:
     stream = b"".join(encoder.encode(TEXT))
     if not stream:
         programs.absent("gnu-gzip", "install GNU gzip")

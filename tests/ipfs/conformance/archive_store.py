@@ -66,7 +66,7 @@ class ArchiveStoreConformance:
             assert (path.name, path.read_bytes()) == (NAME, DATA)
         assert kept.read() == DATA
 
-    def test_putting_twice_is_putting_once(self, store: ArchiveStore) -> None:
+    def test_put_is_idempotent(self, store: ArchiveStore) -> None:
         kept = put(store)
         assert put(store, filename="demo-1.0-1-py3-none-any.whl") == kept
         assert list(store) == [kept]
@@ -146,6 +146,6 @@ class ArchiveStoreConformance:
         reader.join()
         assert wrong == []
 
-    def test_has_no_strays_of_its_own(self, store: ArchiveStore) -> None:
+    def test_leaves_no_stray_files(self, store: ArchiveStore) -> None:
         put(store)
         assert list(store.strays()) == []

@@ -49,7 +49,7 @@ class BlockstoreConformance:
         for alias in (CID.v1(RAW, node.cid.multihash), CID(node.cid.multihash)):
             assert store.get(alias) == node.data
 
-    def test_putting_twice_is_putting_once(self, store: Blockstore) -> None:
+    def test_put_is_idempotent(self, store: Blockstore) -> None:
         store.put([block(b"twice"), block(b"twice")])
         store.put([block(b"twice")])
         assert list(store.multihashes()) == [CID.of(b"twice").multihash]
@@ -59,7 +59,7 @@ class BlockstoreConformance:
         store.put(iter(blocks))
         assert sorted(store.multihashes()) == sorted(one.cid.multihash for one in blocks)
 
-    def test_deletes_and_forgives_absence(self, store: Blockstore) -> None:
+    def test_delete_ignores_missing_blocks(self, store: Blockstore) -> None:
         store.put([block(b"one"), block(b"two")])
         store.delete([CID.of(b"one"), CID.of(b"never there")])
         assert not store.has(CID.of(b"one"))

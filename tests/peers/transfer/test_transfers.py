@@ -113,7 +113,7 @@ class BlameShifter(FakePeer):
 
 
 @pytest.mark.parametrize("kind", [Evasive, BlameShifter])
-def test_a_peer_cannot_avoid_the_blame(run: Run, kind: type[FakePeer]) -> None:
+def test_failure_is_counted_against_the_peer(run: Run, kind: type[FakePeer]) -> None:
     async def scenario(local: LocalNetwork) -> None:
         local.index.switches.etag = False
         peer = await local.fake(kind(content=bytes(100)))

@@ -177,16 +177,16 @@ def delete_partial_downloads(home: Path, now: float) -> int:
     return size
 
 
-def open_blocks(home: Path, most: float = inf) -> tuple[DiskBlockstore, bool]:
+def open_blocks(home: Path, max_size: float = inf) -> tuple[DiskBlockstore, bool]:
     """Open the block store of a home, and return whether its index had to be rebuilt.
 
-    Raises StoreDamaged if it needs rebuilding and the packs are larger than `most` bytes.
+    Raises StoreDamaged if it needs rebuilding and the packs are larger than `max_size` bytes.
     """
     with ipfs_errors():
         try:
             return DiskBlockstore(Home(home).blocks), False
         except Damaged:
-            if sum(pack.stat().st_size for pack in Home(home).packs.glob("*.pack")) > most:
+            if sum(pack.stat().st_size for pack in Home(home).packs.glob("*.pack")) > max_size:
                 raise
         from dpip.ipfs.disk.reindex import reindex
 

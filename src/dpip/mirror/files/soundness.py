@@ -75,8 +75,8 @@ def _read_zip(path: Path) -> None:
                 left = _read(stream, left)
 
 
-def _read(stream: IO[bytes] | gzip.GzipFile, most: int) -> int:
-    """Read to the end, which is where a checksum is compared; return what is left of `most`."""
-    while most > 0 and (data := stream.read(PIECE)):
-        most -= len(data)
-    return most
+def _read(stream: IO[bytes] | gzip.GzipFile, budget: int) -> int:
+    """Read to the end, which is where a checksum is compared; return what is left of `budget`."""
+    while budget > 0 and (data := stream.read(PIECE)):
+        budget -= len(data)
+    return budget

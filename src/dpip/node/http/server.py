@@ -55,10 +55,10 @@ async def serve(
     PortTaken, and UsageError for an address of another machine.
     """
     chosen = limits or Limits()
-    most = raise_file_limit(chosen.connections)
-    if most < chosen.connections:
-        log.warning("at most %d clients at once: the limit of open files is low", most)
-    clients = ClientConnections(most)
+    max_connections = raise_file_limit(chosen.connections)
+    if max_connections < chosen.connections:
+        log.warning("at most %d clients at once: the limit of open files is low", max_connections)
+    clients = ClientConnections(max_connections)
     server = web.Server(partial(answer, application))
 
     async def connect(client: socket.socket, address: str) -> None:

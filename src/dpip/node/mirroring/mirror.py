@@ -326,7 +326,7 @@ async def _with_followed(
             following.closed_since()
             if not settings.offline:
                 await following.refresh()
-            yield following.before(upstream, upstream, catalog)
+            yield following.wrap(upstream, upstream, catalog)
         finally:
             await following.aclose()
 

@@ -78,12 +78,12 @@ def read_peers(settings: Settings, activity: Sequence[PeerStatus]) -> list[PeerV
 def arrange(peers: list[PeerView]) -> list[PeerPlace]:
     """Put failing and busy peers on an ellipse, whose top is left free for upstream."""
     drawn = sorted(peers, key=lambda peer: not peer.activity.problem)[:MAX_DRAWN]
-    most = max((peer.activity.size for peer in drawn), default=0) or 1
+    largest = max((peer.activity.size for peer in drawn), default=0) or 1
     places = []
     # By name, so that peers stay where they are while their figures change.
     for number, peer in enumerate(sorted(drawn, key=lambda peer: (peer.name, peer.key)), 1):
         angle = math.tau * number / (len(drawn) + 1)
         x, y = 50 + 35 * math.sin(angle), 50 - 36 * math.cos(angle)
-        width = 1.5 + 5 * peer.activity.size / most
+        width = 1.5 + 5 * peer.activity.size / largest
         places.append(PeerPlace(peer, round(x, 1), round(y, 1), round(width, 1)))
     return places

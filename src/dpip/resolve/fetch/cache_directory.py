@@ -8,7 +8,7 @@ import sys
 
 SCHEMA = 2
 FILE_NAME = f"resolve-{SCHEMA}.sqlite"
-LONGEST_TERM = 3600.0
+MAX_LIFETIME = 3600.0
 """Maximum seconds for which pages and results are used without asking the index."""
 
 
@@ -31,7 +31,7 @@ def is_fresh(until: float, now: float) -> bool:
 
     A time too far ahead was written while the clock was wrong; infinity means no limit.
     """
-    return now < until <= now + LONGEST_TERM or until == float("inf")
+    return now < until <= now + MAX_LIFETIME or until == float("inf")
 
 
 def state(path: str) -> str:

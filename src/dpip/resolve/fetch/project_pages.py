@@ -21,7 +21,7 @@ from dpip.http.transport import Request
 from dpip.http.urls import without_credentials
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import CachedPage
-from dpip.resolve.fetch.cache_directory import LONGEST_TERM, is_fresh
+from dpip.resolve.fetch.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.resolve.fetch.page_parser import absolute_url
 from dpip.resolve.search.facts import ProjectPage, UnavailableFact, split_page_key
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -177,7 +177,7 @@ class IndexClient:
         with self._transport.send(
             Request(url, {**self._headers, **_validators(cached)})
         ) as response:
-            until = self._now + min(max_age(response.headers), LONGEST_TERM)
+            until = self._now + min(max_age(response.headers), MAX_LIFETIME)
             if response.status == 304 and cached is not None:
                 self._cache.refresh_page(bare, until)
                 return cached._replace(fresh_until=until)

@@ -321,8 +321,8 @@ def _resolve(args: argparse.Namespace, kept: Cached) -> int:
             return _explain(answered.outcome.explanation, kept, args)
         solution = _with_files(answered.outcome, engine, kept, args)
         body, warnings = rendered(solution, request, words, args)
-        talk = "".join(f"warning: {line}\n" for line in warnings)
-        answer = CachedAnswer(answered.fresh_until, answered.reads, body, talk)
+        stderr = "".join(f"warning: {line}\n" for line in warnings)
+        answer = CachedAnswer(answered.fresh_until, answered.reads, body, stderr)
         if kept.asked:
             kept.store.put_answer(kept.asked.key, answer)
             kept.store.forget_before(kept.now - _KEPT_FOR)
@@ -548,8 +548,8 @@ def _give(answer: CachedAnswer, kept: Cached, args: argparse.Namespace) -> int:
             quiet=args.quiet,
             texts=kept.asked.files,
             states=kept.watched,
-            term=float("inf") if args.offline else answer.fresh_until,
-            talk=answer.warnings,
+            expires_at=float("inf") if args.offline else answer.fresh_until,
+            warnings=answer.warnings,
             body=answer.body,
             kept_pins=bool(kept.pins),
         )
