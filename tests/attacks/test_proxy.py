@@ -58,7 +58,7 @@ def test_the_proxy_of_another_user_serves_nobody_else(proxy: Proxy, other: Fixtu
     assert asked(proxy, password, "GET", target) == 200
 
 
-def test_certificate_authority_is_valid_for_the_index_only(tmp_path: Path) -> None:
+def test_the_authority_is_good_for_the_index_only(tmp_path: Path) -> None:
     path = certificate_for({"index.invalid"}, tmp_path)
     assert path.stat().st_mode & 0o077 == 0
     (tmp_path / "trusted.pem").write_bytes(trusted("/dev/null", path))
