@@ -15,8 +15,8 @@ from aiohttp import web
 
 from dpip.errors import PortTaken, UsageError
 from dpip.node.http.asgi_adapter import answer
-from dpip.node.http.connection import Connection
-from dpip.node.http.limits import ClientConnections, Limits, raise_file_limit
+from dpip.node.http.connection import ClientConnections, Connection
+from dpip.node.http.limits import Limits, raise_file_limit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -55,10 +55,10 @@ async def serve(
     PortTaken, and UsageError for an address of another machine.
     """
     chosen = limits or Limits()
-    most = raise_file_limit(chosen.connections)
-    if most < chosen.connections:
-        log.warning("at most %d clients at once: the limit of open files is low", most)
-    clients = ClientConnections(most)
+    max_connections = raise_file_limit(chosen.connections)
+    if max_connections < chosen.connections:
+        log.warning("at most %d clients at once: the limit of open files is low", max_connections)
+    clients = ClientConnections(max_connections)
     server = web.Server(partial(answer, application))
 
     async def connect(client: socket.socket, address: str) -> None:
