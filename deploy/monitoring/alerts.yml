@@ -80,14 +80,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The node replaced a damaged database or key when it started."
-          description: "node.log names the file. Run `dpip fsck`; a restart ends this alert."
+          description: "node.log names the file. Run `dpip verify`; a restart ends this alert."
 
       - alert: DpipDamagedFile
         expr: increase(dpip_faults_total{fault="damaged-file"}[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "A stored package was damaged."
-          description: "node.log names the file. Run `dpip fsck`, and check the disk."
+          description: "node.log names the file. Run `dpip verify`, and check the disk."
 
       - alert: DpipWrongHash
         expr: increase(dpip_faults_total{fault="wrong-hash"}[1h]) > 0 or delta(dpip_peer_hash_mismatches[1h]) > 0

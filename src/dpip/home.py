@@ -76,7 +76,6 @@ class Home:
 
     resolver_cache = _Entry("resolve")
     """Used to find the dependencies of what a mirror selects."""
-    verify_journal = _Entry("verify.jsonl")
     tools = _Entry("tools")
     """The certificate of the proxy."""
     gitignore = _Entry(".gitignore")

@@ -240,26 +240,25 @@ def test_verify_lists_differences_with_hashes(tmp_path: Path) -> None:
         index.add("thing", first, second)
         dpip("mirror", "init", "--home", str(tmp_path), "--index-url", index.url)
         assert mirror(tmp_path, "sync")[0] == 0
-        same = dpip("verify", "Thing", "--home", str(tmp_path))
-        assert (same.returncode, "no differences" in same.stdout) == (0, True), same.stderr
+        same = dpip("verify", "--upstream", "Thing", "--home", str(tmp_path))
+        assert (same.returncode, "no errors" in same.stdout) == (0, True), same.stderr
         index.projects["thing"] = [
             replace(first, yanked="oops"),
             wheel("thing", "3.0"),
         ]
         [path] = tmp_path.glob(f"archives/whole/??/{first.sha256}/*")
         path.write_bytes(b"rotten")
-        done = dpip("verify", "--home", str(tmp_path), "--json")
+        done = dpip("verify", "--upstream", "--home", str(tmp_path), "--json")
         assert done.returncode == 1
-        found = {(one["kind"], one["filename"]) for one in json.loads(done.stdout)["differences"]}
+        found = {(one["kind"], one["name"]) for one in json.loads(done.stdout)["findings"]}
         assert found == {
             ("yanked", first.filename),
-            ("different", first.filename),
+            ("lost-archive", first.filename),
             ("extra", second.filename),
             ("missing", "thing-3.0-py3-none-any.whl"),
         }
-    code, answer = mirror(tmp_path, "verify", "--repair")
-    assert code == 1
-    assert [one["filename"] for one in answer["wrong"]] == [first.filename]
+    repaired = dpip("verify", "--repair", "--home", str(tmp_path))
+    assert (repaired.returncode, first.filename in repaired.stdout) == (0, True)
 
 
 def test_typos_are_reported(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""`dpip pin`, `dpip gc` and `dpip fsck` on a home's store."""
+"""`dpip pin`, `dpip gc` and `dpip verify` on a home's store."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_gc_enforces_the_size_limit_after_a_dry_run(
     assert (done["over_limit"], done["freed"], done["size"]) == ([NAME], planned["size"], 0)
     with opened(home()) as archives:
         assert list(archives.listing()) == []
-    assert answer(capsys, "fsck")["findings"] == []
+    assert answer(capsys, "verify")["findings"] == []
 
 
 def listed(archive: Archive, project: str) -> tuple[PageRecord, Project]:
@@ -123,7 +123,7 @@ def test_gc_deletes_what_a_mirror_excludes(
         assert (catalog.archive(archive.sha256) is None) is goes
     with opened(home()) as archives:
         assert (archives.find(archive.sha256) is None) is goes
-    assert answer(capsys, "fsck")["findings"] == []
+    assert answer(capsys, "verify")["findings"] == []
 
 
 def test_gc_keeps_pinned_files_that_a_mirror_excludes(
@@ -148,15 +148,15 @@ def test_gc_of_the_cache_keeps_pinned_files(
         assert archives.open(archive.sha256).read() == made.wheel()
 
 
-def test_fsck_is_clean_then_finds_then_repairs(
+def test_verify_is_clean_then_finds_then_repairs(
     archive: Archive, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert answer(capsys, "fsck")["findings"] == []
+    assert answer(capsys, "verify")["findings"] == []
     with opened(home()) as archives:
         path_of(archives, archive).write_bytes(b"rotten")
-    assert answer(capsys, "fsck", code=1)["findings"][0]["kind"] == "damaged-archive"
-    assert answer(capsys, "fsck", "--repair")["findings"][0]["repaired"]
-    assert answer(capsys, "fsck")["findings"] == []
+    assert answer(capsys, "verify", code=1)["findings"][0]["kind"] == "damaged-archive"
+    assert answer(capsys, "verify", "--repair")["findings"][0]["repaired"]
+    assert answer(capsys, "verify")["findings"] == []
 
 
 def test_a_damaged_index_is_reported_and_rebuilt(
@@ -164,8 +164,8 @@ def test_a_damaged_index_is_reported_and_rebuilt(
 ) -> None:
     (home() / "blocks" / "index.sqlite").write_bytes(b"SQLite format 3\0" + b"garbage" * 999)
     assert main(["pin", "list"]) == 1
-    assert "dpip fsck --repair" in capsys.readouterr().err
-    assert answer(capsys, "fsck", "--repair")["index_remade"]
+    assert "dpip verify --repair" in capsys.readouterr().err
+    assert answer(capsys, "verify", "--repair")["findings"][0]["kind"] == "damaged-index"
     assert len(answer(capsys, "pin", "list")) == 1
 
 
@@ -176,6 +176,6 @@ def test_unknown_files_are_a_usage_error(capsys: pytest.CaptureFixture[str]) -> 
 
 
 def test_output_without_json(archive: Archive, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["fsck"]) == 0
+    assert main(["verify"]) == 0
     assert main(["gc", "--dry-run"]) == 0
-    assert capsys.readouterr().out.startswith("clean\nwould remove 0 archives")
+    assert ": no errors\nwould remove 0 archives" in capsys.readouterr().out

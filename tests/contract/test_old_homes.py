@@ -65,7 +65,7 @@ def test_a_home_of_an_earlier_release_opens(old: tuple[Path, dict[str, str]]) ->
     assert facts["ipns"] in dpip("index", "list", **known).stdout
     assert dpip("index", "publish", **known).returncode == 0
     assert dpip("config", "get", "page_max_age", **known).stdout.strip() == "600.0"
-    assert dpip("fsck", **known).stdout.strip() == "clean"
+    assert dpip("verify", **known).stdout.endswith(": no errors\n")
 
 
 KILLED_AT = """

@@ -426,8 +426,8 @@ def run(options: argparse.Namespace, folder: Path, disk: LoopDisk | None) -> dic
         if node.running.stop():
             summary["details"].append("the node did not stop properly")
             summary["uncured_failures"] += 1
-        checked = dpip("fsck", DPIP_HOME=str(home))
-        summary["fsck"] = "clean" if checked.returncode == 0 else checked.stdout + checked.stderr
+        checked = dpip("verify", DPIP_HOME=str(home))
+        summary["verify"] = "clean" if checked.returncode == 0 else checked.stdout + checked.stderr
         return summary
 
 
@@ -502,8 +502,8 @@ def main() -> int:
         options.json.write_text(f"{text}\n")
     promises = ("wrong_files", "uncured_failures", "missing_uploads")
     broken = [f"{summary[name]} {name.replace('_', ' ')}" for name in promises if summary[name]]
-    if summary.get("fsck") != "clean":
-        broken.append("fsck found damage")
+    if summary.get("verify") != "clean":
+        broken.append("verify found damage")
     print(f"broken promises: {', '.join(broken)}" if broken else "all promises were kept")
     return 1 if broken else 0
 

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.ipfs.archive import made
+from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import path_of
 
 from dpip.errors import DiskFull, HomeNotWritable
 from dpip.ipfs import errors
 from dpip.ipfs.disk.archive_store import LocalArchives as Whole
-from dpip.ipfs.disk.fsck import check
 from dpip.mirror.files.content_store import (
     BadContent,
     NotInStore,

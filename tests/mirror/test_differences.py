@@ -35,25 +35,25 @@ def page(**files: Any) -> Project:
 def test_differences(
     index: Project | None, upstream: Project | None, stored: dict[str, str], kinds: list[str]
 ) -> None:
-    found = differences("p", index, upstream, stored, asked=True, whole=True)
+    found = differences(index, upstream, stored, asked=True, whole=True)
     assert [one.kind for one in found] == kinds
 
 
 def test_quarantined_files_are_not_missing() -> None:
     hidden = replace(page(f={}), status="quarantined")
-    assert not list(differences("p", page(), hidden, {}, asked=True, whole=True))
-    [found] = differences("p", page(f={}), hidden, {"f": A}, asked=True, whole=True)
+    assert not list(differences(page(), hidden, {}, asked=True, whole=True))
+    [found] = differences(page(f={}), hidden, {"f": A}, asked=True, whole=True)
     assert found.kind == "extra", "the index here still shows it"
 
 
 def test_both_hashes_are_reported() -> None:
-    [one] = differences("p", page(f={}), page(f={}), {"f": B}, asked=True, whole=True)
-    assert (one.filename, one.index, one.upstream, one.store) == ("f", A, A, B)
+    [one] = differences(page(f={}), page(f={}), {"f": B}, asked=True, whole=True)
+    assert (one.name, one.hashes) == ("f", {"index": A, "upstream": A, "store": B})
 
 
 def test_caching_node_need_not_store_all_listed_files() -> None:
-    assert not list(differences("p", page(f={}), page(f={}), {}, asked=True, whole=False))
+    assert not list(differences(page(f={}), page(f={}), {}, asked=True, whole=False))
 
 
 def test_unavailable_upstream_is_not_compared() -> None:
-    assert not list(differences("p", page(f={}), None, {"f": A}, asked=False, whole=True))
+    assert not list(differences(page(f={}), None, {"f": A}, asked=False, whole=True))

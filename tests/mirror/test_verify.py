@@ -1,19 +1,22 @@
 from __future__ import annotations
 
 import hashlib
-import itertools
+import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.simple.fixture_index import wheel
 
+from dpip.cli.main import main
 from dpip.ipfs.disk.archives import Archives as Contents
 from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, PageRecord
-from dpip.mirror.check import verify
-from dpip.mirror.check.verify import Depth, Verifier
+from dpip.mirror.check import verify as scan
 from dpip.mirror.files.content_store import opened
 from dpip.mirror.sync.queue import SyncQueue
+from dpip.node.mirroring.verification import Options, verify
+from dpip.settings import load
 from dpip.simple.model import File, Project
 
 
@@ -24,8 +27,10 @@ class Home:
         self.catalog = Catalog(folder / "cache.db")
         self.archives = contents.files
         self.contents = contents
-        ticks = itertools.count()
-        self.verifier = Verifier(self.catalog, contents, lambda: float(next(ticks)))
+        self.settings = load({"home": folder})
+
+    def verify(self, **options: Any) -> scan.Report:
+        return verify(self.settings, Options(**options))
 
     def store(self, name: str, size: int = 1000) -> str:
         archive = wheel(name, "1.0", size=size)
@@ -46,9 +51,6 @@ class Home:
         assert whole.path is not None
         return whole.path
 
-    def take_apart(self, sha256: str) -> None:
-        self.contents.add(sha256)
-
 
 @pytest.fixture
 def home(tmp_path: Path) -> Iterator[Home]:
@@ -58,13 +60,13 @@ def home(tmp_path: Path) -> Iterator[Home]:
         made.catalog.close()
 
 
-@pytest.mark.parametrize("depth", list(Depth))
-def test_intact_store(home: Home, depth: Depth) -> None:
+@pytest.mark.parametrize("share", [0, 1])
+def test_intact_store(home: Home, share: float) -> None:
     for name in ("a", "b", "c"):
         home.store(name)
-    done = home.verifier.run(depth, share=1.0)
-    assert (done.checked, done.wrong) == (3, [])
-    assert (done.size > 0) is (depth is not Depth.QUICK)
+    done = home.verify(share=share)
+    assert (done.archives, done.hashed, done.findings) == (3, 3 * share, [])
+    assert bool(done.size) == bool(share)
 
 
 def test_damage_found_by_each_depth(home: Home) -> None:
@@ -74,46 +76,69 @@ def test_damage_found_by_each_depth(home: Home) -> None:
     damaged = bytearray(home.path(flipped).read_bytes())
     damaged[100] ^= 1
     home.path(flipped).write_bytes(damaged)
-    quick = {one.sha256: one.kind for one in home.verifier.run(Depth.QUICK).wrong}
-    assert quick == {lost: "missing", cut: "different"}
-    full = {one.sha256: one.found for one in home.verifier.run(Depth.FULL).wrong}
-    assert full == {lost: None, cut: None, flipped: hashlib.sha256(damaged).hexdigest()}
+    quick = {one.hashes["index"]: one.detail for one in home.verify(share=0).findings}
+    assert quick == {lost: "the file is missing", cut: "the file is damaged"}
+    assert {one.hashes["index"]: one.hashes["store"] for one in home.verify().findings} == {
+        lost: None,
+        cut: hashlib.sha256(b"short").hexdigest(),
+        flipped: hashlib.sha256(damaged).hexdigest(),
+    }
+    assert [one.hashes["index"] for one in home.verify(names=("cut",)).findings] == [cut]
 
 
-def test_archives_stored_as_recipes_are_rebuilt(home: Home) -> None:
+def test_damaged_file_with_a_recipe_is_restored(home: Home) -> None:
     sha256 = home.store("thing", size=100_000)
-    home.take_apart(sha256)
-    done = home.verifier.run(Depth.FULL)
-    assert (done.rebuilt, done.wrong) == (1, [])
-    home.path(sha256).unlink()
-    done = home.verifier.run(Depth.FULL)
-    assert (done.rebuilt, done.wrong) == (1, [])
+    home.contents.add(sha256)
+    home.path(sha256).write_bytes(b"rot")
+    [found] = home.verify(repair=True).findings
+    assert (found.kind, found.repaired) == ("damaged-archive", True)
+    assert not home.verify().findings
+    assert home.contents.open(sha256).hash() == sha256
 
 
-def test_full_run_is_resumed(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(verify, "SAVE_EVERY", 2)
+@pytest.mark.parametrize(("share", "restart"), [(1.0, False), (1.0, True), (0.0, False)])
+def test_only_the_same_run_is_resumed(
+    home: Home, monkeypatch: pytest.MonkeyPatch, share: float, restart: bool
+) -> None:
+    monkeypatch.setattr(scan, "SAVE_EVERY", 0)
     stored = sorted(home.store(f"p{number}") for number in range(5))
     home.path(stored[0]).unlink()
 
-    def stop(state: verify.VerifyReport) -> None:
-        if state.checked == 3:
+    def stop(_total: int, done: int) -> None:
+        if done == 3:
             raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        home.verifier.run(Depth.FULL, progress=stop)
-    again: list[str] = []
-    done = home.verifier.run(Depth.FULL, progress=lambda state: again.append(state.last))
-    assert again == stored[2:]
-    assert (done.resumed, done.checked) == (True, 5)
-    assert [one.sha256 for one in done.wrong] == [stored[0]], "earlier results are kept"
-    assert not home.verifier.run(Depth.FULL).resumed
+        verify(home.settings, Options(), progress=stop)
+    seen: list[int] = []
+    done = verify(
+        home.settings, Options(share=share), restart=restart, progress=lambda _, n: seen.append(n)
+    )
+    assert done.resumed == (share == 1 and not restart)
+    assert seen == ([4, 5] if done.resumed else [1, 2, 3, 4, 5])
+    assert [one.hashes["index"] for one in done.findings] == [stored[0]], "findings are kept"
+    assert not home.verify().resumed
 
 
-def test_discard_queues_the_project(home: Home) -> None:
+def test_repair_queues_the_project_of_a_mirror(home: Home) -> None:
+    (home.settings.home / "mirror.toml").write_text("[mirror]\n")
     sha256 = home.store("thing")
     home.path(sha256).write_bytes(b"rot")
-    wrong = home.verifier.run(Depth.FULL).wrong
-    assert home.verifier.discard(wrong, 1.0) == 1
+    assert [one.repaired for one in home.verify(repair=True).findings] == [True]
     assert home.catalog.archive(sha256) is None
-    assert [one.name for one in SyncQueue(home.catalog).due(2.0, 9)] == ["thing"]
-    assert not home.verifier.run(Depth.FULL).wrong
+    assert [one.name for one in SyncQueue(home.catalog).due(time.time(), 9)] == ["thing"]
+    assert not home.verify().findings
+
+
+def test_damaged_catalog_is_reported(tmp_path: Path) -> None:
+    settings = load({"home": tmp_path})
+    verify(settings, Options())
+    (tmp_path / "cache.db").write_bytes(b"garbage" * 999)
+    assert [one.kind for one in verify(settings, Options()).findings] == ["damaged-catalog"]
+
+
+def test_empty_home_says_that_nothing_was_checked(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["verify"]) == 0
+    printed = capsys.readouterr()
+    assert (printed.out, "nothing was checked" in printed.err) == ("", True)
+    assert main(["verify", "typo"]) == 9

@@ -162,10 +162,10 @@ def test_verify_finds_forged_metadata() -> None:
         File(LISTED.filename, "", {"sha256": LISTED.sha256}, core_metadata=hashes)
         for hashes in ({"sha256": "a" * 64}, {"sha256": "b" * 64}, {})
     )
-    report = IndexComparison("", "", 1)
+    report = IndexComparison(index="", root="", total=1)
     for listed in (genuine, forged, unhashed):
-        report.add("demo", [listed], [genuine])
-    assert [one.filename for one in report.differences] == [f"{LISTED.filename}.metadata"] * 2
+        report.add([listed], [genuine])
+    assert [one.name for one in report.findings] == [f"{LISTED.filename}.metadata"] * 2
 
 
 def test_outage_of_upstream_leaves_what_can_be_installed(
@@ -194,7 +194,7 @@ def test_conflict_is_found_by_verify_and_refused_by_followers(
         assert ask(home, "index", "list") == []
         upstream.projects["demo"] = [FORGED, NEW]
         report = ask(home, "verify", "--index", index, code=1)
-        assert [one["kind"] for one in report["differences"]] == ["extra", "different"]
+        assert [one["kind"] for one in report["findings"]] == ["extra", "different"]
         run(home, "index", "use", index)
         with node(home) as follower:
             assert offered(f"{follower.simple}demo/") == [OLD, NEW]

@@ -28,7 +28,7 @@ COMMANDS = [
     ("ipfs", "key", "gen", "mine"),
     ("mirror", "init", "--allow", "x"),
     ("gc",),
-    ("fsck",),
+    ("verify",),
     ("pin", "list"),
 ]
 

@@ -43,10 +43,8 @@ def mirrored(home: Path, *words: str) -> None:
     covered = json.loads(done.stdout)
     assert covered["complete"]
     assert covered["missing"] == 0
-    compared = dpip("verify", "--home", str(home), *words)
+    compared = dpip("verify", "--upstream", "--home", str(home), *words)
     assert compared.returncode == 0, compared.stdout + compared.stderr
-    checked = dpip("mirror", "verify", "--home", str(home), "--json")
-    assert json.loads(checked.stdout)["wrong"] == []
 
 
 def published(home: Path) -> tuple[str, str]:

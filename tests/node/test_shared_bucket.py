@@ -80,16 +80,15 @@ def test_homes_share_public_archives(
             connect(url).delete(f"{demo.sha256}/archive")
             assert download(second.url, demo) == demo.content
         run(home, "gc", "--cache", "--grace", "0")
-        run(mirror, "fsck")
+        run(mirror, "verify")
         connect(url).delete(f"{demo.sha256}/archive")
-        assert "missing: demo" in run(mirror, "mirror", "verify", "--repair", code=1)
+        assert "lost-archive: demo" in run(mirror, "verify", "--repair")
         run(mirror, "mirror", "sync")
 
         # Without the server there are errors, but no reason to discard archives.
         server.stop()
-        for command in (["fsck"], ["mirror", "verify"]):
-            output = run(mirror, *command, "--repair", "--json", code=1)
-            assert "object-store-unavailable" in output + capsys.readouterr().err
+        output = run(mirror, "verify", "--repair", "--json", code=1)
+        assert "object-store-unavailable" in output + capsys.readouterr().err
         assert ask(mirror, "mirror", "status")["stored"] == 1
     for folder in (mirror / "archives", mirror / "blocks", home / "archives"):
         assert sum(path.stat().st_size for path in folder.rglob("*")) < len(demo.content) / 2

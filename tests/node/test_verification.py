@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
-import time
 import urllib.error
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
 from tests.node.nodes import dpip, node
 from tests.peers.processes import fetch, until
 from tests.simple.attesting import GITHUB, Maker
@@ -23,17 +19,17 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip.errors import UsageError
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
-from dpip.mirror.check.differences import Difference
+from dpip.mirror.check import verify as scan
 from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import opened
 from dpip.node.mirroring import verification
-from dpip.node.mirroring.verification import VerifiedBatch, VerifyJournal
+from dpip.settings import load
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
 
 pytestmark = pytest.mark.process
 
-PROJECTS = 60
+PROJECTS = verification.BATCH + 2
 
 
 def mirrored(home: Path, index: FixtureIndex, count: int) -> None:
@@ -47,78 +43,36 @@ def mirrored(home: Path, index: FixtureIndex, count: int) -> None:
 
 
 def verify(home: Path, *words: str) -> tuple[int, dict[str, Any]]:
-    done = dpip("verify", "--home", str(home), "--json", *words)
+    done = dpip("verify", "--home", str(home), "--upstream", "--json", *words)
     return done.returncode, json.loads(done.stdout)
 
 
-def killed_after_a_batch(home: Path) -> None:
-    """Run a comparison, and kill it when its journal has an entry."""
-    command = [sys.executable, "-m", "dpip", "verify", "--home", str(home)]
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, env=dict(os.environ))
-    deadline = time.monotonic() + 60
-    while (
-        not (home / "verify.jsonl").exists()
-        or (home / "verify.jsonl").read_bytes().count(b"\n") < 2
-    ):
-        assert time.monotonic() < deadline
-        assert process.poll() is None, "it ended before it could be killed"
-        time.sleep(0.02)
-    process.kill()
-    process.wait()
+def test_interrupted_comparison_is_resumed_with_its_findings(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scan, "SAVE_EVERY", 0)
 
+    def interrupt(_total: int, done: int) -> None:
+        if done > PROJECTS:
+            raise InterruptedError
 
-def test_a_run_that_was_killed_goes_on_and_forgets_nothing(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         mirrored(tmp_path, index, PROJECTS)
         extra = index.projects["demo-000"].pop()
         index.add("demo-000", wheel("demo-000", "2.0"))
-        index.switches.delay = 0.25
-        killed_after_a_batch(tmp_path)
-        index.switches.delay = 0
+        options = verification.Options(upstream=True)
+        with pytest.raises(InterruptedError):
+            verification.verify(load({"home": tmp_path}), options, progress=interrupt)
         index.requests.clear()
         code, found = verify(tmp_path)
-        assert (code, found["projects"], found["total"]) == (1, PROJECTS, PROJECTS)
-        assert found["resumed"] >= verification.BATCH
+        assert (code, found["projects"], found["archives"]) == (1, PROJECTS, PROJECTS)
+        assert found["resumed"]
         assert index.count("/simple/demo-000") == 0, "what was compared is not compared again"
-        kinds = {(one["kind"], one["filename"]) for one in found["differences"]}
-        assert ("extra", extra.filename) in kinds
-        assert not (tmp_path / "verify.jsonl").exists()
+        assert ("extra", extra.filename) in {
+            (one["kind"], one["name"]) for one in found["findings"]
+        }
         code, again = verify(tmp_path)
-        assert (code, again["resumed"], again["projects"]) == (1, 0, PROJECTS)
-
-
-def test_restart_and_another_question_begin_anew(tmp_path: Path) -> None:
-    journal = VerifyJournal(tmp_path, "this")
-    assert journal.resume() is None
-    journal.note(VerifiedBatch(last="a", projects=1))
-    assert VerifyJournal(tmp_path, "that").resume() is None
-    assert VerifyJournal(tmp_path, "this").resume() is None, "the other question has replaced it"
-    journal.note(VerifiedBatch(last="a", projects=1))
-    journal.end()
-    assert journal.resume() is None
-
-
-@settings(
-    deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow]
-)
-@given(batches=st.integers(1, 6), cut=st.integers(0, 400))
-def test_a_journal_cut_anywhere_keeps_whole_lines(tmp_path: Path, batches: int, cut: int) -> None:
-    journal = VerifyJournal(tmp_path, "question")
-    journal.end()
-    journal.resume()
-    one = Difference("extra", "p", "f", None, "b", None, "line\nbreak")
-    for number in range(batches):
-        journal.note(VerifiedBatch(last=f"p{number}", projects=2, differences=[one]))
-    path = tmp_path / "verify.jsonl"
-    path.write_bytes(path.read_bytes()[: -cut or None])
-    found = journal.resume()
-    journal.note(VerifiedBatch(last="z", projects=1))
-    after = journal.resume()
-    assert after is not None
-    kept = 0 if found is None else found.projects
-    assert kept % 2 == 0
-    assert (after.last, after.projects) == ("z", kept + 1)
-    assert after.differences == [one] * (kept // 2)
+        assert (code, again["resumed"], again["projects"]) == (1, False, PROJECTS)
 
 
 def test_archives_that_were_taken_apart_are_hashed_and_not_put_back(tmp_path: Path) -> None:
@@ -140,9 +94,8 @@ def test_archives_that_were_taken_apart_are_hashed_and_not_put_back(tmp_path: Pa
             archives.store.delete([known.recipe])
         code, found = verify(tmp_path, "demo")
         assert code == 1
-        assert "cannot be made again" in str(found["problems"])
-        [difference] = found["differences"]
-        assert (difference["kind"], difference["index"]) == ("missing", archive.sha256)
+        [finding] = found["findings"]
+        assert (finding["kind"], finding["hashes"]["index"]) == ("lost-archive", archive.sha256)
 
 
 def test_archives_that_no_page_lists_are_extra(tmp_path: Path) -> None:
@@ -161,9 +114,9 @@ def test_archives_that_no_page_lists_are_extra(tmp_path: Path) -> None:
             upload = Upload(about, tmp_path, len(uploaded.content), uploaded.sha256, "me")
             databases.private.add_file(upload, "2026-01-01T00:00:00Z")
         code, found = verify(tmp_path)
-    [difference] = found["differences"]
-    assert (code, difference["kind"], difference["filename"]) == (1, "extra", stray.filename)
-    assert difference["store"] == stray.sha256
+    [difference] = found["findings"]
+    assert (code, difference["kind"], difference["name"]) == (1, "extra", stray.filename)
+    assert difference["hashes"]["store"] == stray.sha256
 
 
 def put(home: Path, archive: Archive) -> None:
@@ -182,9 +135,11 @@ def test_what_could_not_be_compared_is_told_apart(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         mirrored(tmp_path, index, 1)
     code, found = verify(tmp_path)
-    assert (code, found["differences"]) == (9, [])
+    assert (code, found["findings"]) == (9, [])
     assert "cannot read from upstream" in str(found["problems"])
-    assert verify(tmp_path, "--offline")[0] == 0
+    assert dpip("verify", "--home", str(tmp_path)).returncode == 0
+    refused = dpip("verify", "--upstream", "--home", str(tmp_path), DPIP_OFFLINE="1")
+    assert (refused.returncode, "offline" in refused.stderr) == (2, True)
 
 
 def test_upstream_is_not_asked_for_private_names(tmp_path: Path) -> None:
@@ -201,7 +156,7 @@ def test_upstream_is_not_asked_for_private_names(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("percent", ["0", "-1", "101"])
 def test_a_sample_is_a_percentage(tmp_path: Path, percent: str) -> None:
-    done = dpip("mirror", "verify", "--sample", percent, "--home", str(tmp_path))
+    done = dpip("verify", "--sample", percent, "--home", str(tmp_path))
     assert done.returncode == 2
     assert "greater than 0 and at most 100" in done.stderr
 

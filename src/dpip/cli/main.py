@@ -52,10 +52,9 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "osv": ("dpip.cli.commands.guard", "Load or export vulnerability and malware records"),
     "peers": ("dpip.cli.commands.peers", "List, add and remove peers"),
     "index": ("dpip.cli.commands.index", "Publish an index over IPFS, or follow one"),
-    "verify": ("dpip.cli.commands.verify", "Compare stored packages with the upstream index"),
+    "verify": ("dpip.cli.commands.verify", "Check stored packages for damage, and repair them"),
     "pin": ("dpip.cli.commands.pin", "Protect files from garbage collection"),
     "gc": ("dpip.cli.commands.gc", "Delete unpinned files to free disk space"),
-    "fsck": ("dpip.cli.commands.fsck", "Check and repair the content store"),
     "ipfs": ("dpip.cli.commands.ipfs", "Add, read and publish IPFS content"),
     "completion": ("dpip.cli.commands.completion", "Print a script for shell completion"),
 }
@@ -73,9 +72,9 @@ _HELP: dict[str, tuple[str, ...]] = {
     ),
     "Node and peers": ("node", "status", "open", "service", "config", "peers"),
     "Security": ("block", "unblock", "allow", "rules", "who-has", "explain", "osv"),
-    "Mirrors": ("mirror", "verify"),
+    "Mirrors": ("mirror",),
     "Private packages": ("private", "route"),
-    "Advanced": ("index", "pin", "gc", "fsck", "ipfs", "completion"),
+    "Advanced": ("index", "pin", "gc", "verify", "ipfs", "completion"),
 }
 """The sections of `dpip --help`."""
 

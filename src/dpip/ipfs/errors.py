@@ -86,4 +86,4 @@ class NewerFormat(IpfsError):
 
 
 class Damaged(IpfsError):
-    """Files of a store are damaged. `fsck` shows details."""
+    """Files of a store are damaged. `disk/fsck.py` finds the details."""

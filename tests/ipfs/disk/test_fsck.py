@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.blockstore import fill
+from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import Adder, Clock, path_of
 
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import frames, size_limit
 from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.fsck import check
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.disk.reindex import reindex
 from dpip.ipfs.disk.store import DiskBlockstore

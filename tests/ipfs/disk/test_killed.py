@@ -10,10 +10,10 @@ import time
 from pathlib import Path
 
 import pytest
+from tests.ipfs.disk.checks import check
 
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.compact import compact
-from dpip.ipfs.disk.fsck import check
 from dpip.ipfs.disk.store import DiskBlockstore
 
 pytestmark = pytest.mark.process

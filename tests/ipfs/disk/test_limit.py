@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.blockstore import fill
+from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import Adder, Clock
 
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archive, Archives
-from dpip.ipfs.disk.fsck import check
 from dpip.ipfs.disk.pins import Pins
 
 TEXT = 40_000

@@ -10,11 +10,11 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.archive_store import put
+from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import Clock
 
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import Archives
-from dpip.ipfs.disk.fsck import check
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.disk.store import DiskBlockstore
 

@@ -80,5 +80,5 @@ def test_full_pack_is_followed_by_a_new_one(tmp_path: Path) -> None:
 def test_wrong_data_is_detected_when_read(disk: DiskBlockstore) -> None:
     lie = Block(CID.of(b"truth"), b"lie")
     disk.put([lie])
-    with pytest.raises(ContentMismatch, match="fsck"):
+    with pytest.raises(ContentMismatch, match="damaged on disk"):
         disk.get(lie.cid)

@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.ipfs.conformance.blockstore import fill
+from tests.ipfs.disk.checks import check
 
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk import recovery
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.collect import collect
 from dpip.ipfs.disk.compact import compact
-from dpip.ipfs.disk.fsck import check
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.disk.store import DiskBlockstore
 

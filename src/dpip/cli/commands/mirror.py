@@ -62,16 +62,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="Keep running, and sync again after this time (default: 600)",
     )
     status = actions.add_parser("status", help="Show whether the mirror is complete and up to date")
-    verify = actions.add_parser("verify", help="Check stored files for damage")
-    depth = verify.add_mutually_exclusive_group()
-    depth.add_argument("--quick", action="store_true", help="Check only names and sizes")
-    depth.add_argument("--sample", type=float, metavar="PERCENT", help="Hash only a random sample")
-    verify.add_argument("--restart", action="store_true", help="Start over instead of resuming")
-    verify.add_argument(
-        "--repair", action="store_true", help="Let the next sync download damaged files again"
-    )
     add_home(*actions.choices.values())
-    add_json(sync, status, verify)
+    add_json(sync, status)
 
 
 def _init_arguments(init: argparse.ArgumentParser) -> None:
@@ -132,8 +124,6 @@ def run(args: argparse.Namespace) -> int:
         return _init(config, args)
     if args.action == "status":
         return _status(config, as_json=args.json)
-    if args.action == "verify":
-        return _verify(config, args)
     return _sync(config, args)
 
 
@@ -178,8 +168,6 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
 
 
 def _by_field(given: list[str]) -> dict[str, list[str]]:
-    from dpip.errors import UsageError
-
     found: dict[str, list[str]] = {}
     for text in given:
         field, equals, pattern = text.partition("=")
@@ -290,46 +278,6 @@ def _add_head(config: Settings, answer: dict[str, Any], lines: list[str]) -> Non
         hours, minutes = divmod(head["age"] // 60, 60)
         age = f"{hours} h {minutes} min" if hours else f"{minutes} min"
         lines.append(f"published as {head['name']}, {age} ago")
-
-
-def _verify(config: Settings, args: argparse.Namespace) -> int:
-    import random
-    import time
-
-    from dpip.cli.output import Progress
-    from dpip.mirror.catalog.totals import totals
-    from dpip.mirror.check.verify import Depth, Verifier
-    from dpip.mirror.databases import Databases
-    from dpip.mirror.files.content_store import opened
-
-    if args.sample is not None and not 0 < args.sample <= 100:
-        raise UsageError("--sample must be greater than 0 and at most 100")
-    depth = Depth.QUICK if args.quick else Depth.SAMPLED if args.sample else Depth.FULL
-    progress = Progress("verifying")
-    databases = Databases(config.home)
-    try:
-        catalog = databases.catalog
-        total = totals(catalog)["archives"]
-        with opened(config.home) as contents:
-            verifier = Verifier(catalog, contents, time.monotonic)
-            done = verifier.run(
-                depth,
-                share=(args.sample or 0) / 100,
-                seed=random.randrange(2**32),
-                restart=args.restart,
-                progress=lambda state: progress.show(total, state.checked),
-            )
-            if args.repair:
-                verifier.discard(done.wrong, time.time())
-    finally:
-        progress.clear()
-        databases.close()
-    counted = f"{done.checked} archives checked, {done.rebuilt} rebuilt"
-    speed = f"{done.size / 1e6:,.1f} MB at {done.speed:.0f} MB/s"
-    lines = [f"{depth}: {counted}, {speed}, {len(done.wrong)} wrong"]
-    lines += [f"{one.kind}: {one.filename} {one.sha256} {one.detail}" for one in done.wrong]
-    _say(asdict(done) | {"speed_mb_s": done.speed}, lines, as_json=args.json)
-    return 1 if done.wrong else 0
 
 
 def _answer(covered: Coverage) -> dict[str, Any]:

@@ -89,7 +89,7 @@ def _roots(home: Path, archives: Archives, what: str) -> list[CID]:
     from dpip.ipfs.errors import InvalidCid
 
     if len(what) == 64 and all(letter in "0123456789abcdef" for letter in what):
-        archive = archives.find(what)
+        archive = archives.add(what) if archives.files.find(what) else archives.find(what)
     else:
         archive = archives.named(what)
     if archive is not None:

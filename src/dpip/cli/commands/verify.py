@@ -1,12 +1,11 @@
-"""`dpip verify`: compare stored packages with this node's index and with upstream.
+"""`dpip verify`: check stored packages for damage, and repair them.
 
-Lists missing, additional, different and yanked files with their hashes in index, upstream and
-store. The exit code is 1 if there are differences, and 9 if there are none but something could not
-be compared. An interrupted run over all projects is resumed. With `--provenance`, a file whose
-attestations are invalid counts as a difference.
+Reads the catalog, the blocks and the archives of all indexes. With `--upstream` it also lists
+missing, additional, different and yanked files. With `--index`, a published index is compared with
+upstream instead of this home. An interrupted run over all projects is resumed.
 
-With `--index`, a published index is compared with upstream instead. The exit code is 0 if every
-file that it lists has upstream's hash.
+The exit code is 1 if something is wrong and was not repaired, and 9 if nothing is, but something
+could not be checked.
 """
 
 from __future__ import annotations
@@ -22,13 +21,12 @@ from dpip.errors import UsageError
 if TYPE_CHECKING:
     import argparse
 
-    from dpip.mirror.check.differences import Difference
-    from dpip.node.mirroring.verification import Report
+    from dpip.mirror.check.verify import Report
     from dpip.simple.provenance import VerificationResult
 
 
-UNCOMPARED = 9
-"""Exit code without differences if something could not be compared."""
+UNCHECKED = 9
+"""Exit code if nothing is wrong, but something could not be checked."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -37,6 +35,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "names", nargs="*", metavar="NAME", help="Projects to verify (default: all that are stored)"
     )
     add_home(parser)
+    parser.add_argument(
+        "--repair", action="store_true", help="Restore damaged files, or have them downloaded again"
+    )
+    depth = parser.add_mutually_exclusive_group()
+    depth.add_argument("--quick", action="store_true", help="Check only names and sizes")
+    depth.add_argument("--sample", type=float, metavar="PERCENT", help="Hash only a random sample")
+    parser.add_argument("--upstream", action="store_true", help="Also compare pages with upstream")
     parser.add_argument(
         "--index",
         metavar="INDEX",
@@ -66,92 +71,97 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Run the comparison; returns the exit code."""
+    """Run the checks; returns the exit code."""
     import asyncio
 
     from dpip.cli.output import Progress, print_result
-    from dpip.node.mirroring.verification import verify
+    from dpip.node.mirroring import published_index, verification
     from dpip.simple.names import normalize
 
     flags = {"home": args.home, "index_url": args.index_url, "offline": args.offline}
     config = settings.load(flags)
-    with_provenance = args.provenance or bool(args.publisher)
-    if args.index is not None:
-        if with_provenance:
-            raise UsageError("--index cannot be used with --provenance or --publisher")
-        return _verify_index(config, args)
-    if args.complete:
-        raise UsageError("--complete requires --index")
-    progress = Progress("verifying")
-    try:
-        report = asyncio.run(
-            verify(
-                config,
-                [normalize(name) for name in args.names],
-                with_provenance=with_provenance,
-                publishers=[one.rstrip("/") for one in args.publisher],
-                restart=args.restart,
-                progress=lambda state: progress.show(state.total, state.projects),
-            )
-        )
-    finally:
-        progress.clear()
-    for problem in report.problems:
-        sys.stderr.write(f"warning: {problem}\n")
-    print_result(
-        asdict(report), *_lines(report, with_provenance=with_provenance), as_json=args.json
+    args.provenance |= bool(args.publisher)
+    _check_options(args, offline=config.offline)
+    options = verification.Options(
+        names=tuple(dict.fromkeys(map(normalize, args.names))),
+        share=0 if args.quick else (args.sample or 100) / 100,
+        repair=args.repair,
+        upstream=args.upstream,
+        provenance=args.provenance,
+        publishers=tuple(one.rstrip("/") for one in args.publisher),
     )
-    if report.differences or any(one.problems for one in report.attested.values()):
-        return 1
-    return UNCOMPARED if report.problems else 0
-
-
-def _verify_index(config: settings.Settings, args: argparse.Namespace) -> int:
-    import asyncio
-
-    from dpip.cli.output import Progress, print_result
-    from dpip.node.mirroring.published_index import compare
-    from dpip.simple.names import normalize
-
-    progress = Progress("verifying")
+    progress, lines = Progress("verifying"), []
+    report: Report
     try:
-        report = asyncio.run(
-            compare(
-                config,
-                args.index,
-                [normalize(name) for name in args.names],
-                complete=args.complete,
-                progress=lambda state: progress.show(state.total, state.projects),
+        if args.index is None:
+            report = verification.verify(
+                config, options, restart=args.restart, progress=progress.show
             )
-        )
+        else:
+            report = compared = asyncio.run(
+                published_index.compare(
+                    config,
+                    args.index,
+                    options.names,
+                    complete=args.complete,
+                    progress=progress.show,
+                )
+            )
+            lines += [f"missing: {filename}" for filename in compared.missing_files or ()]
+            if compared.missing:
+                lines.append(f"upstream has {compared.missing} more files of these projects")
     finally:
         progress.clear()
     for problem in report.problems:
         sys.stderr.write(f"warning: {problem}\n")
-    lines = [f"missing: {filename}" for filename in report.missing_files or ()]
-    lines += map(_line, report.differences)
-    if report.missing:
-        lines.append(f"upstream has {report.missing} more files of these projects")
-    counted = f"{report.projects} of {report.total} projects, {report.files} files"
-    lines.append(f"{counted}: {len(report.differences) or 'no'} differences")
+    if report.archives or report.blocks or report.projects or report.findings:
+        lines += _lines(report, with_provenance=args.provenance)
+    else:
+        place = args.index or config.home
+        sys.stderr.write(f"warning: nothing was checked: found no packages in {place}\n")
     print_result(asdict(report), *lines, as_json=args.json)
-    return 1 if report.differences else UNCOMPARED if report.problems else 0
+    failed = any(one.problems for one in report.attested.values())
+    if failed or not all(one.repaired for one in report.findings):
+        return 1
+    return UNCHECKED if report.problems else 0
+
+
+def _check_options(args: argparse.Namespace, *, offline: bool) -> None:
+    if args.index is not None:
+        for name in ("repair", "quick", "sample", "provenance"):
+            if getattr(args, name):
+                raise UsageError(f"--index cannot be used with --{name}")
+    elif args.complete:
+        raise UsageError("--complete requires --index")
+    if args.sample is not None and not 0 < args.sample <= 100:
+        raise UsageError("--sample must be greater than 0 and at most 100")
+    if offline and (args.upstream or args.index is not None):
+        hint = "leave out --offline, or set DPIP_OFFLINE=false for this command"
+        raise UsageError("cannot compare with upstream offline", hint=hint)
 
 
 def _lines(report: Report, *, with_provenance: bool) -> list[str]:
-    lines = [_line(one) for one in report.differences]
+    lines = list(map(str, report.findings))
     lines += [f"provenance: {name}: {_outcome(one)}" for name, one in report.attested.items()]
     if report.resumed:
-        lines.append(f"resumed after {report.resumed} projects")
+        lines.append("resumed an interrupted run")
     if with_provenance:
         found = report.attested.values()
         failed = sum(bool(one.problems) for one in found)
         without = sum(not one.problems and not one.attestations for one in found)
         verified = len(found) - failed - without
         lines.append(f"provenance: {verified} verified, {failed} failed, {without} not attested")
-    counted = f"{report.projects} projects, {report.files} files, {report.size / 1e6:,.1f} MB"
-    lines.append(f"{counted}: {len(report.differences) or 'no'} differences")
-    return lines
+    counts = {
+        f"archives ({report.hashed} hashed, {report.size / 1e6:,.1f} MB)": report.archives,
+        "blocks": report.blocks,
+        f"projects with {report.files} files": report.projects,
+    }
+    checked = ", ".join(f"{count} {what}" for what, count in counts.items() if count)
+    repaired = sum(one.repaired for one in report.findings)
+    result = (
+        f"{len(report.findings)} errors, {repaired} repaired" if report.findings else "no errors"
+    )
+    return [*lines, f"checked {checked or 'the home'}: {result}"]
 
 
 def _outcome(one: VerificationResult) -> str:
@@ -160,8 +170,3 @@ def _outcome(one: VerificationResult) -> str:
     if not one.attestations:
         return "no attestations"
     return f"verified, published by {', '.join(one.publishers)}"
-
-
-def _line(one: Difference) -> str:
-    hashes = f"index {one.index or '-'} upstream {one.upstream or '-'} store {one.store or '-'}"
-    return f"{one.kind}: {one.filename}: {one.detail} ({hashes})"

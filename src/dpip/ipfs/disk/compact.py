@@ -124,7 +124,7 @@ def _rewritten(
 
 
 def _used_blocks(db: sqlite3.Connection, number: int, data: bytes) -> list[Block] | None:
-    """Return the used blocks of a frame, or None if it is damaged and must stay for fsck."""
+    """Return the used blocks of a frame, or None if it is damaged and must stay for the check."""
     try:
         blocks = frames.blocks(data)
     except (Damaged, ContentMismatch):

@@ -1,16 +1,17 @@
 """Consistency check and repair of a store.
 
-Reads all frames, hashes all blocks and complete archives, and checks that each archive is complete
-or has a recipe with all its blocks. Repair never deletes valid data. Damaged blocks are removed
-from the index, so that they can be fetched again, and files that belong to nothing are deleted.
+Repair never deletes valid data. Damaged blocks are removed from the index, so that they can be
+fetched again. The complete file and the recipe of an archive restore each other. Files that belong
+to nothing are deleted.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
-from ..errors import IpfsError, NotFound
+from ..archive.rebuild import rebuild
+from ..errors import IpfsError, NotFound, Unavailable
+from ..findings import Finding
 from ..unixfs.dag import children
 from . import frames
 from .index import remove_block
@@ -24,30 +25,68 @@ if TYPE_CHECKING:
 
 HEADROOM = 3600.0
 """Minimum age in seconds of unknown files, because newer ones may still be imported."""
+LOST = "lost-archive"
+"""Kind of the finding about an archive of which the store has no intact copy."""
 
 
-@dataclass(frozen=True, slots=True)
-class FsckProblem:
-    """A problem in a store.
+class Expected(Protocol):
+    """What an archive should be."""
 
-    `kind` is a stable identifier; `repaired` tells whether it was fixed.
-    """
+    @property
+    def sha256(self) -> str:
+        """Its hash, in hex."""
 
-    kind: str
-    what: str
-    repaired: bool = False
+    @property
+    def filename(self) -> str:
+        """Its name."""
+
+    @property
+    def size(self) -> int:
+        """Its size in bytes."""
 
 
-def check(archives: Archives, *, repair: bool = False) -> Iterator[FsckProblem]:
-    """Check a store and yield all problems."""
+def check_blocks(archives: Archives, *, repair: bool = False) -> Iterator[Finding]:
+    """Hash all blocks, and look for files that belong to nothing."""
     yield from _frames(archives.store, repair=repair)
     yield from _stray_packs(archives.store, repair=repair)
-    for archive in archives.listing():
-        yield from _archive(archives, archive, repair=repair)
     yield from _stray_files(archives, repair=repair)
 
 
-def _frames(store: DiskBlockstore, *, repair: bool) -> Iterator[FsckProblem]:
+def check_archive(
+    archives: Archives, expected: Expected, *, deep: bool = True, repair: bool = False
+) -> Finding | None:
+    """Check an archive's size; if `deep`, also hash its complete file and rebuild its recipe.
+
+    Raises Unavailable if this machine cannot rebuild the only copy.
+    """
+    sha256, name = expected.sha256, expected.filename
+    whole, archive = archives.files.find(sha256, name), archives.find(sha256)
+    actual = whole.hash_if_present() if whole and deep else whole and sha256
+    is_intact = whole is not None and (actual, whole.size) == (sha256, expected.size)
+    is_damaged = actual is not None and not is_intact
+    if is_damaged and repair:
+        archives.files.delete(sha256)
+    fault = ""
+    if archive is not None and (deep or is_damaged):
+        try:
+            fault = _fault_of_blocks(archives.store, archive)
+        except Unavailable:
+            if not is_intact:
+                raise
+    if is_intact:
+        if archive is None or not fault:
+            return None
+        fixed = repair and archives.restore_blocks(archive)
+        fixed = fixed and not _fault_of_blocks(archives.store, archive)
+        return Finding("damaged-recipe", name, fault, repaired=fixed)
+    hashes = {"index": sha256, "store": actual if deep else None}
+    detail = "the file is damaged" if is_damaged else fault or "the file is missing"
+    if archive is None or archive.recipe is None or fault:
+        return Finding(LOST, name, detail, hashes)
+    return Finding("damaged-archive", name, detail, hashes, repair) if is_damaged else None
+
+
+def _frames(store: DiskBlockstore, *, repair: bool) -> Iterator[Finding]:
     last = 0
     while rows := store.index.read(
         "SELECT id, pack, at, length FROM frames WHERE id > ? ORDER BY id LIMIT 200", last
@@ -59,7 +98,7 @@ def _frames(store: DiskBlockstore, *, repair: bool) -> Iterator[FsckProblem]:
 
 def _frame(
     store: DiskBlockstore, number: int, place: tuple[int, int, int], *, repair: bool
-) -> Iterator[FsckProblem]:
+) -> Iterator[Finding]:
     """Compare the blocks of a frame with the index."""
     found: dict[bytes, int] = {}
     damaged = ""
@@ -80,8 +119,8 @@ def _frame(
         with store.index.write() as db:
             for multihash in bad:
                 remove_block(db, multihash)
-    what = f"{len(bad)} blocks in frame {number} of pack {place[0]}: {damaged or 'missing'}"
-    yield FsckProblem("damaged-blocks", what, repair)
+    detail = f"{len(bad)} blocks in frame {number}: {damaged or 'missing'}"
+    yield Finding("damaged-blocks", store.packs.path(place[0]).name, detail, repaired=repair)
 
 
 def _moved(store: DiskBlockstore, number: int, place: tuple[int, int, int]) -> bool:
@@ -90,37 +129,30 @@ def _moved(store: DiskBlockstore, number: int, place: tuple[int, int, int]) -> b
     return bool(now != place)
 
 
-def _stray_packs(store: DiskBlockstore, *, repair: bool) -> Iterator[FsckProblem]:
+def _stray_packs(store: DiskBlockstore, *, repair: bool) -> Iterator[Finding]:
     """Find packs that are not in the index. They are normally deleted when a store is opened."""
     with store.index.write():
         strays = store.stray_packs()
     if repair:
         store.drop_strays()
     for pack in sorted(strays):
-        yield FsckProblem("stray-pack", store.packs.path(pack).name, repair)
+        yield Finding("stray-pack", store.packs.path(pack).name, "not in use", repaired=repair)
 
 
-def _archive(archives: Archives, archive: Archive, *, repair: bool) -> Iterator[FsckProblem]:
-    whole = archives.whole(archive)
-    is_whole = whole is not None
-    if whole is not None and whole.hash_if_present() != archive.sha256:
-        if repair:
-            archives.files.delete(archive.sha256)
-        is_whole = False
-        yield FsckProblem(
-            "damaged-archive", f"{archive.filename}: complete file is damaged", repair
-        )
-    for root in (archive.root, archive.recipe):
-        if root is None:
-            continue
-        absent = _missing_block(archives.store, root, leaves=root == archive.recipe)
-        if absent is not None:
-            fixed = repair and is_whole and archives.restore_blocks(archive)
-            kind = "incomplete-recipe" if root == archive.recipe else "incomplete-file"
-            yield FsckProblem(kind, f"{archive.filename}: block {absent} is missing", fixed)
-            return
-    if archive.recipe is None and not is_whole:
-        yield FsckProblem("lost-archive", f"{archive.filename}: no copy is left", repaired=False)
+def _fault_of_blocks(store: DiskBlockstore, archive: Archive) -> str:
+    """Return what is wrong with the blocks of an archive, if anything. Raises Unavailable."""
+    for root in filter(None, (archive.root, archive.recipe)):
+        if absent := _missing_block(store, root, leaves=root == archive.recipe):
+            return f"block {absent} is missing"
+    if archive.recipe is None:
+        return ""
+    try:
+        rebuilt = rebuild(store.get, archive.recipe, lambda _: None)
+    except Unavailable:
+        raise
+    except IpfsError as error:
+        return f"it cannot be rebuilt: {error}"
+    return "" if rebuilt.sha256 == archive.sha256 else "its recipe is of another file"
 
 
 def _missing_block(store: DiskBlockstore, root: CID, *, leaves: bool) -> CID | None:
@@ -142,7 +174,7 @@ def _missing_block(store: DiskBlockstore, root: CID, *, leaves: bool) -> CID | N
     return None
 
 
-def _stray_files(archives: Archives, *, repair: bool) -> Iterator[FsckProblem]:
+def _stray_files(archives: Archives, *, repair: bool) -> Iterator[Finding]:
     """Find complete and partial files that belong to no archive, except recent ones."""
     before = archives.store.clock() - HEADROOM
     files = archives.files
@@ -150,4 +182,4 @@ def _stray_files(archives: Archives, *, repair: bool) -> Iterator[FsckProblem]:
         if path.stat().st_mtime < before:
             if repair:
                 path.unlink(missing_ok=True)
-            yield FsckProblem("stray-file", path.name, repair)
+            yield Finding("stray-file", path.name, "not in use", repaired=repair)

@@ -69,7 +69,7 @@ def _replay(store: DiskBlockstore) -> None:
             try:
                 record_leaves(db, number, _leaves(store, CID.parse(archive.root), archive.size))
             except IpfsError:
-                continue  # fsck reports missing blocks
+                continue  # `check_archive` reports missing blocks
     with store.index.write() as db:
         rows = ((CID.parse(pin.cid).raw, pin.name) for pin in pins)
         db.executemany("INSERT OR IGNORE INTO pins VALUES (?, ?)", rows)

@@ -115,7 +115,7 @@ class DiskBlockstore:
             except FileNotFoundError:
                 continue  # compaction has moved the block, look it up again
             except ContentMismatch:
-                raise ContentMismatch(f"block {cid} is damaged on disk; run fsck") from None
+                raise ContentMismatch(f"block {cid} is damaged on disk") from None
         raise NotFound(f"the pack with block {cid} is missing")
 
     def has(self, cid: CID) -> bool:

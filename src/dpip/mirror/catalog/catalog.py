@@ -406,6 +406,11 @@ class Catalog:
         found = (*self._rows_of(project), *self.files(project))
         return list({_pair(file): file for file in found}.values())
 
+    def files_of_all_indexes(self, project: str) -> list[FileRecord]:
+        """Return `known_files` of the node's own index, and then of the others."""
+        urls = (OWN_INDEX, *self.indexes(project))
+        return [file for url in urls for file in self.for_index(url).known_files(project)]
+
     def file_urls(self, project: str) -> dict[str, str]:
         """Return the URLs of the files on a project's page by name."""
         page = self.project(project)

@@ -6,9 +6,9 @@ missing.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
+from dpip.ipfs.findings import Finding
 from dpip.mirror.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
@@ -17,34 +17,18 @@ if TYPE_CHECKING:
     from dpip.simple.model import File, Project
 
 Kind = Literal["missing", "extra", "different", "yanked"]
-
-
-@dataclass(frozen=True, slots=True)
-class Difference:
-    """A file that differs; the hashes are SHA-256, None if the file is not there.
-
-    `missing`: listed here or upstream, but not stored or not listed here. `extra`: no longer listed
-    upstream, or stored but never listed. `yanked`: the yanked state differs.
-    """
-
-    kind: Kind
-    project: str
-    filename: str
-    index: str | None
-    upstream: str | None
-    store: str | None
-    detail: str = ""
+"""`missing`: listed here or upstream, but not stored or not listed here. `extra`: no longer listed
+upstream, or stored but never listed. `yanked`: the yanked state differs."""
 
 
 def differences(
-    name: str,
     index: Project | None,
     upstream: Project | None,
     stored: Mapping[str, str],
     *,
     asked: bool,
     whole: bool,
-) -> Iterator[Difference]:
+) -> Iterator[Finding]:
     """Yield the differences; `stored` maps file names to the SHA-256 of the stored files.
 
     `asked`: upstream was asked, so `upstream` None means that the project does not exist there.
@@ -56,7 +40,8 @@ def differences(
         here, there = ours.get(filename), theirs.get(filename)
         store = stored.get(filename)
         for kind, detail in _compare(here, there, store, whole=whole):
-            yield Difference(kind, name, filename, _hash(here), _hash(there), store, detail)
+            hashes = {"index": _hash(here), "upstream": _hash(there), "store": store}
+            yield Finding(kind, filename, detail, hashes)
 
 
 def _compare(

@@ -1,4 +1,4 @@
-"""Rebuild a lost or damaged catalog from the archives on disk, and check for unlisted archives."""
+"""Rebuild a lost or damaged catalog from the archives on disk."""
 
 from __future__ import annotations
 
@@ -10,15 +10,14 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.mirror.catalog.catalog import ArchiveRecord, PageRecord
-from dpip.mirror.check.differences import Difference
 from dpip.mirror.files.soundness import hash_archive
 from dpip.mirror.pages.sources import PRIVATE
-from dpip.simple.filenames import project_from_filename, release_of
+from dpip.simple.filenames import project_from_filename
 from dpip.simple.json_codec import decode_project
 from dpip.simple.model import File, Project
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable, Iterator
+    from collections.abc import Callable, Container, Iterable
 
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.mirror.catalog.catalog import Catalog
@@ -119,16 +118,3 @@ def _page_of_stored(catalog: Catalog, name: str, stored: list[StoredArchive]) ->
     project = Project(name=name, files=files)
     record = PageRecord(name=name, confirmed_at=0.0)
     catalog.put_page(record, project).result()
-
-
-def unlisted_archives(catalog: Catalog, uploaded: Container[str]) -> Iterator[Difference]:
-    """Yield stored archives that no page lists, sorted by SHA-256, except those in `uploaded`.
-
-    Files that were listed before have a tombstone, and are not a difference.
-    """
-    for archive in catalog.archives():
-        if archive.sha256 not in uploaded and not catalog.is_known(archive.sha256):
-            release = release_of(archive.filename)
-            name = release[0] if release else ""
-            why = "stored, but no page lists it"
-            yield Difference("extra", name, archive.filename, None, None, archive.sha256, why)

@@ -1,170 +1,175 @@
-"""Verify the stored archives against the catalog.
+"""Scan a home for damage: the catalog, the blocks, and the archives of all indexes.
 
-Three depths: *quick* checks names and sizes; *sampled* also hashes a random sample; *full* hashes
-all archives, and rebuilds those that are stored as recipes. A full run saves its progress, and
-continues there after an interruption.
+Repair restores what the home has another copy of, and removes a lost archive if an index can send
+it again. A lost upload has no other source, so it is reported until it is restored or deleted.
 """
 
 from __future__ import annotations
 
-import enum
-import hashlib
-import json
 import random
-from dataclasses import asdict, dataclass, field
+import time
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from dpip.ipfs.archive.rebuild import rebuild
-from dpip.ipfs.errors import IpfsError
+import msgspec
+
+from dpip.ipfs.disk.fsck import LOST, check_archive, check_blocks
+from dpip.ipfs.errors import Unavailable
+from dpip.ipfs.findings import Finding
 from dpip.mirror.sync.due import SyncItem
 from dpip.mirror.sync.queue import SyncQueue
+from dpip.simple.provenance import VerificationResult  # noqa: TC001 - msgspec needs it
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable
 
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archives import Archives as Contents
-    from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs.disk.fsck import Expected
+    from dpip.mirror.catalog.catalog import Catalog
+    from dpip.mirror.databases import Databases
 
 MARK = "verify"
-SAVE_EVERY = 50
-"""Archives between two writes of the progress of a full run."""
-
-
-class Depth(enum.StrEnum):
-    """How much is read."""
-
-    QUICK = "quick"
-    SAMPLED = "sampled"
-    FULL = "full"
-
-
-@dataclass(frozen=True, slots=True)
-class DamagedArchive:
-    """An archive that differs from the catalog. `found` is its actual SHA-256, if it has one."""
-
-    kind: str
-    filename: str
-    sha256: str
-    found: str | None = None
-    detail: str = ""
+SAVE_EVERY = 1.0
+"""Minimum seconds between two checkpoints."""
 
 
 @dataclass(slots=True)
-class VerifyReport:
-    """Progress and result of a run: `size` is the number of bytes read or rebuilt."""
+class Report:
+    """Progress and result of a run. `problems` say what could not be checked.
 
-    depth: Depth
-    last: str = ""
-    checked: int = 0
-    rebuilt: int = 0
-    size: int = 0
-    seconds: float = 0.0
-    resumed: bool = False
-    wrong: list[DamagedArchive] = field(default_factory=list)
-
-    @property
-    def speed(self) -> float:
-        """Megabytes per second."""
-        return self.size / 1e6 / self.seconds if self.seconds else 0.0
-
-
-class Verifier:
-    """Verifies the archives of a home; `clock` is monotonic, in seconds.
-
-    `contents` has the archives, complete or as recipes.
+    Of the `archives`, `hashed` were read, with `size` bytes. The `projects`, which list `files`,
+    were compared. `attested` has the results of verifying attestations, by file name.
     """
 
-    def __init__(self, catalog: Catalog, contents: Contents, clock: Callable[[], float]) -> None:
-        self._catalog = catalog
+    archives: int = 0
+    hashed: int = 0
+    size: int = 0
+    blocks: int = 0
+    projects: int = 0
+    files: int = 0
+    findings: list[Finding] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    attested: dict[str, VerificationResult] = field(default_factory=dict)
+    resumed: bool = False
+
+
+class Checkpoint(msgspec.Struct):
+    """How far a run with certain options has come. Archives and projects are taken in order."""
+
+    options: str
+    report: Report = msgspec.field(default_factory=Report)
+    last_archive: str = ""
+    last_project: str = ""
+
+
+class Run:
+    """A run that continues an interrupted one with the same `options`; with None it keeps none."""
+
+    def __init__(
+        self, catalog: Catalog, options: str | None, progress: Callable[[Report], object]
+    ) -> None:
+        self._marks = None if options is None else SyncQueue(catalog)
+        self._progress = progress
+        self._next_save = time.monotonic() + SAVE_EVERY
+        self.state = Checkpoint(options or "")
+        if self._marks and (text := self._marks.get_mark(MARK)):
+            try:
+                saved = msgspec.json.decode(text, type=Checkpoint)
+            except msgspec.DecodeError:
+                return
+            if saved.options == options:
+                self.state, saved.report.resumed = saved, True
+
+    def advance(self) -> None:
+        """Show the progress, and save it from time to time."""
+        if self._marks and (began := time.monotonic()) >= self._next_save:
+            self._marks.set_mark(MARK, msgspec.json.encode(self.state).decode()).result()
+            # The report grows, so saving it is limited to a tenth of the time.
+            self._next_save = began + SAVE_EVERY * max(1, 10 * (time.monotonic() - began))
+        self._progress(self.state.report)
+
+
+def forget_run(catalog: Catalog) -> None:
+    """Delete the checkpoint, so that the next run starts at the beginning."""
+    SyncQueue(catalog).set_mark(MARK, "").result()
+
+
+class Scan:
+    """Checks a home. `share` is the fraction of archives that are hashed, chosen at random."""
+
+    def __init__(
+        self, databases: Databases, contents: Archives, run: Run, *, share: float, repair: bool
+    ) -> None:
+        self._catalog = databases.catalog
+        self._uploads = frozenset(databases.private.listed_hashes())
+        self._is_mirror = databases.home.mirror_config.is_file()
         self._contents = contents
-        self._clock = clock
-        self._queue = SyncQueue(catalog)
+        self._run = run
+        self._report = run.state.report
+        self._share = share
+        self._repair = repair
 
-    def run(
-        self,
-        depth: Depth,
-        *,
-        share: float = 0.01,
-        seed: int = 0,
-        restart: bool = False,
-        progress: Callable[[VerifyReport], object] = lambda _: None,
-    ) -> VerifyReport:
-        """Verify the archives; `share` is the fraction that a sampled run hashes."""
-        state = VerifyReport(depth)
-        if depth is Depth.FULL and not restart:
-            state = self._load_progress() or state
-        chance, before, began = random.Random(seed), state.seconds, self._clock()
-        for record in self._catalog.archives(after=state.last):
-            is_hashed = depth is Depth.FULL or (depth is Depth.SAMPLED and chance.random() < share)
-            state.wrong += self._check(record, state, deep=is_hashed)
-            state.checked += 1
-            state.last, state.seconds = record.sha256, before + self._clock() - began
-            if depth is Depth.FULL and state.checked % SAVE_EVERY == 0:
-                self._save_progress(state)
-            progress(state)
-        if depth is Depth.FULL:
-            self._queue.set_mark(MARK, "").result()
-        return state
-
-    def discard(self, wrong: Iterable[DamagedArchive], now: float) -> int:
-        """Delete damaged archives, and queue their projects for the next sync; return how many."""
-        projects: set[str] = set()
-        for one in wrong:
-            self._contents.files.delete(one.sha256)
-            self._contents.remove(one.sha256)
-            self._catalog.drop_archive(one.sha256).result()
-            projects |= {file.project for file in self._catalog.files_with_key(one.sha256)}
-        self._queue.add([SyncItem(name) for name in sorted(projects)], now).result()
-        return len(projects)
-
-    def _check(
-        self, record: ArchiveRecord, state: VerifyReport, *, deep: bool
-    ) -> Iterator[DamagedArchive]:
-        whole = self._contents.files.find(record.sha256, record.filename)
-        contents = self._contents.find(record.sha256)
-        if whole is None and (contents is None or contents.recipe is None):
-            yield DamagedArchive("missing", record.filename, record.sha256)
-        if whole is not None and whole.size != record.size:
-            detail = f"{whole.size} bytes instead of {record.size}"
-            yield DamagedArchive("different", record.filename, record.sha256, detail=detail)
-        elif whole is not None and deep:
-            found = whole.hash_if_present()
-            state.size += whole.size
-            if found is None:
-                yield DamagedArchive("missing", record.filename, record.sha256)
-            elif found != record.sha256:
-                yield DamagedArchive("different", record.filename, record.sha256, found)
-        if deep and contents is not None and contents.recipe is not None:
-            yield from self._rebuild(record, contents.recipe, state)
-
-    def _rebuild(
-        self, record: ArchiveRecord, recipe: CID, state: VerifyReport
-    ) -> Iterator[DamagedArchive]:
-        try:
-            found = hash_rebuilt(self._contents, recipe)
-        except IpfsError as error:
-            yield DamagedArchive("unmakeable", record.filename, record.sha256, detail=str(error))
+    def everything(self) -> None:
+        """Check all archives and, if all are hashed, the catalog and the blocks."""
+        state, contents = self._run.state, self._contents
+        if state.last_project:
             return
-        state.rebuilt += 1
-        state.size += record.size
-        if found != record.sha256:
-            yield DamagedArchive("different", record.filename, record.sha256, found, "rebuilt")
+        if self._share == 1 and not state.last_archive:
+            # Damaged blocks go first, so that the archives which need them can restore them.
+            self._report.findings += self._check_catalog()
+            self._report.findings += check_blocks(contents, repair=self._repair)
+            self._report.blocks = sum(1 for _ in contents.store.multihashes())
+        for record in self._catalog.archives(after=state.last_archive):
+            self._check(record)
+            state.last_archive = record.sha256
+            self._run.advance()
+        for stored in (contents.listing(), contents.new()):
+            for archive in stored:
+                if self._catalog.archive(archive.sha256) is None:
+                    self._check(archive, is_recorded=False)
 
-    def _load_progress(self) -> VerifyReport | None:
-        noted = self._queue.get_mark(MARK)
-        if not noted:
-            return None
-        table = json.loads(noted)
-        wrong = [DamagedArchive(**one) for one in table.pop("wrong")]
-        return VerifyReport(**{**table, "depth": Depth.FULL, "resumed": True, "wrong": wrong})
+    def projects(self, names: Iterable[str]) -> None:
+        """Check the archives of some projects, whichever index they are from."""
+        for name in names:
+            hashes = {file.sha256 or "" for file in self._catalog.files_of_all_indexes(name)}
+            records = list(filter(None, map(self._catalog.archive, sorted(hashes))))
+            if not hashes:
+                self._report.problems.append(f"{name}: no such project is stored")
+            for record in records:
+                self._check(record)
+                self._run.advance()
 
-    def _save_progress(self, state: VerifyReport) -> None:
-        self._queue.set_mark(MARK, json.dumps(asdict(state))).result()
+    def _check_catalog(self) -> Iterable[Finding]:
+        name = self._catalog.path.name
+        if self._catalog.set_aside is not None:
+            detail = "replaced; the node rebuilds it at its next start"
+            yield Finding("damaged-catalog", name, detail, repaired=True)
+        elif self._catalog.read("PRAGMA quick_check(1)") != [("ok",)]:
+            yield Finding("damaged-catalog", name, "stop the node and delete it; it is rebuilt")
 
+    def _check(self, archive: Expected, *, is_recorded: bool = True) -> None:
+        deep, sha256 = random.random() < self._share, archive.sha256
+        try:
+            found = check_archive(self._contents, archive, deep=deep, repair=self._repair)
+        except Unavailable as error:
+            self._report.problems.append(f"{archive.filename}: cannot be rebuilt here: {error}")
+            return
+        if found is not None and found.kind == LOST:
+            if not (self._catalog.archive(sha256) or self._contents.find(sha256)):
+                return  # The node has removed it meanwhile.
+            if self._repair and is_recorded and sha256 not in self._uploads:
+                self._discard(sha256)
+                detail = f"{found.detail}; it will be downloaded again"
+                found = replace(found, detail=detail, repaired=True)
+        self._report.findings += [found] if found else []
+        self._report.archives += 1
+        self._report.hashed += deep
+        self._report.size += archive.size * deep
 
-def hash_rebuilt(contents: Contents, recipe: CID) -> str:
-    """Return the SHA-256 of a rebuilt archive, without storing it. Raises IpfsError."""
-    digest = hashlib.sha256()
-    rebuild(contents.store.get, recipe, digest.update)
-    return digest.hexdigest()
+    def _discard(self, sha256: str) -> None:
+        """Remove an archive, and queue its projects for the next sync of a mirror."""
+        self._contents.remove(sha256)
+        self._catalog.drop_archive(sha256).result()
+        if self._is_mirror:
+            projects = sorted({file.project for file in self._catalog.files_with_hash(sha256)})
+            SyncQueue(self._catalog).add(list(map(SyncItem, projects)), time.time()).result()

@@ -57,7 +57,7 @@ class StoreDamaged(DpipError):
     """The content store is damaged."""
 
     slug = "store-damaged"
-    default_hint = "run `dpip fsck --repair`"
+    default_hint = "run `dpip verify --repair`"
 
 
 class StoreBusy(DpipError):

@@ -24,7 +24,7 @@ from dpip.ipfs.names.keys import parse_name
 from dpip.mirror.published.publish import Publisher, project_changes
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Container, Iterable, Iterator
     from pathlib import Path
 
     from dpip.ipfs.blockstore import Blockstore
@@ -133,9 +133,11 @@ def publish_changes(
     key: PrivateKey,
     now: int,
     only_changed: bool = False,
+    hidden: Container[str] = (),
 ) -> Publication:
     """Publish the changes since the last head of this key; `now` in nanoseconds since 1970.
 
+    Archives with the `hidden` hashes are left out.
     Raises AlreadyRunning if another publication of this index is running.
     """
     name, pins, state = key.name.encode("k"), Pins(archives.store), state_path(home, key)
@@ -149,7 +151,7 @@ def publish_changes(
     ):
         reading = _ChangeReader(catalog, publisher.cursor())
         head = publisher.publish(
-            reading.changes(archives),
+            reading.changes(archives, hidden),
             now,
             cursor=lambda: reading.cursor,
             above=_known_sequence(records, key),
@@ -225,9 +227,9 @@ class _ChangeReader:
         """Position after the last change that was read."""
         return f"{self._epoch}:{self._seq}"
 
-    def changes(self, archives: Archives) -> Iterator[ProjectChange]:
+    def changes(self, archives: Archives, hidden: Container[str]) -> Iterator[ProjectChange]:
         """Yield all changes after the cursor."""
         while rows := self._catalog.changed_since(self._seq, CHANGES_AT_ONCE):
-            yield from project_changes(self._catalog, archives, [name for _, name in rows])
+            yield from project_changes(self._catalog, archives, [name for _, name in rows], hidden)
             self.projects += len(rows)
             self._seq = rows[-1][0]

@@ -35,7 +35,7 @@ from dpip.mirror.published.tree import PAGE, PROFILE, PublishedFile, RootPage, w
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Container, Iterable, Iterator, Mapping
     from pathlib import Path
 
     from dpip.ipfs.blockstore import Blockstore
@@ -300,12 +300,13 @@ def _slots(name: str) -> bytes:
 
 
 def project_changes(
-    catalog: Catalog, archives: Archives, names: Iterable[str]
+    catalog: Catalog, archives: Archives, names: Iterable[str], hidden: Container[str] = ()
 ) -> Iterator[ProjectChange]:
     """Yield the current state of projects. Private, routed and empty ones are unpublished.
 
     Archives are added to the block store first if necessary, to get their CID. Hashes that the
-    index does not give are taken from the catalog.
+    index does not give are taken from the catalog. The `hidden` hashes are left out, because a
+    public page can list the hash of any file.
     """
     for name in names:
         record, page = catalog.page_record(name), catalog.page(name)
@@ -313,16 +314,18 @@ def project_changes(
             record is None or record.absent or record.source != DEFAULT_SOURCE or page is None
         )
         project = None if is_removed else catalog.project(name)
-        files = {} if project is None else _published_files(project, catalog, archives)
+        files = {} if project is None else _published_files(project, catalog, archives, hidden)
         state = _identity(page.etag if page else "", files)
         yield ProjectChange(name, state, project if files else None, files)
 
 
 def _published_files(
-    project: Project, catalog: Catalog, archives: Archives
+    project: Project, catalog: Catalog, archives: Archives, hidden: Container[str]
 ) -> dict[str, PublishedFile]:
     found: dict[str, PublishedFile] = {}
     for file in project.files:
+        if file.sha256 in hidden:
+            continue
         archive = _archive(file.sha256, file.filename, catalog, archives)
         if archive is not None and file.sha256 is not None:
             metadata = _metadata(file, archive, catalog, archives) if file.is_wheel else None

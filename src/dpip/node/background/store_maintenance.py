@@ -32,7 +32,7 @@ class StoreMaintenanceFailed(DpipError):
     """A round of store maintenance ended with an error."""
 
     slug = "store-maintenance-failed"
-    default_hint = "run `dpip fsck`"
+    default_hint = "run `dpip verify`"
 
 
 class StoreMaintenance:

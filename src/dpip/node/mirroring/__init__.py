@@ -1,1 +1,1 @@
-"""Mirrors (`dpip mirror`) and the comparison with upstream (`dpip verify`)."""
+"""Mirrors (`dpip mirror`) and the check of a home (`dpip verify`)."""

@@ -25,6 +25,7 @@ from packaging.version import InvalidVersion, Version
 from dpip.errors import DpipError
 from dpip.home import disk_errors
 from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
+from dpip.mirror.catalog.file_records import OWN_INDEX
 from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import ipfs_errors
 from dpip.mirror.pages.freshness import FreshnessPolicy
@@ -133,6 +134,8 @@ def archives_of(
             for release, files in listed.items()
             if not any(_is_here(contents, file) for file in files)
             for file in files
+            # Only the node marks the files that are for the owner alone.
+            if file.index_url == OWN_INDEX
         ]
         if cache is not None and missing:
             found.taken.extend(import_cached(cache, missing, contents.files, catalog))
@@ -150,7 +153,8 @@ def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
     with Databases(home) as databases:
         catalog = databases.catalog
         if release := release_of(text):
-            named = catalog.files_named(release[0], text, listed=False)
+            files = catalog.files_of_all_indexes(release[0])
+            named = [file for file in files if file.filename == text]
             return list(_roots(contents, named, None).values())
         try:
             wanted = Requirement(text)
@@ -166,14 +170,14 @@ def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
                 and wanted.specifier.contains(found[1], prereleases=True)
             )
 
-        listed = [file for file in catalog.files(name) if matches(file.filename)]
+        listed = [file for file in catalog.files_of_all_indexes(name) if matches(file.filename)]
     known = {each.sha256: each.root for each in contents.listing() if matches(each.filename)}
     return list((known | _roots(contents, listed, None)).values())
 
 
 def _listed(catalog: Catalog, release: Release) -> list[FileRecord]:
-    """Return the files of a release that have a SHA-256 in the index."""
-    files = catalog.files(release[0])
+    """Return the files of a release that have a SHA-256 in any index."""
+    files = catalog.files_of_all_indexes(release[0])
     return [file for file in files if file.sha256 and release_of(file.filename) == release]
 
 

@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from dpip.errors import DpipError, UsageError
+from dpip.errors import DpipError
 from dpip.ipfs.errors import NotFound
-from dpip.mirror.check.differences import Difference
+from dpip.ipfs.findings import Finding
+from dpip.mirror.check.verify import Report
 from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import ipfs_errors, opened
+from dpip.mirror.files.owner_files import OwnerFiles
 from dpip.mirror.published.indexes import Subscription, publish_changes
 from dpip.mirror.published.publish import LIFETIME
 from dpip.mirror.published.subscribed import NoHead, PublishedIndex
@@ -35,6 +37,7 @@ if TYPE_CHECKING:
     from dpip.simple.model import File
 
 WORKERS = 6
+DISAGREE = "the hashes disagree"
 
 
 def publish(settings: Settings, key: PrivateKey, *, only_changed: bool = False) -> Publication:
@@ -48,6 +51,7 @@ def publish(settings: Settings, key: PrivateKey, *, only_changed: bool = False) 
             key=key,
             now=time.time_ns(),
             only_changed=only_changed,
+            hidden={*OwnerFiles(settings.home), *databases.private.listed_hashes()},
         )
     if kubo.is_chosen(settings):
         with kubo.jobs(settings) as queue:
@@ -80,37 +84,33 @@ def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:
     return {"name": name.encode("k"), "root": head.value, "sequence": head.sequence, "age": age}
 
 
-@dataclass(slots=True)
-class IndexComparison:
-    """A published index compared with upstream.
+@dataclass(slots=True, kw_only=True)
+class IndexComparison(Report):
+    """A published index of `total` projects compared with upstream.
 
     `missing` counts upstream's files of the same projects that the index lacks; `missing_files`
-    lists them unless it is None. `problems` are what could not be compared.
+    lists them unless it is None.
     """
 
     index: str
     root: str
     total: int
     missing_files: list[str] | None = None
-    projects: int = 0
-    files: int = 0
     missing: int = 0
-    differences: list[Difference] = field(default_factory=list)
-    problems: list[str] = field(default_factory=list)
 
-    def add(self, project: str, listed: Sequence[File], upstream: Sequence[File]) -> None:
+    def add(self, listed: Sequence[File], upstream: Sequence[File]) -> None:
         """Compare the files of a project."""
         ours = dict.fromkeys((file.filename, file.sha256) for file in listed)
         theirs = {file.filename: file.sha256 for file in upstream}
         for name, sha256 in ours:
-            found = Difference("different", project, name, sha256, theirs.get(name), None)
+            hashes = {"index": sha256, "upstream": theirs.get(name)}
             if name not in theirs:
-                self.differences.append(replace(found, kind="extra", detail="not listed upstream"))
+                self.findings.append(Finding("extra", name, "not listed upstream", hashes))
             elif theirs[name] is None:
                 self.problems.append(f"{name}: upstream gives no SHA-256")
             elif theirs[name] != sha256:
-                self.differences.append(replace(found, detail="the hashes disagree"))
-        self._compare_metadata(project, listed, upstream)
+                self.findings.append(Finding("different", name, DISAGREE, hashes))
+        self._compare_metadata(listed, upstream)
         names = {name for name, _ in ours}
         self.projects += 1
         self.files += len(names)
@@ -118,16 +118,14 @@ class IndexComparison:
         if self.missing_files is not None:
             self.missing_files += sorted(theirs.keys() - names)
 
-    def _compare_metadata(
-        self, project: str, listed: Sequence[File], upstream: Sequence[File]
-    ) -> None:
+    def _compare_metadata(self, listed: Sequence[File], upstream: Sequence[File]) -> None:
         """Find forged metadata files, which would add dependencies to a genuine wheel."""
         theirs = _metadata_hashes(upstream)
         expected = {(name, sha256): metadata for name, sha256, metadata in theirs}
         for name, sha256, metadata in _metadata_hashes(listed):
             if (wanted := expected.get((name, sha256))) not in {None, metadata}:
-                found = Difference("different", project, f"{name}.metadata", metadata, wanted, None)
-                self.differences.append(replace(found, detail="the hashes disagree"))
+                hashes = {"index": metadata, "upstream": wanted}
+                self.findings.append(Finding("different", f"{name}.metadata", DISAGREE, hashes))
 
 
 def _metadata_hashes(files: Iterable[File]) -> set[tuple[str, str | None, str | None]]:
@@ -145,11 +143,9 @@ async def compare(
     names: Sequence[str],
     *,
     complete: bool,
-    progress: Callable[[IndexComparison], object],
+    progress: Callable[[int, int], object],
 ) -> IndexComparison:
     """Compare some or all projects at the newest head of an index, without following it."""
-    if settings.offline:
-        raise UsageError("an index cannot be compared with upstream offline")
     async with contextlib.AsyncExitStack() as stack:
         index = await _open_newest(settings, Subscription.parse(text), stack)
         with Databases(settings.home) as databases:
@@ -157,7 +153,7 @@ async def compare(
         upstream = ConfiguredUpstream(replace(settings, index_url=url))
         stack.push_async_callback(upstream.aclose)
         names = names or await index.directories()
-        report = IndexComparison(index.label, str(index.root()), len(names))
+        report = IndexComparison(index=index.label, root=str(index.root()), total=len(names))
         report.missing_files = [] if complete else None
         waiting = iter(names)
 
@@ -167,13 +163,13 @@ async def compare(
                     report.problems.append(f"{name}: private or routed, so upstream was not asked")
                     continue
                 try:
-                    report.add(name, await index.listed_files(name), await _files(upstream, name))
+                    report.add(await index.listed_files(name), await _files(upstream, name))
                 except DpipError as error:
                     report.problems.append(f"{name}: {error.message}")
-                progress(report)
+                progress(report.total, report.projects)
 
         await asyncio.gather(*(work() for _ in range(WORKERS)))
-    report.differences.sort(key=lambda one: (one.project, one.filename))
+    report.findings.sort(key=lambda one: one.name)
     return report
 
 

@@ -1,30 +1,27 @@
-"""`dpip verify`: compare stored files, index pages and upstream."""
+"""`dpip verify`: scan a home for damage, then compare its pages with upstream if asked to."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import logging
-import os
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from hashlib import sha256
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import msgspec
-
-from dpip.errors import DpipError, HomeNotWritable, UsageError
+from dpip.errors import DpipError, UsageError
 from dpip.home import Home
-from dpip.ipfs.errors import IpfsError
+from dpip.ipfs.disk.store import INDEX
+from dpip.ipfs.findings import Finding
 from dpip.mirror.catalog.file_records import to_records
 from dpip.mirror.catalog.totals import totals
-from dpip.mirror.check.differences import (
-    Difference,
-    differences,
-)
-from dpip.mirror.check.rebuild import unlisted_archives
-from dpip.mirror.check.verify import hash_rebuilt
+from dpip.mirror.check.differences import differences
+from dpip.mirror.check.verify import Report, Run, Scan, forget_run
 from dpip.mirror.databases import Databases
-from dpip.mirror.files.content_store import opened
+from dpip.mirror.files.content_store import open_blocks, opened
+from dpip.mirror.files.owner_files import OwnerFiles
 from dpip.mirror.files.provenance import ProvenanceStore
 from dpip.mirror.rules.filtered_source import FilteredPages
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_sidecars
@@ -34,165 +31,96 @@ from dpip.node.stores import saved_index_url
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.simple import provenance
 from dpip.simple.model import Project
-from dpip.simple.names import normalize
 from dpip.simple.provenance import VerificationResult
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterator
 
     from sigstore.verify import Verifier
 
-    from dpip.ipfs.disk.archives import Archives as Contents
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.protocols import PageFetcher
     from dpip.settings import Settings
     from dpip.simple.model import File
 
-
-# The journal of a run over all projects, from which an interrupted run is resumed.
-#
-# One line of JSON is appended for each batch of projects; an incomplete last line is ignored. The
-# first line has the options of the run; a run with other options starts a new journal.
-
-
-@dataclass(slots=True)
-class VerifiedBatch:
-    """The results for some projects; `last` is the last of them in alphabetical order.
-
-    `attested` has the results of verifying attestations, by file name.
-    """
-
-    last: str = ""
-    projects: int = 0
-    files: int = 0
-    size: int = 0
-    differences: list[Difference] = field(default_factory=list)
-    problems: list[str] = field(default_factory=list)
-    attested: dict[str, VerificationResult] = field(default_factory=dict)
-
-    def add(self, other: VerifiedBatch) -> None:
-        """Add the results of the next projects."""
-        self.last = other.last
-        self.projects += other.projects
-        self.files += other.files
-        self.size += other.size
-        self.differences += other.differences
-        self.problems += other.problems
-        self.attested |= other.attested
-
-
-class VerifyJournal:
-    """The journal of a home for a run with certain options."""
-
-    def __init__(self, home: Path, options: str) -> None:
-        self._path = Home(home).verify_journal
-        self._options = options
-
-    def resume(self) -> VerifiedBatch | None:
-        """Return the results of an interrupted run with the same options, or start a new journal.
-
-        Raises HomeNotWritable.
-        """
-        found, good = self._read()
-        with self._mapped():
-            if found is None:
-                self._path.write_bytes(msgspec.json.encode(self._options) + b"\n")
-            else:
-                os.truncate(self._path, good)
-        return found
-
-    def note(self, batch: VerifiedBatch) -> None:
-        """Append results. Raises HomeNotWritable."""
-        with self._mapped(), self._path.open("ab") as file:
-            file.write(msgspec.json.encode(batch) + b"\n")
-
-    def end(self) -> None:
-        """Delete the journal. Raises HomeNotWritable."""
-        with self._mapped():
-            self._path.unlink(missing_ok=True)
-
-    def _read(self) -> tuple[VerifiedBatch | None, int]:
-        """Return the results in the file, and the size of its complete lines."""
-        try:
-            first, *lines = self._path.read_bytes().splitlines(keepends=True)
-            if msgspec.json.decode(first, type=str) != self._options:
-                return None, 0
-        except (OSError, ValueError, msgspec.MsgspecError):
-            return None, 0
-        found, good = VerifiedBatch(), len(first)
-        for line in lines:
-            with contextlib.suppress(msgspec.MsgspecError):
-                if line.endswith(b"\n"):
-                    found.add(msgspec.json.decode(line, type=VerifiedBatch))
-                    good += len(line)
-                    continue
-            break
-        return (found if found.last else None), good
-
-    @contextlib.contextmanager
-    def _mapped(self) -> Iterator[None]:
-        try:
-            yield
-        except OSError as error:
-            raise HomeNotWritable(f"cannot write {self._path}: {error.strerror}") from None
-
-
 AT_ONCE = 6
 BATCH = 24
-"""Projects in a line of the journal."""
+"""Projects between two checkpoints."""
 
 
-@dataclass(slots=True)
-class Report(VerifiedBatch):
-    """The results for `total` projects, of which an interrupted run had compared `resumed`."""
+@dataclass(frozen=True, slots=True)
+class Options:
+    """What to check: the projects `names`, else all. `share` of the archives are hashed.
 
-    total: int = 0
-    resumed: int = 0
-
-
-async def verify(
-    settings: Settings,
-    names: Sequence[str],
-    *,
-    with_provenance: bool = False,
-    publishers: Sequence[str] = (),
-    restart: bool = False,
-    progress: Callable[[Report], object] = lambda _: None,
-) -> Report:
-    """Compare the named projects, or all that are stored, and hash all of their files.
-
-    An interrupted run over all projects is resumed, unless `restart`. With `publishers`, every
-    stored file must have attestations by one of them.
+    With `publishers`, every stored file must have attestations by one of them.
     """
-    verifier = attestation_verifier(settings.trusted_root) if with_provenance else None
-    databases = Databases(settings.home)
-    catalog = databases.catalog
-    settings = replace(settings, index_url=saved_index_url(settings, catalog))
-    upstream = ConfiguredUpstream(settings)
-    try:
+
+    names: tuple[str, ...] = ()
+    share: float = 1.0
+    repair: bool = False
+    upstream: bool = False
+    provenance: bool = False
+    publishers: tuple[str, ...] = ()
+
+
+def verify(
+    settings: Settings,
+    options: Options,
+    *,
+    restart: bool = False,
+    progress: Callable[[int, int], object] = lambda _total, _done: None,
+) -> Report:
+    """Check a home. An interrupted run over all projects is resumed, unless `restart`.
+
+    Raises UsageError, and the errors of opening a home.
+    """
+    verifier = attestation_verifier(settings.trusted_root) if options.provenance else None
+    compares = options.upstream or options.provenance
+    with Databases(settings.home) as databases:
+        catalog = databases.catalog
+        settings = replace(settings, index_url=saved_index_url(settings, catalog))
+        counts = totals(catalog)
+        total = counts["archives"] + counts["pages"] * compares
+        # Only a digest is saved, because the URL may have credentials.
+        question = repr((options, settings.index_url, settings.offline, settings.trusted_root))
+        key = None if options.names else sha256(question.encode()).hexdigest()
+        if restart:
+            forget_run(catalog)
+        run = Run(catalog, key, lambda done: progress(total, done.archives + done.projects))
+        report = run.state.report
+        if options.repair:
+            report.findings += _repair_block_index(settings.home)
         with opened(settings.home) as contents:
-            work = _Work(
-                settings, databases, upstream, contents, verifier=verifier, publishers=publishers
-            )
-            if names:
-                report = Report(total=len(names))
-                await work.all(names, report, None, progress)
-                return report
-            options = f"{settings.index_url} {settings.offline} {with_provenance}"
-            options += f" {settings.trusted_root} {' '.join(publishers)}" * with_provenance
-            journal = VerifyJournal(settings.home, options)
-            if restart:
-                journal.end()
-            report = _begun(journal, catalog)
-            await work.all(_stored(catalog, report.last), report, journal, progress)
-            report.differences += unlisted_archives(catalog, databases.private.listed_hashes())
-            journal.end()
-            return report
-    finally:
-        await upstream.aclose()
-        databases.close()
+            scan = Scan(databases, contents, run, share=options.share, repair=options.repair)
+            if options.names:
+                scan.projects(options.names)
+            else:
+                scan.everything()
+        if compares:
+            asyncio.run(_Comparison(settings, databases, options, run, verifier).run())
+        if not options.names:
+            report.findings += _unlisted_archives(databases) if options.upstream else ()
+            forget_run(catalog)
+    return report
+
+
+def _repair_block_index(home: Path) -> Iterator[Finding]:
+    blocks, remade = open_blocks(home)
+    blocks.close()
+    if remade:
+        yield Finding("damaged-index", INDEX, "rebuilt from packs and journal", repaired=True)
+
+
+def _unlisted_archives(databases: Databases) -> Iterator[Finding]:
+    """Yield the stored archives that no page lists or listed, except uploads and the owner's."""
+    catalog = databases.catalog
+    ours = {*databases.private.listed_hashes(), *OwnerFiles(databases.home.root)}
+    for archive in catalog.archives():
+        if archive.sha256 not in ours and not catalog.is_known(archive.sha256):
+            why = "stored, but no page lists it"
+            yield Finding("extra", archive.filename, why, {"store": archive.sha256})
 
 
 def attestation_verifier(trusted_root: str) -> Verifier:
@@ -228,116 +156,78 @@ def attestation_verifier(trusted_root: str) -> Verifier:
         ) from None
 
 
-def _begun(journal: VerifyJournal, catalog: Catalog) -> Report:
-    report = Report(total=totals(catalog)["pages"])
-    before = journal.resume()
-    if before is not None:
-        report.add(before)
-        report.resumed = before.projects
-    return report
+class _Comparison:
+    """Compares the pages of the node's own index with upstream, and verifies attestations."""
 
-
-class _Work:
     def __init__(
         self,
         settings: Settings,
         databases: Databases,
-        upstream: ConfiguredUpstream,
-        contents: Contents,
-        *,
+        options: Options,
+        run: Run,
         verifier: Verifier | None,
-        publishers: Sequence[str],
     ) -> None:
         self._catalog = catalog = databases.catalog
-        self._contents = contents
+        self._upstream = upstream = ConfiguredUpstream(settings)
         self._provenances = ProvenanceStore(catalog, upstream, offline=settings.offline)
         self._pages: PageFetcher = upstream
-        self._offline = settings.offline
         self._routes = databases.routes()
         self._whole = Home(settings.home).mirror_config.is_file()
+        self._options = options
+        self._run = run
+        self._report = run.state.report
         self._verifier = verifier
-        self._publishers = publishers
+        self._slots = asyncio.Semaphore(AT_ONCE)
         if self._whole:
             scope = mirror.LiveScope(settings.home, SyncQueue(catalog))
             self._pages = FilteredPages(
                 upstream, scope, catalog, MetadataFilter(catalog, read_sidecars(upstream))
             )
 
-    async def all(
-        self,
-        names: Iterable[str],
-        report: Report,
-        journal: VerifyJournal | None,
-        progress: Callable[[Report], object],
-    ) -> None:
+    async def run(self) -> None:
         """Compare projects in parallel, and add the results to the report."""
-        slots = asyncio.Semaphore(AT_ONCE)
+        state = self._run.state
+        names = iter(self._options.names or _stored(self._catalog, state.last_project))
+        async with contextlib.aclosing(self._upstream):
+            while batch := list(islice(names, BATCH)):
+                for found in await asyncio.gather(*map(self._project, batch)):
+                    self._report.findings += found
+                state.last_project = batch[-1]
+                self._run.advance()
 
-        async def one(name: str) -> VerifiedBatch:
-            async with slots:
-                return await self._project(name)
+    async def _project(self, name: str) -> list[Finding]:
+        async with self._slots:
+            ours = self._catalog.project(name)
+            if ours is None and self._catalog.indexes(name):
+                self._report.problems.append(f"{name}: not compared: it is from an extra index")
+                return []
+            asked, theirs = await self._upstreams(name)
+            if ours is None and theirs is None:
+                return []
+            files = self._catalog.files(name)
+            keys = self._catalog.stored_keys(file.key for file in files)
+            stored = {file.filename: file.sha256 or "" for file in files if file.key in keys}
+            self._report.projects += 1
+            self._report.files += len(files)
+            if self._verifier is not None:
+                pages = filter(None, (ours, theirs))
+                for file in {file.filename: file for page in pages for file in page.files}.values():
+                    await self._attested(name, file, stored.get(file.filename), self._report)
+            return list(differences(ours, theirs, stored, asked=asked, whole=self._whole))
 
-        for batch in _batches(names):
-            done = VerifiedBatch(last=batch[-1])
-            for found in await asyncio.gather(*map(one, batch)):
-                found.last = done.last
-                done.add(found)
-            report.add(done)
-            if journal is not None:
-                await asyncio.to_thread(journal.note, done)
-            progress(report)
-
-    async def _project(self, name: str) -> VerifiedBatch:
-        done, ours = VerifiedBatch(), self._catalog.project(name)
-        asked, theirs = await self._upstreams(name, done)
-        if ours is None and theirs is None:
-            done.problems.append(f"{name}: neither stored nor known upstream")
-            return done
-        stored = await asyncio.to_thread(self._hashes, ours, done)
-        done.projects += 1
-        done.files += len(ours.files) if ours else 0
-        found = differences(name, ours, theirs, stored, asked=asked, whole=self._whole)
-        done.differences += found
-        if self._verifier is not None:
-            listed = {file.filename: file for page in (ours, theirs) if page for file in page.files}
-            for file in listed.values():
-                await self._attested(name, file, stored.get(file.filename), done)
-        return done
-
-    async def _upstreams(self, name: str, done: VerifiedBatch) -> tuple[bool, Project | None]:
+    async def _upstreams(self, name: str) -> tuple[bool, Project | None]:
         """Return whether upstream was asked, and its page of a project."""
-        if self._offline or self._routes.source_of(normalize(name)) != DEFAULT_SOURCE:
+        if not self._options.upstream or self._routes.source_of(name) != DEFAULT_SOURCE:
             return False, None
         try:
             return True, (await self._pages.fetch(name)).project
         except ProjectNotFound:
             return True, None
         except DpipError as error:
-            done.problems.append(f"{name}: cannot read from upstream: {error.message}")
+            self._report.problems.append(f"{name}: cannot read from upstream: {error.message}")
             return False, None
 
-    def _hashes(self, project: Project | None, done: VerifiedBatch) -> dict[str, str]:
-        """Hash the stored files; returns SHA-256 by file name."""
-        found: dict[str, str] = {}
-        for file in project.files if project else ():
-            if file.sha256 is None:
-                continue
-            whole = self._contents.files.find(file.sha256, file.filename)
-            archive = None if whole is not None else self._contents.find(file.sha256)
-            if whole is not None:
-                found[file.filename] = whole.hash()
-                done.size += whole.size
-            elif archive is not None and archive.recipe is not None:
-                try:
-                    found[file.filename] = hash_rebuilt(self._contents, archive.recipe)
-                    done.size += archive.size
-                except IpfsError as error:
-                    done.problems.append(f"{file.filename}: cannot be made again: {error}")
-        return found
-
-    async def _attested(
-        self, name: str, file: File, stored: str | None, done: VerifiedBatch
-    ) -> None:
+    async def _attested(self, name: str, file: File, stored: str | None, done: Report) -> None:
         """Verify a file's attestations from upstream, else the stored ones.
 
         `stored` is the SHA-256 of the stored file.
@@ -352,15 +242,15 @@ class _Work:
                 if body is None:
                     done.problems.append(f"{file.filename}: no provenance: {error.message}")
                     return
-        sha256 = stored or file.sha256
+        digest = stored or file.sha256
         if body is None:
-            problems = ("no attestations",) if stored and self._publishers else ()
+            problems = ("no attestations",) if stored and self._options.publishers else ()
             done.attested[file.filename] = VerificationResult(problems=problems)
-        elif sha256 is None:
+        elif digest is None:
             done.problems.append(f"{file.filename}: the index has no SHA-256")
         else:
             done.attested[file.filename] = provenance.check(
-                body, file.filename, sha256, self._verifier, self._publishers
+                body, file.filename, digest, self._verifier, self._options.publishers
             )
 
 
@@ -368,14 +258,3 @@ def _stored(catalog: Catalog, last: str) -> Iterator[str]:
     while rows := catalog.page_names(after=last):
         yield from (name for name, _, _ in rows)
         last = rows[-1][0]
-
-
-def _batches(names: Iterable[str]) -> Iterator[list[str]]:
-    batch: list[str] = []
-    for name in names:
-        batch.append(name)
-        if len(batch) == BATCH:
-            yield batch
-            batch = []
-    if batch:
-        yield batch

@@ -1,0 +1,14 @@
+"""The check of a store that has no catalog."""
+
+from __future__ import annotations
+
+from dpip.ipfs.disk.archives import Archives
+from dpip.ipfs.disk.fsck import check_archive, check_blocks
+from dpip.ipfs.findings import Finding
+
+
+def check(archives: Archives, *, repair: bool = False) -> list[Finding]:
+    """Return what is wrong with the blocks and the archives."""
+    found = list(check_blocks(archives, repair=repair))
+    each = (check_archive(archives, one, repair=repair) for one in archives.listing())
+    return found + list(filter(None, each))
