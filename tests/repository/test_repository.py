@@ -64,7 +64,16 @@ def test_every_module_has_one_subject() -> None:
 def test_every_test_folder_mirrors_a_room() -> None:
     rooms = {path.name for path in (ROOT / "src" / "dpip").iterdir() if path.is_dir()}
     # Folders for what crosses rooms: attackers, faulty surroundings, what must never change.
-    others = {"attacks", "contract", "docs", "faults", "parity", "repository", "release"}
+    others = {
+        "attacks",
+        "contract",
+        "docs",
+        "faults",
+        "features",
+        "parity",
+        "repository",
+        "release",
+    }
     others.add("__pycache__")
     folders = {path.name for path in (ROOT / "tests").iterdir() if path.is_dir()}
     assert folders <= rooms | others

@@ -11,8 +11,10 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from dpip.errors import UsageError
+from dpip import settings
+from dpip.errors import DpipError, UsageError
 from dpip.home import Home
+from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.urls import without_credentials
 from dpip.resolve.formats import pyproject, requirement, requirements_txt
 from dpip.resolve.project.files import ProjectFiles
@@ -25,7 +27,6 @@ from dpip.resolve.search.sources import sources_of
 if TYPE_CHECKING:
     import argparse
 
-    from dpip.http.connection_settings import ConnectionSettings
     from dpip.resolve.formats.requirements_txt import Inputs
     from dpip.resolve.markers.environment import Target
     from dpip.resolve.metadata.isolated_build import BuildOptions
@@ -41,6 +42,13 @@ class CommandInputs(msgspec.Struct, frozen=True):
     places: IndexConfig
     node: str | None
     """The node to ask first. That of the home is not used if the user names an index."""
+    indexes: tuple[str, ...]
+    """The indexes by their own URLs, while `places` may have their paths on the home's node."""
+
+    @property
+    def file_node(self) -> str | None:
+        """The node whose URLs the files of a solution may have."""
+        return self.node or self.places.home_node or None
 
     def names(self) -> list[str]:
         """Return the projects whose pages on the default indexes are needed in any case."""
@@ -71,7 +79,9 @@ def read(args: argparse.Namespace, where: DefaultIndex) -> CommandInputs:
     if not args.quiet:
         sys.stderr.writelines(f"warning: {line}\n" for line in dict.fromkeys(inputs.warnings))
     node = args.node if inputs.index_url or inputs.no_index else where.node
-    return CommandInputs(inputs, _places(args, inputs, where, node), node)
+    named = _places(args, inputs, where, node)
+    places = named if args.node else _through_node(named, node)
+    return CommandInputs(inputs, places, node, named.indexes)
 
 
 def request(words: CommandInputs, args: argparse.Namespace) -> ResolveRequest:
@@ -195,7 +205,7 @@ def _bytes(location: str, args: argparse.Namespace) -> bytes:
     from dpip.node.tools.pip_config import connection_settings
 
     if args.offline:
-        raise UsageError(f"cannot read {location} with --offline")
+        raise UsageError(f"cannot read {location} offline")
     transport = Transport(settings=connection_settings().trusting(args.trusted_host))
     try:
         return get(transport, location, {"Accept-Encoding": "gzip"}, 64 * 2**20)
@@ -217,10 +227,7 @@ def _places(
         find_links += where.find_links
         has_others = extra or inputs.sources or any(g.requirement.url for g in inputs.requirements)
         routes = _home_routes() if node and has_others else where.routes
-    connection, host = where.connection, urlsplit(node or "").hostname or ""
-    if host in {"localhost", "::1"} or host.startswith("127."):
-        # No proxy reaches a node of this machine.
-        connection = connection._replace(no_proxy=f"{connection.no_proxy},{host}")
+    connection = _without_proxy(where.connection, node)
     indexes = () if without else (*extra, *([main] if main else []))
     if not indexes and not find_links:
         raise UsageError("no index configured", hint="use --index-url")
@@ -240,8 +247,45 @@ def _places(
     )
 
 
+def _through_node(places: IndexConfig, node: str | None) -> IndexConfig:
+    """Read other indexes through the home's node too, if it has rules, or offline its store.
+
+    `node` is that node if it is the last index. Raises UsageError, and the errors of starting it.
+    """
+    loaded = settings.load()
+    others = places.indexes[:-1] if node else places.indexes
+    has_rules = bool(others) and _needs_node(loaded)
+    if not (has_rules or (others and places.offline and Home(loaded.home).catalog.is_file())):
+        return msgspec.structs.replace(places, home_node=node or "")
+    from dpip.node.tools.node_indexes import NodeIndexes
+
+    if not (url := node or _optional_node(loaded)):
+        return places
+    on_node, indexes = NodeIndexes(loaded, url), list[str]()
+    for index in others:
+        if has_rules:
+            on_node.prepare(index, places.logins, offline=places.offline)
+        indexes.append(on_node.url_of(index))
+        # What was resolved online without the node is in the resolver's own cache.
+        indexes += [] if has_rules else [index]
+    return msgspec.structs.replace(
+        places,
+        indexes=(*indexes, *places.indexes[len(others) :]),
+        home_node=url,
+        revalidate=not places.offline,
+        connection=_without_proxy(places.connection or ConnectionSettings(), url),
+    )
+
+
+def _without_proxy(connection: ConnectionSettings, node: str | None) -> ConnectionSettings:
+    """Exempt a node of this machine from the proxy, which cannot reach it."""
+    host = urlsplit(node or "").hostname or ""
+    if host in {"localhost", "::1"} or host.startswith("127."):
+        return connection._replace(no_proxy=f"{connection.no_proxy},{host}")
+    return connection
+
+
 def _home_routes() -> Routes:
-    from dpip import settings
     from dpip.node.routes import routes_at
 
     return routes_at(settings.load().home)
@@ -279,8 +323,8 @@ def _checked_url(url: str) -> str:
     return url
 
 
-# The default index: that of `--node`, else of the running node, else the configured one
-# (`index_url`), else the indexes, --find-links and connection settings of the user's pip.
+# The default index: that of `--node`, else of the home's node, else the configured one
+# (`index_url`), else pip's. pip's extra indexes, --find-links and connection settings are kept.
 
 
 class DefaultIndex(NamedTuple):
@@ -296,15 +340,15 @@ class DefaultIndex(NamedTuple):
 
 
 def find_default_index(node: str | None) -> DefaultIndex:
-    """Return the default index; start the node if the home has rules that only a node applies.
+    """Return the default index; start the node if the home has stored packages or rules.
 
     Raises PipMissing, HomeNotWritable and the errors of starting a node.
     """
-    from dpip import settings
     from dpip.node.tools.pip_config import (
         command_index,
         connection_settings,
         extra_index_urls,
+        find_links,
         upstream_of,
     )
 
@@ -314,30 +358,30 @@ def find_default_index(node: str | None) -> DefaultIndex:
     extra = extra_index_urls(loaded.url, os.environ)
     # A node has the user's index as its upstream, not that of one command.
     own = None if loaded.index_url else command_index(loaded.url, os.environ)
-    if own and _needs_node(loaded):
-        raise UsageError(
-            f"the rules of this home do not apply to {without_credentials(own)}, which pip's"
-            " variables or the active environment name",
-            hint="make it the node's upstream with `dpip config set index_url URL`",
-        )
-    if not own and running_node():
-        # It may have been started with the variables of another command.
-        node = _start_node(loaded)
-        # Extra indexes are read directly, which would bypass the rules.
-        extra = () if extra and _needs_node(loaded) else extra
-        return find_default_index(node)._replace(extra_index_urls=extra)
-    if _needs_node(loaded):
-        return find_default_index(_start_node(loaded))
+    if not own and (node := _optional_node(loaded)):
+        links = () if loaded.index_url else find_links(os.environ)
+        return find_default_index(node)._replace(extra_index_urls=extra, find_links=links)
     found = upstream_of(loaded)
     return DefaultIndex(
         found.index_url, None, found.connection, extra, found.find_links, _home_routes()
     )
 
 
-def _start_node(loaded: Settings) -> str:
+def _optional_node(loaded: Settings) -> str | None:
+    """Return the URL of the home's node, started if the home has anything to offer, else None."""
+    is_needed = running_node() is not None or _needs_node(loaded)
+    if not (is_needed or Home(loaded.home).catalog.is_file()):
+        return None
     from dpip.node import control
 
-    url = control.ensure_running(loaded).url
+    try:
+        # A running one may have been started with the variables of another command.
+        url = control.ensure_running(loaded).url
+    except DpipError as error:
+        if is_needed:
+            raise
+        sys.stderr.write(f"warning: stored packages are not used: {error.message}\n")
+        return None
     return running_node() or url
 
 
@@ -350,7 +394,6 @@ def _needs_node(loaded: Settings) -> bool:
 
 def own_index(words: CommandInputs, args: argparse.Namespace) -> str:
     """Return the index that would be used without a node."""
-    from dpip import settings
     from dpip.node.tools.pip_config import upstream_of
 
     return args.index_url or words.inputs.index_url or upstream_of(settings.load()).index_url
@@ -358,7 +401,6 @@ def own_index(words: CommandInputs, args: argparse.Namespace) -> str:
 
 def running_node() -> str | None:
     """Return the URL of the running node, with a token if reading requires one."""
-    from dpip import settings
     from dpip.node.process import read_record
 
     loaded = settings.load()
@@ -377,7 +419,6 @@ def watched_files() -> list[str]:
 
     They include the write-ahead log of the catalog.
     """
-    from dpip import settings
     from dpip.node.tools import pip_config
 
     home = settings.load().home

@@ -63,7 +63,8 @@ class Transport:
     """Sends requests. Thread-safe; call `close` after use.
 
     Credentials in `index_urls` are used for all requests to the same host. `attempts` is the
-    maximum number of tries after temporary errors.
+    maximum number of tries after temporary errors. The server at the URL `store` is asked only for
+    what it has stored (`only-if-cached`).
     """
 
     def __init__(
@@ -74,7 +75,9 @@ class Transport:
         timeout: float = 30.0,
         attempts: int = 4,
         use_keyring: bool = True,
+        store: str = "",
     ) -> None:
+        self._store = store and f"{without_credentials(store)}/"
         self._settings = from_environment() if settings is None else settings
         self._credentials = Credentials(index_urls, use_keyring=use_keyring)
         self._timeout = timeout
@@ -84,11 +87,18 @@ class Transport:
         self._lock = threading.Lock()
         self._is_closed = False
 
+    def is_at_store(self, url: str) -> bool:
+        """Return whether a URL is at `store`, so that it can be requested offline."""
+        return bool(self._store) and without_credentials(url).startswith(self._store)
+
     def send(self, request: Request) -> Response:
         """Return the response after redirects, whatever its status. The body is not read yet.
 
         Raises Unreachable if there is no response (connection refused, timeout, TLS error).
         """
+        if self.is_at_store(request.url):
+            headers = {**request.headers, "Cache-Control": "only-if-cached"}
+            request = replace(request, headers=headers)
         for _ in range(MAX_REDIRECTS):
             try:
                 response = self._send_authorized(request)

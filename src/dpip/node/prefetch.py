@@ -34,7 +34,7 @@ from dpip.node import control
 from dpip.node.access.owner import Owner
 from dpip.node.tools.project_indexes import MAX_INDEXES
 from dpip.node.tools.projects import build_requires, read
-from dpip.node.tools.relay_protocol import INDEX_AUTHORIZATION
+from dpip.node.tools.relay_protocol import INDEX_AUTHORIZATION, extra_path
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.fetch.cache_directory import default_directory
@@ -86,7 +86,7 @@ _EXTRA_PATH = re.compile(r"/extra/([0-9a-f]+)/simple")
 
 def _path_of(index: str) -> str:
     """Return the path at which a node serves an index."""
-    return "/simple/" if index == UPSTREAM else f"/extra/{index.encode().hex()}/simple/"
+    return "/simple/" if index == UPSTREAM else f"{extra_path(index)}/simple/"
 
 
 def _index_in(text: str) -> str:

@@ -55,6 +55,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """Routing table of a node: projects routed elsewhere are never requested from the indexes."""
     last_is_node: bool = False
     """Whether the last index is a node, which is asked for projects routed elsewhere."""
+    home_node: str = ""
+    """URL of the home's node, if it serves any of the indexes. Offline, it sends what it has."""
     may_build: bool = True
     """Whether code of source archives may run to find out their dependencies."""
     builds: BuildOptions | None = None
@@ -85,7 +87,10 @@ class Resolver:
         self.now = now
         self._directory = directory
         self._built: dict[str, Path] = {}
-        self.transport = Transport((*config.indexes, *config.logins), config.connection)
+        store = config.home_node if config.offline else ""
+        self.transport = Transport(
+            (*config.indexes, *config.logins), config.connection, store=store
+        )
         self._progress = progress
 
     def solve(

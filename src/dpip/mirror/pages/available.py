@@ -77,9 +77,14 @@ class AvailableFiles:
         return {key for key, file in files.items() if version_in(file.filename) in versions}
 
     async def stored(self, page: StoredPage) -> StoredPage | None:
-        """Return a page with the files that are stored here, None if there are none."""
+        """Return a page with the files that are stored here, else with those whose metadata is.
+
+        None if there are none.
+        """
         project = await asyncio.to_thread(decode_project, page.json)
         keys = await asyncio.to_thread(self._catalog.stored_keys, map(_key, project.files))
+        listed = map(_key, project.files)
+        keys = keys or await asyncio.to_thread(set, filter(self._catalog.metadata, listed))
         if not keys:
             return None
         return replace(await asyncio.to_thread(_with_files, project, keys), stale=True)

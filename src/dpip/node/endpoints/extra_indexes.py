@@ -1,21 +1,25 @@
 """`/extra/<URL in hex>/simple/…` and `…/files/…`: any index, served as the node serves its own.
 
-This is for dpip's own commands, such as `dpip prefetch`, and only the owner may use it.
+This is for dpip's own commands, `dpip prefetch` and `dpip resolve`, and only the owner may use it.
 """
 
 from __future__ import annotations
 
 from base64 import b64decode
+from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.http.urls import index_root
+from dpip.http.urls import index_root, without_credentials
 from dpip.node.http.mounts import send_json
 from dpip.node.tools.relay_protocol import INDEX_AUTHORIZATION
+from dpip.resolve.closure.protocol import ORIGINS_PATH, Origin
+from dpip.resolve.closure.server import ClosureApplication
 from dpip.simple.names import normalize
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server.asgi import BadRequest, header
 
 if TYPE_CHECKING:
+    from dpip.mirror.catalog.catalog import Catalog
     from dpip.node.index import Index
     from dpip.node.indexes import CachedIndexes
     from dpip.simple.server.asgi import Receive, Scope, Send
@@ -44,7 +48,18 @@ class ExtraIndexes:
             self._index.pages_of_extra(url).forget_failures()
             await send_json(send, 200, {})
             return
+        index, scope = self._indexes.get(url), {**scope, "path": f"/{path}"}
+        if scope["path"] == ORIGINS_PATH:
+            origin = partial(_origin, index.catalog)
+            origins = ClosureApplication(pages=index.pages, files=index.files, origin=origin)
+            await origins(scope, receive, send)
+            return
         name = normalize(path.split("/")[1]) if path.startswith("simple/") else ""
         if name and not await self._index.may_ask(name, url):
             raise ProjectNotFound(f"{name!r} has another source, so it is not requested from {url}")
-        await self._indexes.get(url).application()({**scope, "path": f"/{path}"}, receive, send)
+        await index.application()(scope, receive, send)
+
+
+def _origin(catalog: Catalog, key: str, filename: str) -> Origin | None:
+    file = catalog.file(key, filename)
+    return None if file is None else Origin(without_credentials(file.url), catalog.index_url)

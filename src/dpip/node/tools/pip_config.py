@@ -177,6 +177,12 @@ def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...
     return tuple(url for url in urls if not url.startswith(own_url))
 
 
+def find_links(environ: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the --find-links of the user's pip."""
+    named = tuple(environ.get("PIP_FIND_LINKS", "").split())
+    return named or _words(settings_on(["find-links"], environ), "find-links")
+
+
 def connection_settings() -> ConnectionSettings:
     """Return how the user's pip connects, whichever index is asked."""
     found = _connection(settings_on(_CONNECTION, os.environ), os.environ)

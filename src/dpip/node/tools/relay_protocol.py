@@ -14,6 +14,11 @@ PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
 
 
+def extra_path(index: str) -> str:
+    """Return the path below which a node serves an index, given by its `index_root`."""
+    return f"/extra/{index.encode().hex()}"
+
+
 class RelayContext(NamedTuple):
     """Where a request was going, and how the tool would have connected without dpip.
 

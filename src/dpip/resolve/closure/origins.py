@@ -30,6 +30,19 @@ def find_origins(
     resolver: Resolver, node: str, files: Iterable[CandidateFile]
 ) -> dict[str, Origin]:
     """Return the origins of files by their URL on the node. Raises DpipError."""
+    on_node = f"{without_credentials(node).rstrip('/')}/"
+    # The node serves each further index below a path of its own.
+    bases = {
+        url.removesuffix("/simple/")
+        for url in resolver.config.indexes
+        if without_credentials(url).startswith(on_node)
+    }
+    files = list(files)
+    found = (_origins_at(resolver, base, files) for base in {node, *bases})
+    return {url: origin for origins in found for url, origin in origins.items()}
+
+
+def _origins_at(resolver: Resolver, node: str, files: Iterable[CandidateFile]) -> dict[str, Origin]:
     base = f"{without_credentials(node).rstrip('/')}/files/"
     urls = list(dict.fromkeys(file.url for file in files if file.url.startswith(base)))
     if not urls:

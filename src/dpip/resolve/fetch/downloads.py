@@ -86,7 +86,7 @@ class Downloads:
         cached = self.cached(digest, filename)
         if cached is not None and digest is not None:
             return cached, digest
-        if self._offline:
+        if self._offline and not self._transport.is_at_store(url):
             raise NotOffline(f"{filename} is not in the cache, and --offline was given")
         if digest is not None:
             target = self.path(digest, filename)

@@ -109,7 +109,7 @@ class IndexClient:
         name, source = split_page_key(key)
         for index in self._indexes_for(name, source):
             url = page_url(index, name)
-            cached = self._cache.page(without_credentials(url))
+            cached = self._cached_page(url)
             if cached is None or not (self._offline or is_fresh(cached.fresh_until, self._now)):
                 return None
             self._record_read(index, name, cached)
@@ -156,10 +156,15 @@ class IndexClient:
             return UnavailableFact("not-found", f"no index has a project {name}")
         return page_parser.project(page)
 
+    def _cached_page(self, url: str) -> CachedPage | None:
+        # Offline, the node's page lists only what is stored, so it is not the page in the cache.
+        is_other = self._transport.is_at_store(url)
+        return None if is_other else self._cache.page(without_credentials(url))
+
     def _current(self, index: str, name: str) -> CachedPage | UnavailableFact:
         url = page_url(index, name)
-        cached = self._cache.page(without_credentials(url))
-        if self._offline:
+        cached = self._cached_page(url)
+        if self._offline and not self._transport.is_at_store(url):
             if cached is None:
                 return CachedPage(None, None, 0, NOT_FOUND, NOT_FOUND)
         elif cached is None or self._revalidate or not is_fresh(cached.fresh_until, self._now):
@@ -189,7 +194,8 @@ class IndexClient:
                 raise HttpFailure(bare, response.status)
             else:
                 fresh = _read(response, index, name, until, cached)
-        self._cache.put_page(bare, fresh)
+        if not self._transport.is_at_store(url):
+            self._cache.put_page(bare, fresh)
         return fresh
 
     def check(self, index: str, name: str) -> PageRead | None:

@@ -184,7 +184,7 @@ class MetadataReader:
         if cached is not None or file.url.startswith("file:"):
             path = cached or self._downloads.get(file.url, file.filename, file.sha256)[0]
             return identified(wheel_metadata(path, file.filename), file)
-        if self._offline:
+        if self._offline and not self._transport.is_at_store(file.url):
             raise NotOffline(f"the metadata of {file.filename} is not cached")
         text = self._metadata_file(file)
         if text is not None:

@@ -61,7 +61,7 @@ def run(args: argparse.Namespace) -> int:
             Resolver(words.places, store, directory, time.time(), progress.show)
         ) as engine:
             engine.facts.prefetch(words.names())
-            wheels = WheelReader(engine, words.node, include=args.include)
+            wheels = WheelReader(engine, words.file_node, include=args.include)
             planner = PackPlanner(
                 engine, wheels, partial(_request, args, where, words), program, pythons
             )

@@ -99,7 +99,7 @@ def add_question(parser: argparse.ArgumentParser, *, several_targets: bool = Fal
     flag("--no-cache --no-cache-dir", "Disable the cache")
     flag("--refresh", "Check all cached pages with the index")
     many("--refresh-package", "NAMES", "Like --refresh")
-    flag("--offline", "Use only the cache")
+    flag("--offline", "Use only what is cached or stored in the home")
     flag("-q --quiet", "Hide progress and warnings")
 
 
@@ -248,7 +248,7 @@ def _watched(args: argparse.Namespace, where: DefaultIndex) -> dict[str, str] | 
     from dpip.cli import resolve_input
 
     paths = resolve_input.local_files((*args.find_links, *where.find_links))
-    if paths is not None and not args.node and _asks_default_index(args):
+    if paths is not None and not args.node:
         paths = [*resolve_input.watched_files(), *paths]
     return None if paths is None else {path: state(path) for path in paths}
 
@@ -316,7 +316,7 @@ def _resolve(args: argparse.Namespace, kept: Cached) -> int:
             own_index=partial(resolve_input.own_index, words, args) if may_race else None,
         )  # fmt: skip
         progress.clear()
-        kept = kept._replace(node=words.node)
+        kept = kept._replace(node=words.file_node)
         if isinstance(answered.outcome, Impossible):
             return _explain(answered.outcome.explanation, kept, args)
         solution = _with_files(answered.outcome, engine, kept, args)
@@ -374,10 +374,12 @@ def _load_msgspec() -> None:
 
 
 def default_index(args: argparse.Namespace) -> DefaultIndex:
-    """Return the index of the command line, else the configured one."""
+    """Return the index of the command line, else the configured one. Sets `args.offline`."""
+    from dpip import settings
     from dpip.cli import resolve_input
     from dpip.node.tools.pip_config import connection_settings
 
+    args.offline |= settings.load().offline
     if args.index_url or args.no_index:
         return resolve_input.DefaultIndex(args.index_url, args.node, connection_settings())
     return resolve_input.find_default_index(args.node)
@@ -487,7 +489,7 @@ def _indexes(words: CommandInputs, args: argparse.Namespace) -> Sequence[str]:
     from dpip.node import control
 
     written = words.inputs.written
-    urls = [url if url in written else without_credentials(url) for url in words.places.indexes]
+    urls = [url if url in written else without_credentials(url) for url in words.indexes]
     if urls and words.node is not None and not args.node:
         found = control.indexes(settings.load().home, words.node)
         # With upstream as its index, pip would ask there for private names.
