@@ -18,16 +18,16 @@ from dpip.errors import UsageError
 from dpip.resolve.errors import CannotWrite
 from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.fetch.cache_directory import FILE_NAME, default_directory
+from dpip.resolve.markers.environment import admits
 from dpip.resolve.pack import archive
 from dpip.resolve.pack.errors import CannotPack
 from dpip.resolve.pack.plan import COMMON_PLATFORMS, LAST_MINOR, NamedPython, PackPlanner
 from dpip.resolve.pack.program import PackedProgram
 from dpip.resolve.pack.wheels import WheelReader
-from dpip.resolve.project.reader import is_project
 from dpip.resolve.resolver import Resolver
 
 if TYPE_CHECKING:
-    from dpip.cli.resolve_input import CommandInputs, DefaultIndex
+    from dpip.cli.resolve_input import CommandInputs
     from dpip.resolve.pack.plan import PackPlan
     from dpip.resolve.search.request import ResolveRequest
 
@@ -62,11 +62,9 @@ def run(args: argparse.Namespace) -> int:
         ) as engine:
             engine.facts.prefetch(words.names())
             wheels = WheelReader(engine, words.file_node, include=args.include)
-            planner = PackPlanner(
-                engine, wheels, partial(_request, args, where, words), program, pythons
-            )
+            planner = PackPlanner(engine, wheels, partial(_request, args, words), program, pythons)
             plan = planner.plan(platforms, others_if_pure=platforms == [None] and not args.platform)
-            body = archive.pack(plan, system_packages=bool(args.exclude))
+            body = archive.pack(plan, system_packages=bool(words.inputs.excluded))
     except OSError as error:
         raise CannotWrite.because(error) from None
     finally:
@@ -96,21 +94,12 @@ def _for_target(args: argparse.Namespace, python: str, platform: str | None) -> 
 
 
 def _request(
-    args: argparse.Namespace,
-    where: DefaultIndex,
-    words: CommandInputs,
-    python: str,
-    platform: str | None,
+    args: argparse.Namespace, words: CommandInputs, python: str, platform: str | None
 ) -> ResolveRequest:
-    args = _for_target(args, python, platform)
-    # Projects and scripts name the Pythons that they support, which is checked as they are read.
-    has_project = args.requirements_from_script or any(map(is_project, args.requirements))
-    if has_project and "-" not in args.requirements:
-        try:
-            words = resolve_input.read(args, where)
-        except UsageError as error:
-            raise CannotPack(error.message.removesuffix(f", not {python}")) from None
-    return resolve_input.request(words, args)
+    for path, bounds in words.inputs.requires_python.items():
+        if not admits(python, bounds):
+            raise CannotPack(f"{path} needs Python {bounds}")
+    return resolve_input.request(words, _for_target(args, python, platform))
 
 
 def _report(args: argparse.Namespace, plan: PackPlan, size: int) -> None:
