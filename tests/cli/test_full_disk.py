@@ -75,4 +75,4 @@ def test_a_missing_file_offline_is_reported(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main.main(["resolve", "big", "--index-url", index.url, "--offline"]) == 1
-    assert "it is not in the cache, and --offline was given" in capsys.readouterr().err
+    assert "it is not in the cache, and dpip is offline" in capsys.readouterr().err

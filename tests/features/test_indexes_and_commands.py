@@ -10,7 +10,6 @@ import contextlib
 import io
 import json
 import os
-import re
 import shutil
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -38,11 +37,12 @@ NOT_MIRRORED = {
     "private": "it is for readers only",
 }
 NO_SENSE = {
-    ("mirror", "offline"): "a sync downloads, so it is refused",
-    ("prefetch", "offline"): "only --check works; a download is refused",
+    "mirror, offline": "a sync downloads, so it is refused",
+    "prefetch, offline": "a download is refused; only --check works",
+    "gc, private": "an upload has no other source, so it stays",
+    "verify, private": "an upload cannot be downloaded again, so its loss is not repaired",
 }
-"""These cells check the refusal instead. Private packages have no other source, so for them gc and
-verify check that nothing is thrown away."""
+"""Cells in which a command must not do its work. They check that it does not."""
 
 
 class Done(NamedTuple):
@@ -94,8 +94,8 @@ class World:
 def isolate(patch: pytest.MonkeyPatch, folder: Path, upstream: FixtureIndex) -> None:
     for name in [name for name in os.environ if name.startswith(("DPIP_", "PIP_", "UV_"))]:
         patch.delenv(name)
-    (folder / "pip.conf").write_text(f"[global]\nindex-url = {upstream.url}\n")
-    patch.setenv("PIP_CONFIG_FILE", str(folder / "pip.conf"))
+    patch.setenv("PIP_CONFIG_FILE", os.devnull)
+    patch.setenv("PIP_INDEX_URL", upstream.url)
     patch.setenv("PIP_DISABLE_PIP_VERSION_CHECK", "1")
     patch.setenv("PIP_CACHE_DIR", str(folder / "pip-cache"))
     patch.setenv("XDG_CACHE_HOME", str(folder / "cache"))
@@ -145,9 +145,10 @@ class Cell:
 
     def enter_state(self) -> None:
         """Start or stop the node, which the last command may have started."""
-        if not self.has_node:
-            control.stop(self.home) if read_record(self.home) else None
-        elif read_record(self.home) is None:
+        is_running = read_record(self.home) is not None
+        if is_running and not self.has_node:
+            control.stop(self.home)
+        elif self.has_node and not is_running:
             run("node", "start")
 
     def stored(self, archive: Archive) -> list[Path]:
@@ -183,7 +184,8 @@ def check_prefetch(cell: Cell) -> None:
     (project / "requirements.txt").write_text("\n".join((" ".join(cell.world.extra), *KINDS)))
     assert ask("prefetch", "--check", str(project))["projects"][0]["missing"] == []
     if cell.offline:
-        assert "offline" in run("prefetch", str(project), code=2).err, NO_SENSE
+        refused = run("prefetch", str(project), code=2)
+        assert "offline" in refused.err, NO_SENSE["prefetch, offline"]
     else:
         assert ask("prefetch", str(project))["files"] == []
 
@@ -199,7 +201,7 @@ def check_verify(cell: Cell) -> None:
     assert {one["name"] for one in ask("verify", code=1)["findings"]} == names
     repaired = json.loads(run("verify", "--repair", "--json", code=None).out)["findings"]
     left = {one["name"] for one in repaired if not one["repaired"]}
-    assert left <= {WHEELS["private"].filename}
+    assert left <= {WHEELS["private"].filename}, NO_SENSE["verify, private"]
     assert not any(map(cell.stored, WHEELS.values()))
     after = json.loads(run("verify", "--json", code=len(left)).out)["findings"]
     assert {one["name"] for one in after} == left
@@ -217,29 +219,29 @@ def check_pin_and_gc(cell: Cell) -> None:
     assert ask("verify")["archives"] == len(KINDS)
     run("pin", "rm", *KINDS)
     assert ask("gc", "--cache", "--grace", "-60")["archives"] == len(KINDS) - 1
-    assert [kind for kind in KINDS if cell.stored(WHEELS[kind])] == ["private"]
+    assert [kind for kind in KINDS if cell.stored(WHEELS[kind])] == ["private"], NO_SENSE[
+        "gc, private"
+    ]
     assert ask("verify")["archives"] == 1
 
 
 def check_block(cell: Cell) -> None:
-    for kind in KINDS:
-        run("block", f"{kind}==1.0", "--why", f"{kind} steals")
+    cell.resolve(*KINDS)
     cell.enter_state()
     for kind in KINDS:
-        cell.resolve(kind, code=1)
+        run("block", f"{kind}==1.0", "--why", f"{kind} steals")
+    for kind in KINDS:
+        assert f"{kind} steals" in cell.resolve(kind, code=1).err
         cell.resolve("--offline", kind, code=1)
     run("resolve", "--no-cache", "-i", cell.world.indexes["extra"].url, "extra", code=1)
-    for kind in KINDS:
-        run("allow", f"{kind}==1.0", "--why", "a false alarm")
-    cell.resolve(*KINDS)
 
 
 def check_mirror(cell: Cell) -> None:
     run("mirror", "init", *(f"--allow={kind}" for kind in KINDS), "--publish", "all")
     if cell.offline:
-        assert "offline" in run("mirror", "sync", code=2).err, NO_SENSE
+        assert "offline" in run("mirror", "sync", code=2).err, NO_SENSE["mirror, offline"]
     else:
-        run("mirror", "sync", code=None)
+        assert ask("mirror", "sync")["stored"] >= 2
         asked = [seen.path for seen in cell.world.indexes["upstream"].requests]
         assert not [path for path in asked if "private" in path or "routed" in path]
     listed = published(cell)
@@ -256,7 +258,7 @@ def published(cell: Cell) -> list[str]:
 
 Check = Callable[[Cell], None]
 COMMANDS: dict[str, tuple[Check, ...]] = {
-    "use": (check_install, check_resolve, check_prefetch, check_block, check_mirror),
+    "use": (check_install, check_resolve, check_prefetch, check_mirror, check_block),
     "verify": (check_verify,),
     "pin, gc": (check_pin_and_gc,),
 }
@@ -295,8 +297,9 @@ def test_metrics_and_status_count_every_archive(cell: Cell) -> None:
         with urllib.request.urlopen(f"{running.url}/metrics", timeout=60) as response:
             metrics = response.read().decode()
         after = ask("status")
-    print(before, after, re.findall(".*archive.*", metrics))
-    assert 0
+    assert f"dpip_archives {len(KINDS)}.0" in metrics
+    saved = after["savings"]["saved_bytes"] - before["savings"]["saved_bytes"]
+    assert saved == len(WHEELS["upstream"].content) + len(WHEELS["extra"].content)
 
 
 def test_public_page_cannot_have_a_file_of_the_owner_published(cell: Cell) -> None:
@@ -309,12 +312,13 @@ def test_public_page_cannot_have_a_file_of_the_owner_published(cell: Cell) -> No
     assert published(cell) == ["upstream", "followed"]
 
 
-def test_resolve_sees_a_stopped_home_without_rules(cell: Cell) -> None:
-    (cell.home / "config.toml").write_text("port = 0\n")
+def test_resolve_sees_a_stopped_home_without_rules(
+    cell: Cell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run("config", "unset", "index")
     (links := cell.folder / "links").mkdir()
     (links / (local := wheel("local", "2.0")).filename).write_bytes(local.content)
-    with (cell.folder / "pip.conf").open("a") as file:
-        file.write(f"find-links = {links}\n")
+    monkeypatch.setenv("PIP_FIND_LINKS", str(links))
     found = cell.resolve("--offline", "upstream", "extra", "local").out
     assert found.split() == ["extra==1.0", "local==2.0", "upstream==1.0"]
     assert not cell.world.requests()

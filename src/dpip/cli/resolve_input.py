@@ -355,16 +355,13 @@ def find_default_index(node: str | None) -> DefaultIndex:
     if node:
         return DefaultIndex(f"{node.rstrip('/')}/simple/", node, connection_settings())
     loaded = settings.load()
-    extra = extra_index_urls(loaded.url, os.environ)
+    extra, links = extra_index_urls(loaded.url, os.environ), find_links(os.environ)
     # A node has the user's index as its upstream, not that of one command.
     own = None if loaded.index_url else command_index(loaded.url, os.environ)
     if not own and (node := _optional_node(loaded)):
-        links = () if loaded.index_url else find_links(os.environ)
         return find_default_index(node)._replace(extra_index_urls=extra, find_links=links)
     found = upstream_of(loaded)
-    return DefaultIndex(
-        found.index_url, None, found.connection, extra, found.find_links, _home_routes()
-    )
+    return DefaultIndex(found.index_url, None, found.connection, extra, links, _home_routes())
 
 
 def _optional_node(loaded: Settings) -> str | None:

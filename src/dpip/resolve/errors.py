@@ -40,7 +40,7 @@ class BuildFailed(DpipError):
 
 
 class NotOffline(DpipError):
-    """--offline was given, but a required file is not in the cache."""
+    """dpip is offline, but a required file is not in the cache."""
 
     slug = "not-stored"
     default_hint = "run once without --offline"

@@ -61,7 +61,7 @@ def check_archive(
     """
     sha256, name = expected.sha256, expected.filename
     whole, archive = archives.files.find(sha256, name), archives.find(sha256)
-    actual = whole.hash_if_present() if whole and deep else whole and sha256
+    actual = None if whole is None else whole.hash_if_present() if deep else sha256
     is_intact = whole is not None and (actual, whole.size) == (sha256, expected.size)
     is_damaged = actual is not None and not is_intact
     if is_damaged and repair:

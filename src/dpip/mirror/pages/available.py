@@ -76,18 +76,17 @@ class AvailableFiles:
         versions = {version_in(files[key].filename) for key in files if self._catalog.metadata(key)}
         return {key for key, file in files.items() if version_in(file.filename) in versions}
 
-    async def stored(self, page: StoredPage) -> StoredPage | None:
-        """Return a page with the files that are stored here, else with those whose metadata is.
 
-        None if there are none.
-        """
-        project = await asyncio.to_thread(decode_project, page.json)
-        keys = await asyncio.to_thread(self._catalog.stored_keys, map(_key, project.files))
-        listed = map(_key, project.files)
-        keys = keys or await asyncio.to_thread(set, filter(self._catalog.metadata, listed))
-        if not keys:
-            return None
-        return replace(await asyncio.to_thread(_with_files, project, keys), stale=True)
+async def stored_files(page: StoredPage, catalog: Catalog) -> StoredPage | None:
+    """Return a page with the files that are stored, else with those whose metadata is; or None."""
+    project = await asyncio.to_thread(decode_project, page.json)
+    listed = list(map(_key, project.files))
+    keys = await asyncio.to_thread(
+        lambda: catalog.stored_keys(listed) or set(filter(catalog.metadata, listed))
+    )
+    if not keys:
+        return None
+    return replace(await asyncio.to_thread(_with_files, project, keys), stale=True)
 
 
 def _key(file: File) -> str:

@@ -17,6 +17,7 @@ from dpip.errors import DpipError
 from dpip.mirror.catalog.catalog import PageRecord
 from dpip.mirror.catalog.file_records import to_records
 from dpip.mirror.catalog.tombstones import QUARANTINED
+from dpip.mirror.pages.available import stored_files
 from dpip.mirror.pages.freshness import (
     FreshnessDecision,
     FreshnessPolicy,
@@ -135,8 +136,13 @@ class Pages:
 
         Raises ProjectNotFound if there are none.
         """
-        page = self._catalog.page(name) if self._state(name).stored else None
-        selected = await self._available.stored(page) if page and self._available else None
+        page: StoredPage | None
+        if self._available is None and self._source != DEFAULT_SOURCE:
+            # The pages of private packages are made in this home.
+            page = await self.page(name)
+        else:
+            page = self._catalog.page(name) if self._state(name).stored else None
+        selected = await stored_files(page, self._catalog) if page else None
         if selected is None:
             raise ProjectNotFound(f"no file of {name!r} is stored")
         return selected

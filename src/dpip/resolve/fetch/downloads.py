@@ -87,7 +87,7 @@ class Downloads:
         if cached is not None and digest is not None:
             return cached, digest
         if self._offline and not self._transport.is_at_store(url):
-            raise NotOffline(f"{filename} is not in the cache, and --offline was given")
+            raise NotOffline(f"{filename} is not in the cache, and dpip is offline")
         if digest is not None:
             target = self.path(digest, filename)
             fetch(self._transport, url, target, digest)

@@ -150,7 +150,7 @@ class IndexClient:
             if self._is_routed_elsewhere(name) and not self._for_routed:
                 return UnavailableFact("refused", PRIVATE)
             if self._offline:
-                return UnavailableFact("offline", "it is not in the cache, and --offline was given")
+                return UnavailableFact("offline", "it is not in the cache, and dpip is offline")
             if source:
                 return UnavailableFact("refused", "the index that is its source does not have it")
             return UnavailableFact("not-found", f"no index has a project {name}")
