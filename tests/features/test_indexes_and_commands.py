@@ -251,6 +251,7 @@ def check_mirror(cell: Cell) -> None:
 def published(cell: Cell) -> list[str]:
     """Publish the home; return the kinds whose wheels are anywhere in its index."""
     root = ask("index", "publish", "--key", "self")["root"].removeprefix("/ipfs/")
+    shutil.rmtree(cell.folder / "published", ignore_errors=True)
     run("ipfs", "get", root, "-o", str(cell.folder / "published"))
     files = {path.read_bytes() for path in (cell.folder / "published").rglob("*.whl")}
     return [kind for kind in KINDS if WHEELS[kind].content in files]
@@ -302,14 +303,18 @@ def test_metrics_and_status_count_every_archive(cell: Cell) -> None:
     assert saved == len(WHEELS["upstream"].content) + len(WHEELS["extra"].content)
 
 
-def test_public_page_cannot_have_a_file_of_the_owner_published(cell: Cell) -> None:
+def test_file_of_the_owner_is_published_only_once_upstream_has_sent_it(cell: Cell) -> None:
     upstream = cell.world.indexes["upstream"]
     upstream.add("extra", WHEELS["extra"])
     try:
         assert "extra==1.0" in run("resolve", "--no-cache", "extra").out
+        assert published(cell) == ["upstream", "followed"], "a page can list any hash"
+        cell.enter_state()
+        run("mirror", "init", "--allow", "extra")
+        assert ask("mirror", "sync")["round"]["files"] == 1
+        assert "extra" in published(cell)
     finally:
         del upstream.projects["extra"]
-    assert published(cell) == ["upstream", "followed"]
 
 
 def test_resolve_sees_a_stopped_home_without_rules(

@@ -26,13 +26,13 @@ from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Container
 
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.downloads import Downloader
-    from dpip.mirror.protocols import PageFetcher
+    from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.rules.filters import MirrorScope
     from dpip.mirror.rules.read_metadata import MetadataFilter
     from dpip.mirror.sync.due import FollowedProject
@@ -81,6 +81,9 @@ class Sync:
     `rules` is the fingerprint of the scope. `is_own` returns whether a project may come from this
     upstream (private ones may not). `metadata_filter` applies metadata rules. `changelog` finds
     upstream's changelog, `index_url` returns its URL. `progress` is called after every step.
+
+    A stored file that is `owner_only` joins the mirror only if `origin` sends it again, because a
+    public page can list the hash of any file.
     """
 
     def __init__(
@@ -100,7 +103,11 @@ class Sync:
         index_url: Callable[[], str] = str,
         limits: SyncLimits | None = None,
         progress: Callable[[SyncRound], object] = lambda _: None,
+        owner_only: Container[str] = (),
+        origin: FileFetcher | None = None,
     ) -> None:
+        self._owner_only = owner_only
+        self._origin = origin
         self._upstream = FilteredPages(upstream, lambda: scope, catalog, metadata_filter)
         self._catalog = catalog
         self._index_url = index_url
@@ -248,13 +255,19 @@ class Sync:
         return problems[0] if problems else ""
 
     async def _file(self, file: FileRecord) -> str:
-        if file.sha256 is not None and self._catalog.archive(file.sha256) is not None:
+        is_owners = (file.sha256 or "") in self._owner_only
+        if is_owners and not file.url.startswith(("http://", "https://")):
+            # A followed index may take it from this home's own blocks, which proves nothing.
+            return f"{file.filename}: only the owner may read it"
+        if not is_owners and file.sha256 and self._catalog.archive(file.sha256) is not None:
             return ""
         async with self._files:
-            if await self._recover(file):
+            if not is_owners and await self._recover(file):
                 return ""
             try:
-                whole = await self._downloader.fetch(file).wait_finished()
+                origin = self._origin if is_owners else None
+                download = self._downloader.fetch(file, origin=origin, shareable=not is_owners)
+                whole = await download.wait_finished()
             except DpipError as error:
                 if error.side == "ours":
                     raise

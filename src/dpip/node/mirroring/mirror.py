@@ -21,6 +21,7 @@ from dpip.mirror.files import content_store
 from dpip.mirror.files.content_store import open_archives
 from dpip.mirror.files.downloads import Downloader
 from dpip.mirror.files.files import Files
+from dpip.mirror.files.owner_files import Audience, OwnerFiles
 from dpip.mirror.files.provenance import ProvenanceStore
 from dpip.mirror.files.sources import BucketSource, OriginSource
 from dpip.mirror.files.traffic import Traffic
@@ -206,6 +207,7 @@ def build_sync(
     archives: ArchiveStore,
     downloader: Downloader,
     files: Files,
+    owner_files: OwnerFiles,
     is_own: Callable[[str], bool],
     limits: SyncLimits,
     progress: Callable[[SyncRound], object] = lambda _: None,
@@ -230,6 +232,8 @@ def build_sync(
         now=time.time,
         limits=limits,
         progress=progress,
+        owner_only=owner_files,
+        origin=upstream,
     )
 
 
@@ -254,6 +258,7 @@ async def _sync_here(
 
         peers = await until_done.enter_async_context(open_peers(settings, is_own, traffic))
         bucket = BucketSource(archives, lambda name: not is_own(name))
+        owner_files = OwnerFiles(settings.home)
         downloader = Downloader(
             sources=[bucket, peers, OriginSource(origin)],
             archives=archives,
@@ -261,6 +266,7 @@ async def _sync_here(
             now=time.time,
             max_size=settings.max_file_size,
             traffic=traffic,
+            audience=Audience(owner_files, catalog, is_public=lambda _: False),
         )
         downloader.after_storing(ProvenanceStore(catalog, upstream).prefetch)
         until_done.push_async_callback(downloader.close)
@@ -280,6 +286,7 @@ async def _sync_here(
             archives=archives,
             downloader=downloader,
             files=files,
+            owner_files=owner_files,
             is_own=is_own,
             limits=limits,
             progress=progress,

@@ -63,6 +63,7 @@ class NodeSync:
             archives=self._stored.contents.files,
             downloader=self._downloader,
             files=self._files,
+            owner_files=self._stored.owner_files,
             is_own=lambda name: not self._index.is_private(name),
             limits=SyncLimits(workers, max_wait, recheck),
         )
