@@ -86,8 +86,8 @@ class Downloads:
         cached = self.cached(digest, filename)
         if cached is not None and digest is not None:
             return cached, digest
-        if self._offline:
-            raise NotOffline(f"{filename} is not in the cache, and --offline was given")
+        if self._offline and not self._transport.is_at_store(url):
+            raise NotOffline(f"{filename} is not in the cache, and dpip is offline")
         if digest is not None:
             target = self.path(digest, filename)
             fetch(self._transport, url, target, digest)
