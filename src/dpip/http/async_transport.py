@@ -54,7 +54,7 @@ PROBE_TIMEOUT = 4.0
 _SAFE = "!$%&'()*+,/:;=?@[]~"
 
 
-class ConnectionPool:
+class AsyncPool:
     """Open connections, which several transports may share. Close it with `aclose`."""
 
     def __init__(self) -> None:
@@ -106,7 +106,7 @@ class AsyncTransport:
         settings: ConnectionSettings | None = None,
         *,
         timeout: float = 30.0,
-        pool: ConnectionPool | None = None,
+        pool: AsyncPool | None = None,
         login: FixedLogin | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> None:
@@ -114,7 +114,7 @@ class AsyncTransport:
         self.credentials = login or Credentials([index_url])
         self._index = urlsplit(without_credentials(index_url))
         self.timeout = timeout
-        self.pool = pool or ConnectionPool()
+        self.pool = pool or AsyncPool()
         self._headers = headers or {}
         self._is_inside = is_public(self._index.hostname or "") is False
 

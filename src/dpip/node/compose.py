@@ -1,4 +1,4 @@
-"""Builds a node: all of its objects, and the applications by the first part of their paths."""
+"""Builds a node: all of its objects, each from those before it, and the table of routes."""
 
 from __future__ import annotations
 
@@ -7,64 +7,66 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import TYPE_CHECKING
 
-from dpip.guard.serving import GuardedBlockstore
-from dpip.home import Home
+from dpip.guard.audit import AuditApplication
+from dpip.ipfs.gateway.server import GatewayApplication
 from dpip.ipfs.names.dnslink import DnsLinks
-from dpip.mirror.catalog.file_records import OWN_INDEX
 from dpip.mirror.files.content_store import rebuild_archive
 from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
 from dpip.mirror.files.files import Files
 from dpip.mirror.files.owner_files import Audience
 from dpip.mirror.files.provenance import ProvenanceStore
+from dpip.mirror.files.sources import BucketSource, OriginSource
+from dpip.mirror.files.traffic import Traffic
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node import ipfs_content
 from dpip.node.access.access_control import AccessControl
-from dpip.node.access.fleet_access import FleetAccess
-from dpip.node.access.owner import OpenPage, Owner, is_admin, is_owner
+from dpip.node.access.owner import OpenPage, Owner, is_owner
+from dpip.node.access.peer_access import PeerAccess
+from dpip.node.access.policy import Access, Policy, Route, View
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.visitors import identify
 from dpip.node.admin.application import AdminApplication
 from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_changes
 from dpip.node.admin.settings import Launch, LiveSettings
-from dpip.node.background.fleet import LIVE_SETTINGS, Fleet
+from dpip.node.background.kubo import KuboConnection, is_chosen
+from dpip.node.background.peer_port import LIVE_SETTINGS, PeerPort
 from dpip.node.endpoints.as_upstream import UpstreamHosts
 from dpip.node.endpoints.extra_indexes import ExtraIndexes
-from dpip.node.endpoints.package_routes import packages
+from dpip.node.endpoints.packages import PackageApplications
 from dpip.node.endpoints.relay import Relay
+from dpip.node.endpoints.stored_files import counting_hits
 from dpip.node.guarding import GuardApplication, Guarding, PeerQuestions
-from dpip.node.http.mounts import Dispatcher, LazyApplication
+from dpip.node.http.mounts import Dispatcher
 from dpip.node.index import Index
 from dpip.node.indexes import CachedIndexes
-from dpip.node.lifecycle import Node
+from dpip.node.lifecycle import TRAFFIC_MARK, Node
 from dpip.node.mirroring.node_sync import NodeSync
-from dpip.node.monitoring.history import TrafficHistory, sample
 from dpip.node.monitoring.metrics import Metrics, RequestMonitor, RequestStats
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import Readiness, Status
 from dpip.node.monitoring.supervisor import Supervisor
 from dpip.node.network_settings import peer_config
-from dpip.node.peer_savings import SavedTotals, build_peer_downloader, counting_hits
 from dpip.node.stores import Stores, save_index_url
 from dpip.node.web.site import WEB_PATHS, WebSite
 from dpip.peers.access import PeerPrivateNames, PeerPrivatePages, RequestSignatures
-from dpip.peers.downloads.choose_peers import PeerGraph
-from dpip.peers.downloads.peer_blocks import CompressedBlocks
-from dpip.peers.koi_node import KoiNode
+from dpip.peers.discovery.koi import PeerGraph
+from dpip.peers.koi_node import KoiConnection, KoiNode
+from dpip.peers.network import PeerNetwork
+from dpip.peers.news.trust import Trust
 from dpip.peers.state import PeerDatabase
+from dpip.peers.transfer.deltas import Recipes
+from dpip.peers.transfer.exchange import PeerExchange
+from dpip.peers.transfer.server import PeerServer
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.server.legacy_json import LegacyJsonApplication, PackagesApplication
 
 if TYPE_CHECKING:
-    from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import ArchiveStore
-    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.node.admin.application import Operations
-    from dpip.node.background.kubo import KuboConnection
     from dpip.node.http.mounts import Application
-    from dpip.peers.downloads.peer_downloads import PeerDownloader
-    from dpip.peers.downloads.scores import PeerActivity
+    from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
-    from dpip.simple.server.asgi import Scope
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,16 +79,15 @@ class _CoreParts:
     owner: Owner
     access: PackageAccess
     guarding: Guarding
-    graph: PeerGraph
     koi_node: KoiNode
-    peer_downloads: PeerDownloader
-    totals: SavedTotals
+    peers: PeerNetwork
+    traffic: Traffic
     routing: ipfs_content.ContentRouting
     kubo: KuboConnection | None
     hosts: UpstreamHosts
 
-    def is_owner(self, scope: Scope) -> bool:
-        return is_owner(self.owner, scope)
+    def peer_list(self) -> list[PeerStatus]:
+        return self.peers.report(self.koi_node.delivery_problems())
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,9 +96,28 @@ class _DownloadParts:
 
     files: Files
     downloader: Downloader
-    fleet: Fleet
+    origin: OriginSource
+    peer_server: PeerServer
+    peer_port: PeerPort
+    recipes: Recipes
     provenances: ProvenanceStore
     used: set[str]
+
+
+@dataclass(frozen=True, slots=True)
+class _PackageParts:
+    """The parts that answer package tools."""
+
+    applications: PackageApplications
+    serve_files: Application
+    indexes: CachedIndexes
+    relay: Relay
+
+    def upstream(self, view: View) -> Application:
+        # The owner, whose requests are relayed, is a reader.
+        if view.is_reader:
+            return self.relay
+        return self.applications.as_upstream(self.serve_files, view)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +127,8 @@ class _MonitoringParts:
     supervisor: Supervisor
     stats: RequestStats
     readiness: Readiness
+    status: Status
+    metrics: Metrics
     web: WebSite
 
 
@@ -116,29 +138,33 @@ def build(
     """Build the node of a home. Raises UsageError and the errors of `Stores`."""
     core = _build_core(settings, Stores(settings.home, archives))
     downloads = _build_downloads(core)
-    monitoring = _build_monitoring(core, downloads.fleet)
-    package_mounts, relay = _package_mounts(core, downloads)
-    mounts: dict[str, Application] = {
-        "koi-net": core.koi_node,
-        "fleet": downloads.fleet,
-        "admin": _admin(core, downloads, monitoring, launch or Launch()),
-        **package_mounts,
-        **_ipfs_mounts(core),
-        **_monitoring_mounts(core, downloads, monitoring),
-    }
+    policy = Policy(
+        core.access,
+        core.guarding,
+        core.owner,
+        downloads.files,
+        with_remote=core.kubo.with_fallback if core.kubo else lambda blocks: blocks,
+    )
+    packages = _build_packages(core, downloads, policy)
+    monitoring = _build_monitoring(core, downloads)
+    admin = _build_admin(core, downloads, monitoring, launch or Launch())
+    routes = _routes(core, downloads, packages, monitoring, policy=policy, admin=admin)
+    mounts = {route.path: policy.protect(route.access, route.build) for route in routes}
     monitoring.stats.routes = frozenset(mounts)
     return Node(
         settings=settings,
+        routes=routes,
         application=RequestMonitor(AccessControl(Dispatcher(mounts), settings), monitoring.stats),
         stored=core.stored,
         index=core.index,
-        relay=relay,
+        relay=packages.relay,
         downloader=downloads.downloader,
         koi_node=core.koi_node,
         guarding=core.guarding,
-        peer_downloads=core.peer_downloads,
-        fleet=downloads.fleet,
-        totals=core.totals,
+        peers=core.peers,
+        peer_port=downloads.peer_port,
+        recipes=downloads.recipes,
+        traffic=core.traffic,
         routing=core.routing,
         used=downloads.used,
         supervisor=monitoring.supervisor,
@@ -148,29 +174,71 @@ def build(
     )
 
 
-def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
-    """Build the parts that depend on each other. Lambdas refer to those that are built later."""
-    save_index_url(settings, stored.catalog)
-    kubo = _connect_kubo(settings, stored.leaves)
-    graph = PeerGraph(
-        lambda: koi_node.node,
-        settings.peer_networks,
-        allowed_keys=lambda name: access.allowed_nodes(name),  # noqa: PLW0108
+def _routes(
+    core: _CoreParts,
+    downloads: _DownloadParts,
+    packages: _PackageParts,
+    monitoring: _MonitoringParts,
+    *,
+    policy: Policy,
+    admin: Application,
+) -> tuple[Route, ...]:
+    """Return the table of routes: every path that a node answers, with its access rule."""
+    built, routing = packages.applications, core.routing
+    gateway = cache(partial(_gateway, core, policy))
+    return (
+        # Packages
+        Route("simple", Access.PROJECTS, built.pages),
+        Route("files", Access.FILES, built.archives),
+        Route("packages", Access.PROJECTS, lambda _: PackagesApplication(packages.serve_files)),
+        Route("pypi", Access.PROJECTS, lambda view: LegacyJsonApplication(view.pages)),
+        Route("upstream", Access.PROJECTS, packages.upstream),
+        Route("extra", Access.OWNER, lambda _: ExtraIndexes(core.index, packages.indexes)),
+        Route("integrity", Access.FILE_FACTS, built.attestations),
+        Route("resolve", Access.PROJECTS, built.closures),
+        Route("legacy", Access.OWN_LOGIN, built.uploads),
+        Route("osv", Access.ANYONE, lambda _: AuditApplication(core.guarding.policy)),
+        # IPFS
+        Route("ipfs", Access.BLOCKS, gateway),
+        Route("ipns", Access.BLOCKS, gateway),
+        Route("routing", Access.BLOCKS, lambda view: routing.router(for_reader=view.is_reader)),
+        # Peers
+        Route("koi-net", Access.OWN_LOGIN, lambda _: core.koi_node),
+        Route("peer", Access.OWN_LOGIN, lambda _: downloads.peer_server),
+        Route("guard", Access.PEERS, lambda _: GuardApplication(core.guarding, core.access)),
+        # The owner and operators
+        Route("admin", Access.ADMIN, lambda _: admin),
+        Route("healthz", Access.ANYONE, lambda _: monitoring.status.health),
+        Route("readyz", Access.ANYONE, lambda _: monitoring.status.ready),
+        Route("metrics", Access.ANYONE, lambda _: monitoring.metrics),
+        Route("open", Access.OWN_LOGIN, lambda _: OpenPage(core.owner)),
+        *(Route(path, Access.OWN_LOGIN, lambda _: monitoring.web) for path in WEB_PATHS),
     )
-    database = PeerDatabase(Home(settings.home).peer_database)
+
+
+def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
+    """Build the index, the rules about who gets what, and the node's part in the network."""
+    save_index_url(settings, stored.catalog)
+    kubo = KuboConnection(settings, stored.leaves) if is_chosen(settings) else None
+    koi = KoiConnection()
+    listed = Trust.from_settings(settings.trusted_nodes, settings.private_nodes)
+    graph = PeerGraph(
+        koi.get_node,
+        settings.peer_networks,
+        is_trusted=listed.is_listed,
+        has_contact=bool(settings.first_contact),
+    )
+    signatures = RequestSignatures(koi.get_node, time.time)
     private_names = PeerPrivateNames(stored.state)
-    peer_pages = PeerPrivatePages(lambda: koi_node.cache, private_names)
-    remote_blocks = kubo.remote_blocks if kubo else None
     index = Index(
         settings,
         stored,
         graph.peers_for_heads,
-        peer_pages,
-        remote_blocks,
+        PeerPrivatePages(koi.get_cache, private_names),
+        kubo.remote_blocks if kubo else None,
         dial=graph.dial,
     )
     network = peer_config(settings, index, stored.state, private_names)
-    signatures = RequestSignatures(lambda: koi_node.node, time.time)
     owner = Owner(settings.home)
     access = PackageAccess(
         settings,
@@ -181,19 +249,14 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         private_names=private_names,
         signatures=signatures,
     )
-    guarding = Guarding(
-        settings, stored, index, PeerQuestions(graph, signatures), lambda: koi_node.node
-    )
+    guarding = Guarding(settings, stored, index, PeerQuestions(graph, signatures), koi.get_node)
     koi_node = KoiNode(
         network,
-        database,
+        PeerDatabase(stored.home.peer_database),
+        koi,
         catalog=stored.catalog,
         pages=index.sources.pages[DEFAULT_SOURCE],
         verdicts=guarding.news.handler,
-    )
-    totals = SavedTotals(stored.catalog)
-    peer_downloads = build_peer_downloader(
-        graph, stored.leaves, totals.savings, access.sign, offline=settings.offline
     )
     return _CoreParts(
         settings=settings,
@@ -202,12 +265,11 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         owner=owner,
         access=access,
         guarding=guarding,
-        graph=graph,
         koi_node=koi_node,
-        peer_downloads=peer_downloads,
-        totals=totals,
+        peers=PeerNetwork(graph, graph.own_url, signatures.headers),
+        traffic=Traffic.decode(SyncQueue(stored.catalog).get_mark(TRAFFIC_MARK) or ""),
         routing=ipfs_content.routing(
-            settings, stored.leaves, access.public_blocks, network.heads.is_followed
+            settings, access.reader_blocks, access.public_blocks, network.heads.is_followed
         ),
         kubo=kubo,
         hosts=UpstreamHosts(index, stored.catalog, is_chosen=bool(settings.index_url)),
@@ -215,37 +277,29 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
 
 
 def _build_downloads(core: _CoreParts) -> _DownloadParts:
-    """Build the downloader, which stores files from peers, the fleet or upstream."""
+    """Build the downloader, which stores files from the bucket, peers or upstream."""
     settings, stored, index = core.settings, core.stored, core.index
-    guarding, savings = core.guarding, core.totals.savings
-    provenances = ProvenanceStore(stored.catalog, index.files, offline=settings.offline)
-
-    async def on_stored(record: FileRecord) -> None:
-        if record.index_url != OWN_INDEX:
-            return
-        await files.check_metadata(record)
-        await provenances.prefetch(record)
-        if record.provenance:
-            guarding.touched.add(record.project)
-
-    fleet = Fleet(settings, FleetAccess(stored, index, guarding.guard.check), savings, index.leaves)
-    index.upstream.exchange = fleet.exchange
-    index.peer_files += [core.peer_downloads.stored_files, fleet.stored_files]
+    guarding, recipes = core.guarding, Recipes(stored.leaves)
+    shared = PeerAccess(stored, index, guarding.guard.check, core.access.allowed_nodes)
+    peers = PeerExchange(
+        core.peers,
+        shared,
+        recipes,
+        traffic=core.traffic,
+        folder=stored.home.fleet,
+        leaves=index.leaves,
+    )
+    origin = OriginSource(index.files, settings.offline)
     downloader = Downloader(
-        upstream=index.files,
-        peers=core.peer_downloads,
-        fleet=fleet,
-        traffic=savings.traffic,
-        offline=settings.offline,
+        sources=[BucketSource(stored.contents.files, index.is_private), peers, origin],
+        traffic=core.traffic,
+        audience=Audience(stored.owner_files, stored.catalog, core.hosts.is_public_index),
         archives=stored.contents.files,
         catalog=stored.catalog,
         now=time.time,
         max_size=settings.max_file_size,
         check_delay=CHECK_DELAY,
-        audience=Audience(stored.owner_files, stored.catalog, core.hosts.is_public_index),
-        on_stored=on_stored,
         on_invalid=index.forget_page,
-        is_private=index.is_private,
     )
     used: set[str] = set()
     files = Files(
@@ -257,77 +311,87 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         rebuild_archive=partial(rebuild_archive, stored.contents),
         on_use=used.add,
         on_new_hashes=index.forget_page,
+        share_metadata=peers.metadata,
     )
-    index.filtered.files = files
-    return _DownloadParts(files, downloader, fleet, provenances, used)
+    provenances = ProvenanceStore(stored.catalog, index.files, offline=settings.offline)
+    for follow_up in (files.check_metadata, provenances.prefetch, guarding.note_download):
+        downloader.after_storing(follow_up)
+    index.connect(pages=peers.if_connected, stored_at_peers=peers.stored_files, files=files)
+    server = PeerServer(core.peers, peers.contents, shared, recipes, core.access.is_reading_peer)
+    port = PeerPort(settings, core.peers, server.on_peer_port)
+    return _DownloadParts(files, downloader, origin, server, port, recipes, provenances, used)
 
 
-def _build_monitoring(core: _CoreParts, fleet: Fleet) -> _MonitoringParts:
-    """Build the supervisor of background tasks, the request statistics and the web page."""
-    supervisor, stats = Supervisor(), RequestStats()
-    readiness = Readiness(core.settings, core.index, supervisor)
-    traffic = core.totals.savings.traffic
-
-    def peer_activity() -> dict[str, PeerActivity]:
-        return fleet.report() | core.peer_downloads.scores.report(
-            core.graph.ordered_peers(None), core.koi_node.unreachable_urls()
-        )
-
-    web = WebSite(
-        core.settings,
+def _build_packages(core: _CoreParts, downloads: _DownloadParts, policy: Policy) -> _PackageParts:
+    """Build what answers package tools: the node's own index, and the relay to all others."""
+    settings, index, guarding = core.settings, core.index, core.guarding
+    applications = PackageApplications(
+        settings,
         core.stored,
-        core.index,
-        readiness,
-        core.guarding,
-        traffic=traffic,
-        history=TrafficHistory(
-            SyncQueue(core.stored.catalog), partial(sample, traffic, stats), time.time
-        ),
-        peers=peer_activity,
-        identify=partial(identify, core.access, core.owner),
-    )
-    return _MonitoringParts(supervisor, stats, readiness, web)
-
-
-def _package_mounts(
-    core: _CoreParts, downloads: _DownloadParts
-) -> tuple[dict[str, Application], Relay]:
-    """Build the applications for installers, uploaders and auditors."""
-    mounts = packages(
-        core.settings,
-        core.stored,
-        core.index,
+        index,
         downloads.files,
-        access=core.access,
-        provenances=downloads.provenances,
-        traffic=core.totals.savings.traffic,
-        guarding=core.guarding,
-        hosts=core.hosts,
+        downloads.provenances,
+        guarding.guard,
+        core.hosts,
+        core.traffic,
     )
-    guards, settings = core.guarding.guards, core.settings
+    serve_files = policy.protect(Access.FILES, applications.archives)
     indexes = CachedIndexes(
-        core.index, guards, core.guarding.pages, downloads.files, offline=settings.offline
+        index, guarding.guards, guarding.pages, downloads.files, offline=settings.offline
     )
     relay = Relay(
         settings,
-        core.index,
+        index,
         indexes,
-        guards,
+        guarding.guards,
         core.hosts,
-        own=mounts["upstream"],
-        is_owner=core.is_owner,
-        counted=partial(counting_hits, traffic=core.totals.savings.traffic),
+        own=applications.as_upstream(serve_files, policy.readers),
+        is_owner=policy.is_owner,
+        counted=partial(counting_hits, traffic=core.traffic),
     )
-    return {
-        **mounts,
-        "upstream": relay,
-        "extra": ExtraIndexes(core.index, indexes, core.is_owner),
-        "guard": GuardApplication(core.guarding, core.access),
-        "osv": LazyApplication(core.guarding.audit),
-    }, relay
+    return _PackageParts(applications, serve_files, indexes, relay)
 
 
-def _admin(
+def _build_monitoring(core: _CoreParts, downloads: _DownloadParts) -> _MonitoringParts:
+    """Build the supervisor of background tasks, the health checks, the metrics and the web page."""
+    settings, index = core.settings, core.index
+    supervisor, stats = Supervisor(), RequestStats(traffic=core.traffic)
+    readiness = Readiness(settings, index, supervisor)
+    status = Status(
+        settings,
+        traffic=core.traffic,
+        peers=core.peer_list,
+        upstream=lambda: index.upstream.url,
+        readiness=readiness,
+        is_owner=partial(is_owner, core.owner),
+        is_reader=core.access.readers.is_allowed,
+    )
+    metrics = Metrics(
+        settings=settings,
+        catalog=core.stored.catalog,
+        index=index,
+        origin=downloads.origin,
+        traffic=core.traffic,
+        stats=stats,
+        peers=core.peer_list,
+        supervisor=supervisor,
+        guarding=core.guarding,
+        readiness=readiness,
+    )
+    web = WebSite(
+        settings,
+        core.stored,
+        index,
+        readiness,
+        core.guarding,
+        traffic=core.traffic,
+        peers=core.peer_list,
+        identify=partial(identify, core.access, core.owner),
+    )
+    return _MonitoringParts(supervisor, stats, readiness, status, metrics, web)
+
+
+def _build_admin(
     core: _CoreParts, downloads: _DownloadParts, monitoring: _MonitoringParts, launch: Launch
 ) -> Application:
     """Build the admin API, for the owner's commands."""
@@ -339,7 +403,9 @@ def _admin(
         withheld=guarding.withheld,
     )
     live = LiveSettings(
-        core.settings, launch, {("index",): core.index.follow, LIVE_SETTINGS: downloads.fleet.apply}
+        core.settings,
+        launch,
+        {("index",): core.index.follow, LIVE_SETTINGS: downloads.peer_port.apply},
     )
     sync = NodeSync(
         core.settings,
@@ -347,7 +413,7 @@ def _admin(
         core.index,
         downloader=downloads.downloader,
         files=downloads.files,
-        savings=core.totals.savings,
+        traffic=core.traffic,
     )
     questions: Operations = {
         "launch": live.launch,
@@ -362,87 +428,22 @@ def _admin(
         **StateOperations(core.stored, core.index, guarding).changes,
         **peer_changes(core.koi_node),
     }
-    return AdminApplication(questions, changes, partial(is_admin, core.owner))
+    return AdminApplication(questions, changes)
 
 
-def _ipfs_mounts(core: _CoreParts) -> dict[str, Application]:
-    """Build the IPFS router. The gateway is loaded at its first request."""
-    gateways = cache(partial(_gateway_mounts, core))
-    return {
-        "ipfs": LazyApplication(lambda: gateways()["ipfs"]),
-        "ipns": LazyApplication(lambda: gateways()["ipns"]),
-        "routing": core.access.blocks(core.routing.full, core.routing.public),
-    }
-
-
-def _gateway_mounts(core: _CoreParts) -> dict[str, Application]:
-    """Build the IPFS gateway, for readers and for everybody else."""
-    from dpip.ipfs.gateway.server import GatewayApplication
-
-    settings, access, kubo, blocked = core.settings, core.access, core.kubo, core.guarding.content
-    dns = None if settings.offline else DnsLinks(settings.dnslink_servers)
+def _gateway(core: _CoreParts, policy: Policy, view: View) -> Application:
+    """Build the IPFS gateway."""
+    settings = core.settings
 
     def file_url(root: CID) -> str | None:
         archive = core.stored.contents.published_as(root)
         return None if archive is None else f"/files/{archive.sha256}/{archive.filename}"
 
-    def gateway(blocks: Blockstore) -> GatewayApplication:
-        return GatewayApplication(
-            GuardedBlockstore(kubo.with_fallback(blocks) if kubo else blocks, blocked),
-            ipfs_content.records(settings),
-            dns=dns,
-            other_url=file_url,
-        )
-
-    full, public = gateway(access.reader_blocks), gateway(access.public_blocks)
-    return {
-        "ipfs": blocked.before(
-            access.blocks(CompressedBlocks(full), CompressedBlocks(public), public.forget),
-            full.forget,
-            public.forget,
-        ),
-        "ipns": blocked.before(access.blocks(full, public, public.forget)),
-    }
-
-
-def _monitoring_mounts(
-    core: _CoreParts, downloads: _DownloadParts, monitoring: _MonitoringParts
-) -> dict[str, Application]:
-    """Build the health checks, the metrics and the paths of the web page."""
-    status = Status(
-        core.settings,
-        savings=core.totals.savings,
-        peers=lambda: core.koi_node.known_nodes + len(downloads.fleet.urls()),
-        fleet=downloads.fleet.report,
-        upstream=lambda: core.index.upstream.url,
-        readiness=monitoring.readiness,
-        is_owner=core.is_owner,
-        is_reader=core.access.readers.is_allowed,
+    gateway = GatewayApplication(
+        view.blocks,
+        ipfs_content.records(settings),
+        dns=None if settings.offline else DnsLinks(settings.dnslink_servers),
+        other_url=file_url,
     )
-    return {
-        "healthz": status.health,
-        "readyz": status.ready,
-        "metrics": Metrics(
-            settings=core.settings,
-            catalog=core.stored.catalog,
-            index=core.index,
-            downloader=downloads.downloader,
-            savings=core.totals.savings,
-            stats=monitoring.stats,
-            peers=monitoring.web.peers,
-            supervisor=monitoring.supervisor,
-            guarding=core.guarding,
-            readiness=monitoring.readiness,
-        ),
-        "open": OpenPage(core.owner),
-        **dict.fromkeys(WEB_PATHS, monitoring.web),
-    }
-
-
-def _connect_kubo(settings: Settings, blocks: Blockstore) -> KuboConnection | None:
-    """Connect to the IPFS daemon if the settings choose one."""
-    if settings.engine == "embedded":
-        return None
-    from dpip.node.background.kubo import KuboConnection, is_chosen
-
-    return KuboConnection(settings, blocks) if is_chosen(settings) else None
+    policy.on_hidden_blocks(gateway.forget)
+    return gateway

@@ -43,14 +43,14 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from dpip.guard.rules import Notice
+    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.mirror.files.provenance import ProvenanceStore
     from dpip.node.access.private_packages import PackageAccess
-    from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.monitoring.supervisor import Supervisor
     from dpip.node.stores import Stores
     from dpip.peers.access import RequestSignatures
-    from dpip.peers.downloads.choose_peers import PeerGraph
+    from dpip.peers.discovery.koi import PeerGraph
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Receive, Scope, Send
     from koinode import NodeInterface
@@ -152,6 +152,11 @@ class Guarding:
             return self._index.private_files.is_private(subject.sha256)
         name = subject.name
         return self._index.is_private(name) or self.guards.is_only_on_extra_index(name)
+
+    async def note_download(self, file: FileRecord) -> None:
+        """Have the alarms of a project updated if a downloaded file has attestations."""
+        if file.provenance:
+            self.touched.add(file.project)
 
     def start(self, supervisor: Supervisor) -> None:
         """Start the background tasks."""
@@ -277,12 +282,6 @@ class Guarding:
                     return msgspec.structs.replace(newest, message=message)
         return None
 
-    def audit(self) -> Application:
-        """Build the application for `/osv/`."""
-        from dpip.guard.audit import AuditApplication
-
-        return AuditApplication(self.policy)
-
     def collect(self) -> Iterator[Metric]:
         """Yield the metrics. They have no project names, because everybody can read them."""
         from prometheus_client.core import GaugeMetricFamily
@@ -377,7 +376,7 @@ class GuardApplication:
 
     async def _answer(self, scope: Scope, question: str, argument: str) -> Any:
         guarding, access = self._guarding, self._access
-        if question == "popular" and access.is_peer(scope):
+        if question == "popular":
             await guarding.review()
             return await asyncio.to_thread(guarding.watch.most_requested)
         if question == "has" and access.is_trusted_peer(scope):

@@ -17,7 +17,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from dpip.http.async_transport import AsyncTransport, ConnectionPool, accepts_connections
+from dpip.http.async_transport import AsyncPool, AsyncTransport, accepts_connections
 from dpip.http.connection_settings import Identity
 from dpip.http.credentials import FixedLogin
 from dpip.http.urls import origin
@@ -125,7 +125,7 @@ class ToolRequest:
 class _Host:
     """A host as it is reached with some settings. Times are those of the monotonic clock."""
 
-    pool: ConnectionPool = field(default_factory=ConnectionPool)
+    pool: AsyncPool = field(default_factory=AsyncPool)
     answered_at: float = -inf
     failed_at: float = -inf
     down_since: float | None = None

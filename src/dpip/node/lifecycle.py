@@ -11,19 +11,21 @@ from typing import TYPE_CHECKING
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.check.rebuild import compute_missing_cids
 from dpip.mirror.files.content_store import ipfs_errors
+from dpip.mirror.sync.queue import SyncQueue
 from dpip.node import ipfs_content
 from dpip.node.background.republish import RENEWAL_INTERVAL, renew
 from dpip.node.background.store_maintenance import MAINTENANCE_INTERVAL, StoreMaintenance
 from dpip.node.followed_indexes import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.node.http import server
-from dpip.node.monitoring.history import SAMPLE_INTERVAL
 from dpip.node.monitoring.status import CHECK_INTERVAL
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from dpip.mirror.files.downloads import Downloader
-    from dpip.node.background.fleet import Fleet
+    from dpip.mirror.files.traffic import Traffic
+    from dpip.node.access.policy import Route
     from dpip.node.background.kubo import KuboConnection
+    from dpip.node.background.peer_port import PeerPort
     from dpip.node.endpoints.relay import Relay
     from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
@@ -31,11 +33,11 @@ if TYPE_CHECKING:
     from dpip.node.ipfs_content import ContentRouting
     from dpip.node.monitoring.status import Readiness
     from dpip.node.monitoring.supervisor import Supervisor
-    from dpip.node.peer_savings import SavedTotals
     from dpip.node.stores import Stores
     from dpip.node.web.site import WebSite
-    from dpip.peers.downloads.peer_downloads import PeerDownloader
     from dpip.peers.koi_node import KoiNode
+    from dpip.peers.network import PeerNetwork
+    from dpip.peers.transfer.deltas import Recipes
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -44,6 +46,7 @@ RELOAD_INTERVAL = 2.0
 KUBO_HINT = "Start the IPFS daemon, or check the setting kubo_api. Its jobs stay in the queue."
 SAVE_INTERVAL = 3.0
 """Seconds between writes of statistics to disk."""
+TRAFFIC_MARK = "traffic"
 
 
 @dataclass(slots=True)
@@ -59,6 +62,7 @@ class Node:
     """A node: an ASGI application with its background tasks and stores."""
 
     settings: Settings
+    routes: tuple[Route, ...]
     application: Application
     stored: Stores
     index: Index
@@ -66,9 +70,10 @@ class Node:
     downloader: Downloader
     koi_node: KoiNode
     guarding: Guarding
-    peer_downloads: PeerDownloader
-    fleet: Fleet
-    totals: SavedTotals
+    peers: PeerNetwork
+    peer_port: PeerPort
+    recipes: Recipes
+    traffic: Traffic
     routing: ContentRouting
     used: set[str]
     """The archives that were served since their use was last written."""
@@ -95,7 +100,7 @@ class Node:
         self.web.stop = stop
         if self.settings.tls_certificate:
             start("HTTPS", lambda: self._serve_https(stop))
-        start("fleet", self.fleet.run)
+        start("peer discovery", self.peer_port.run)
         start("peers", lambda: self._join_network(url))
         self.supervisor.include(lambda: self.koi_node.problems)
         self.guarding.start(self.supervisor)
@@ -110,8 +115,7 @@ class Node:
             longest_pause=60.0,
         )
         start("usage records", self._save_uses, every=SAVE_INTERVAL)
-        start("peer statistics", self._save_totals, every=SAVE_INTERVAL)
-        start("traffic history", self.web.history.save, every=SAMPLE_INTERVAL)
+        start("traffic statistics", self._save_traffic, every=SAVE_INTERVAL)
         start("IPNS renewal", self._renew_records, every=RENEWAL_INTERVAL)
         start("self-check", self.readiness.log_changes, every=CHECK_INTERVAL)
         if not self.settings.offline:
@@ -129,8 +133,9 @@ class Node:
         await self.web.aclose()
         await self.index.cancel_requests()
         await self.downloader.close()
-        await self.peer_downloads.aclose()
-        self.totals.save()
+        await self.peers.aclose()
+        self.recipes.close()
+        await self._save_traffic()
         await self.index.aclose()
         await self.relay.aclose()
         if self.kubo is not None:
@@ -196,5 +201,6 @@ class Node:
                 await asyncio.to_thread(self.stored.contents.touch, now)
             self.used.difference_update(now)
 
-    async def _save_totals(self) -> None:
-        self.totals.save()
+    async def _save_traffic(self) -> None:
+        if self.traffic.has_changed:
+            SyncQueue(self.stored.catalog).set_mark(TRAFFIC_MARK, self.traffic.encode())

@@ -26,21 +26,16 @@ if TYPE_CHECKING:
 
 
 class AdminApplication:
-    """Runs `questions` for GET and `changes` for POST, if `is_admin` accepts the request.
+    """Runs `questions` for GET and `changes` for POST.
 
     An operation gets the address of the caller if it has the parameter `client`.
     """
 
-    def __init__(
-        self, questions: Operations, changes: Operations, is_admin: Callable[[Scope], bool]
-    ) -> None:
+    def __init__(self, questions: Operations, changes: Operations) -> None:
         self._operations = {"GET": questions, "POST": changes}
-        self._is_admin = is_admin
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
-        if not self._is_admin(scope):
-            raise FileNotFound("only commands of the node's owner can use this")
         name = scope["path"].removeprefix("/admin/")
         if (operation := self._operations.get(scope["method"], {}).get(name)) is None:
             raise FileNotFound(f"there is no operation {scope['method']} {name[:200]!r}")

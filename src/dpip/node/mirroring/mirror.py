@@ -22,6 +22,8 @@ from dpip.mirror.files.content_store import open_archives
 from dpip.mirror.files.downloads import Downloader
 from dpip.mirror.files.files import Files
 from dpip.mirror.files.provenance import ProvenanceStore
+from dpip.mirror.files.sources import BucketSource, OriginSource
+from dpip.mirror.files.traffic import Traffic
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.filters import MirrorScope, decode_closure, encode_closure, fingerprint
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
@@ -29,9 +31,10 @@ from dpip.mirror.sync.queue import SyncQueue, coverage
 from dpip.mirror.sync.sync import Sync, SyncLimits, SyncRound
 from dpip.node.admin.client import Admin, NodeUnreachable
 from dpip.node.followed_indexes import open_followed_indexes
+from dpip.node.mirroring.required import MirrorInputs, read_inputs
+from dpip.node.mirroring.sync_peers import open_peers
 from dpip.node.upstream import ConfiguredUpstream
 from dpip.output import OutputFile
-from dpip.peers.downloads.scores import Savings
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -42,9 +45,8 @@ if TYPE_CHECKING:
     from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.rules.config import MirrorConfig as Selection
-    from dpip.mirror.rules.filters import FindClosure
+    from dpip.mirror.rules.filters import FindClosure, Required
     from dpip.mirror.sync.queue import Coverage
-    from dpip.peers.downloads.peer_downloads import PeerDownloader
     from dpip.settings import Settings
 
 BEFORE = ".toml.before"
@@ -63,13 +65,11 @@ class NoMirror(DpipError):
 
 @dataclass(frozen=True, slots=True)
 class ConfiguredMirror:
-    """A mirror's configuration, with the texts of its requirements files."""
+    """A mirror's configuration, with the contents of its requirements files."""
 
     selection: Selection
     table: dict[str, Any]
-    texts: tuple[str, ...]
-    files: tuple[Path, ...] = ()
-    """The requirements files."""
+    inputs: MirrorInputs
 
 
 def read(home: Path) -> ConfiguredMirror:
@@ -84,22 +84,19 @@ def read(home: Path) -> ConfiguredMirror:
     table = whole.get("mirror")
     if not isinstance(table, dict) or len(whole) != 1:
         raise UsageError(f"{path}: it must have one table, [mirror]")
-    texts: list[str] = []
-    files: list[Path] = []
-
-    def read_text(name: str) -> str:
-        files.append(home / name)
-        texts.append(_requirements(home / name))
-        return texts[-1]
-
-    return ConfiguredMirror(parse_config(table, read_text), table, tuple(texts), tuple(files))
+    return _configured(home, table)
 
 
-def _requirements(path: Path) -> str:
-    try:
-        return path.read_text("utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        raise UsageError(f"mirror: cannot read {path}: {error}") from None
+def _configured(home: Path, table: dict[str, Any]) -> ConfiguredMirror:
+    inputs = MirrorInputs()
+
+    def required(names: list[str]) -> list[Required]:
+        nonlocal inputs
+        inputs = read_inputs(home / name for name in names)
+        return inputs.required
+
+    selection = parse_config(table, required)
+    return ConfiguredMirror(selection, table, inputs)
 
 
 def write(home: Path, table: dict[str, Any]) -> Path:
@@ -108,7 +105,7 @@ def write(home: Path, table: dict[str, Any]) -> Path:
     A different previous one is kept as a backup. Raises UsageError for an invalid table, and
     HomeNotWritable.
     """
-    parse_config(table, lambda name: _requirements(home / name))
+    _configured(home, table)
     path = Home(home).mirror_config
     text = _edited(path, table)
     prepare(home)
@@ -142,7 +139,7 @@ def scope_of(configured: ConfiguredMirror, worklist: SyncQueue) -> MirrorScope:
     found = worklist.get_mark(CLOSURE) if configured.selection.with_dependencies else None
     closure = decode_closure(found) if found else {}
     table = {key: value for key, value in configured.table.items() if key != "publish"}
-    rules = fingerprint(table, configured.texts, closure)
+    rules = fingerprint(table, list(configured.inputs.texts.values()), closure)
     return MirrorScope(configured.selection, closure, rules)
 
 
@@ -161,7 +158,7 @@ class LiveScope:
         seen = self.state()
         if self._scope is None or seen != self._seen:
             configured = read(self._home)
-            self._files = (Home(self._home).mirror_config, *configured.files)
+            self._files = (Home(self._home).mirror_config, *configured.inputs.texts)
             self._seen = self.state()
             self._scope = scope_of(configured, self._worklist)
         return self._scope
@@ -244,28 +241,28 @@ async def _sync_here(
     progress: Callable[[SyncRound], object],
 ) -> SyncRound:
     """Sync once in this process."""
-    upstream, savings = ConfiguredUpstream(settings), Savings()
+    upstream, traffic = ConfiguredUpstream(settings), Traffic()
     catalog, routes = databases.catalog, databases.routes()
     async with contextlib.AsyncExitStack() as until_done:
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
-        peers = await until_done.enter_async_context(_open_peers(settings, savings))
         following = _with_followed(settings, upstream, catalog)
         pages, origin = await until_done.enter_async_context(following)
 
         def is_own(name: str) -> bool:
             return routes.source_of(name) == DEFAULT_SOURCE
 
+        peers = await until_done.enter_async_context(open_peers(settings, is_own, traffic))
+        bucket = BucketSource(archives, lambda name: not is_own(name))
         downloader = Downloader(
-            upstream=origin,
+            sources=[bucket, peers, OriginSource(origin)],
             archives=archives,
             catalog=catalog,
             now=time.time,
             max_size=settings.max_file_size,
-            peers=peers,
-            on_stored=ProvenanceStore(catalog, upstream).prefetch,
-            is_private=lambda name: not is_own(name),
+            traffic=traffic,
         )
+        downloader.after_storing(ProvenanceStore(catalog, upstream).prefetch)
         until_done.push_async_callback(downloader.close)
         files = Files(
             archives=archives,
@@ -273,6 +270,7 @@ async def _sync_here(
             downloader=downloader,
             upstream=origin,
             offline=False,
+            share_metadata=peers.metadata,
         )
         done = await build_sync(
             scope,
@@ -286,7 +284,7 @@ async def _sync_here(
             limits=limits,
             progress=progress,
         ).run()
-    done.from_peers, done.bytes_saved = savings.total.files, savings.total.saved
+    done.from_peers, done.bytes_saved = traffic.total["peer_files"], traffic.saved_by_deltas
     return done
 
 
@@ -332,25 +330,6 @@ async def _with_followed(
             await following.aclose()
 
 
-@contextlib.asynccontextmanager
-async def _open_peers(settings: Settings, savings: Savings) -> AsyncIterator[PeerDownloader | None]:
-    """Yield downloads from the peers that the node of the home knew last, if there are any."""
-    directory = Home(settings.home).koi
-    if not Home(settings.home).koi_database.is_file():
-        yield None
-        return
-    from dpip.node.peer_savings import build_peer_downloader
-    from dpip.peers.known_peers import KnownPeers
-
-    known = KnownPeers(directory, settings.peer_networks, settings.first_contact)
-    with content_store.opened(settings.home) as contents:
-        found = build_peer_downloader(known, ArchiveBlockstore(contents), savings, offline=False)
-        try:
-            yield found
-        finally:
-            await found.aclose()
-
-
 def sync(
     settings: Settings, *, limits: SyncLimits, progress: Callable[[SyncRound], object]
 ) -> tuple[SyncRound, Coverage]:
@@ -367,7 +346,9 @@ def sync(
     configured = read(settings.home)
     with Databases(settings.home) as databases:
         queue = SyncQueue(databases.catalog)
-        problems = _store_closure(configured, queue, closure_finder(settings))
+        problems = _store_closure(
+            configured, queue, closure_finder(settings, configured.inputs.installs)
+        )
         done = _sync_in_node(settings, limits, progress) or asyncio.run(
             _sync_here(settings, databases, scope_of(configured, queue), limits, progress)
         )

@@ -85,7 +85,7 @@ class Views:
             values |= {
                 "recent": recent,
                 "alarms": alarms,
-                "week": plot_week(site.history.hours(), time.time()),
+                "week": plot_week(site.traffic.hours, time.time()),
                 "savings": site.traffic.summary(time.time()),
                 "totals": await self.run(totals, self._catalog),
                 "disk": await self.run(shutil.disk_usage, site.settings.home),
@@ -154,7 +154,7 @@ class Views:
             "picture": arrange(peers),
             "upstream": site.index.upstream.url,
             "upstream_fails": site.index.upstream.failure is not None,
-            "week": plot_week(site.history.hours(), time.time()),
+            "week": plot_week(site.traffic.hours, time.time()),
         }
 
     async def mirror(self, visitor: Visitor) -> View:
