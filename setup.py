@@ -15,6 +15,7 @@ DEPENDENCIES = [
     "cryptography>=45",
     "dnspython>=2.7",
     "filelock>=3.20",
+    "h11>=0.16",
     "ifaddr>=0.2",
     "jinja2>=3.1.6",
     "msgspec>=0.20",

@@ -240,6 +240,22 @@ def test_older_page_does_not_replace_a_newer_one(mirror: Mirror) -> None:
     asyncio.run(story())
 
 
+def test_page_with_other_files_is_not_old_whatever_its_serial(mirror: Mirror) -> None:
+    forwarded = mirror.index.add("thing", "thing-9.0.tar.gz", DATA)
+    own = mirror.index.add("thing", "thing-1.0.tar.gz", b"1")
+    pages = mirror.pages()
+
+    async def story() -> None:
+        for file, serial in ((forwarded, 20_000_000), (own, 7)):
+            mirror.index.pages["thing"] = Project("thing", (file,), last_serial=serial)
+            mirror.clock.time += 301
+            page = await pages.page("thing")
+            assert not page.stale
+            assert file.filename.encode() in page.json
+
+    asyncio.run(story())
+
+
 def test_file_yanked_by_news_stays_yanked_until_a_newer_page(mirror: Mirror) -> None:
     file = mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
     page = Project("thing", (file,), ("1.0",), last_serial=9)

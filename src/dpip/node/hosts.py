@@ -1,7 +1,7 @@
 """The hosts that the relay sends requests to, in the name of a tool: connections and outages.
 
 A slow host is not down. It is down if it refuses or ignores new connections, or fails for longer
-than the setting `upstream_timeout`.
+than the setting `upstream_timeout` and the tool's own time-out.
 """
 
 from __future__ import annotations
@@ -230,7 +230,7 @@ class Hosts:
         transport = AsyncTransport(
             request.url,
             request.context.connection,
-            timeout=self._settings.upstream_timeout,
+            timeout=max(self._settings.upstream_timeout, request.context.timeout),
             pool=self._host(request).pool,
             login=FixedLogin(request.url, request.authorization),
             headers=headers,

@@ -104,14 +104,14 @@ def _unescape(text: str) -> str:
         return text
 
 
-def decode_project(raw: bytes, *, name: str, base_url: str = "") -> Project:
+def decode_project(raw: bytes, *, name: str, base_url: str = "", charset: str = "utf-8") -> Project:
     """Decode a project page. `name` is the requested project.
 
     Raises UpstreamInvalid if the page is not text, or has an unsupported API version.
     """
     try:
-        page = HtmlPage(raw.decode("utf-8"))
-    except UnicodeDecodeError as error:
+        page = HtmlPage(raw.decode(charset))
+    except (UnicodeError, LookupError) as error:
         raise UpstreamInvalid(f"the project page is not valid HTML: {error}") from None
     base = absolute(base_url, page.base) if page.base else base_url
     files = tuple(replace(file, url=absolute(base, file.url)) for file in page.files)

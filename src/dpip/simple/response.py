@@ -22,6 +22,8 @@ HEADERS = (
 """The headers that mean something to a package tool."""
 _JSON = frozenset({f"{PREFIX}v1+json", "application/json"})
 _HTML = frozenset({f"{PREFIX}v1+html", "text/html", "application/xhtml+xml"})
+_CHARSET = re.compile(r"""charset=["']?((?:utf|iso|windows|cp|latin)[\w-]{1,20})""", re.IGNORECASE)
+"""Not every codec of Python is an encoding of text, or takes linear time."""
 _MAX_AGE = re.compile(r"(?<![\w-])max-age=(\d{1,9})")
 
 
@@ -69,7 +71,10 @@ class PageResponse(msgspec.Struct, frozen=True):
         if self.is_json:
             project = replace(json_codec.decode_project(self.body, base_url=self.url), name=name)
         else:
-            project = html_codec.decode_project(self.body, name=name, base_url=self.url)
+            named = _CHARSET.search(self.headers["content-type"])
+            project = html_codec.decode_project(
+                self.body, name=name, base_url=self.url, charset=named[1] if named else "utf-8"
+            )
         if project.last_serial is None:
             serial = json_codec.serial_of(self.headers.get("x-pypi-last-serial"))
             return replace(project, last_serial=serial)

@@ -34,6 +34,7 @@ from dpip.node.compose import build
 from dpip.peers.transfer.client import HELLO
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.asgi import Scope, Send, header
 
 
@@ -296,8 +297,10 @@ def test_without_upstream_a_node_serves_what_its_peers_have(run: Run, offline: b
 def test_a_stalling_peer_cannot_hide_a_release(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(local: LocalNetwork) -> None:
         peer = await local.fake(FakePeer(""))
-        pages = local.nodes[await local.node(page_max_age=0)].index.pages
+        index = local.nodes[await local.node(page_max_age=0)].index
+        pages = index.pages
         await pages.page("demo")
+        monkeypatch.setattr(index.sources.pages[DEFAULT_SOURCE], "_max_wait", 0.01)
         local.index.add("demo", newer := wheel("demo", "2.0"))
         peer.stage = "fetching"
         peer.seen.clear()
@@ -306,7 +309,6 @@ def test_a_stalling_peer_cannot_hide_a_release(run: Run, monkeypatch: pytest.Mon
         assert newer.sha256.encode() in (await pages.confirmed("demo")).json
         await update
 
-    monkeypatch.setattr("dpip.mirror.pages.pages.CONFIRMATION_TIMEOUT", 0.01)
     monkeypatch.setattr("dpip.mirror.pages.pages.CHANGE_TIMEOUT", 100.0)
     run(scenario)
 

@@ -50,8 +50,6 @@ if TYPE_CHECKING:
     from dpip.simple.model import Project
 
 log = logging.getLogger(__name__)
-CONFIRMATION_TIMEOUT = 1.0
-"""Seconds to wait for upstream's confirmation if a page is stored."""
 CHANGE_TIMEOUT = 5.0
 """Further seconds for a page that is known to have changed: more than peers can delay it."""
 SILENCE = 10.0
@@ -123,12 +121,11 @@ class Pages:
         """Return a page, asking upstream if it is expired."""
         if (page := self.cached(name)) is not None:
             return page
-        return await self._page(name, self._current_policy(), self._max_wait)
+        return await self._page(name, self._current_policy())
 
     async def confirmed(self, name: str) -> StoredPage:
         """Return a page that upstream confirmed a moment ago, else the stored one as stale."""
-        max_wait = min(self._max_wait, CONFIRMATION_TIMEOUT)
-        return await self._page(name, self.policy.for_confirmed_pages(), max_wait)
+        return await self._page(name, self.policy.for_confirmed_pages())
 
     async def only_stored(self, name: str) -> StoredPage:
         """Return a page with the files that are stored here, without asking anybody.
@@ -144,7 +141,7 @@ class Pages:
     def _current_policy(self) -> FreshnessPolicy:
         return self.policy.for_confirmed_pages() if self._is_down() else self.policy
 
-    async def _page(self, name: str, policy: FreshnessPolicy, max_wait: float) -> StoredPage:
+    async def _page(self, name: str, policy: FreshnessPolicy) -> StoredPage:
         if self._prepare is not None and not (self._index_url() or policy.offline):
             await self._prepare()
         known = self._state(name)
@@ -166,7 +163,7 @@ class Pages:
                     retry_after=retry_after(known, self._now(), policy),
                 )
             case FreshnessDecision.ASK:
-                return await self._request(name, known, max_wait)
+                return await self._request(name, known)
 
     async def validator(self, name: str) -> str | None:
         """Return a fresh page's ETag without reading the page; None if `page` must be called."""
@@ -208,7 +205,7 @@ class Pages:
         if task is not None:
             # The running request may have started before the caller's change.
             await asyncio.wait([task])
-        return await self._request(name, self._state(name), self._max_wait)
+        return await self._request(name, self._state(name))
 
     async def store_news(
         self, name: str, fetched: Fetched, at: float, on_rendered: Callable[[str], None]
@@ -341,7 +338,7 @@ class Pages:
         self._cache.put(page, since=0.0, max_age=0.0)
         return dataclasses.replace(page, stale=True)
 
-    async def _request(self, name: str, known: PageState, max_wait: float) -> StoredPage:
+    async def _request(self, name: str, known: PageState) -> StoredPage:
         if known.stored and self._now() < self._silent_until:
             return await self._during_failure(name, outage=True)
         task = self._running.get(name)
@@ -354,11 +351,11 @@ class Pages:
         if self._prepare is not None:
             await self._prepare()
         answers = self._answers
-        await asyncio.wait([task], timeout=max_wait)
+        await asyncio.wait([task], timeout=self._max_wait)
         if self._has_changed(name):
             await asyncio.wait([task], timeout=CHANGE_TIMEOUT)
         if not task.done():
-            return await self._before_response(name, task, answers, self._max_wait - max_wait)
+            return await self._before_response(name, task, answers)
         return await self._result(name, task)
 
     async def _result(self, name: str, task: asyncio.Task[StoredPage]) -> StoredPage:
@@ -373,21 +370,18 @@ class Pages:
             return await self._during_failure(name, outage=outage)
 
     async def _before_response(
-        self, name: str, task: asyncio.Task[StoredPage], answers: int, max_wait: float
+        self, name: str, task: asyncio.Task[StoredPage], answers: int
     ) -> StoredPage:
         """Return the stored page, because the request for it takes too long.
 
-        If upstream has answered nothing since `answers` were counted, it may be slow or
-        unreachable. Then the request gets another `max_wait` seconds if releases would be hidden.
+        If upstream has answered nothing since `answers` were counted, it counts as unreachable.
         """
         page = self._stale(name)
         if answers != self._answers:
             return page
         available = await self._select(page)
-        if available.etag != page.etag:
-            await asyncio.wait([task], timeout=max_wait)
-            if task.done():
-                return await self._result(name, task)
+        if task.done():
+            return await self._result(name, task)
         if answers != self._answers:
             return page
         self._silent_until = self._now() + SILENCE
@@ -450,7 +444,7 @@ class Pages:
     async def _record(self, name: str, before: PageRecord | None, fetched: Fetched) -> StoredPage:
         now = self._now()
         page = None
-        if _is_outdated(before, fetched.project):
+        if _is_outdated(before, fetched.project) and not self._has_new_files(name, fetched):
             raise UpstreamInvalid(
                 f"upstream's page of {name!r} is older than the stored one", retry_after=0
             )
@@ -470,6 +464,15 @@ class Pages:
         # Upstream is a node that cannot reach its own index now, and may hide files meanwhile.
         self._expired.add(name)
         return dataclasses.replace(page, stale=True)
+
+    def _has_new_files(self, name: str, fetched: Fetched) -> bool:
+        """Return whether a page cannot be an old copy of the stored one, whatever its serial.
+
+        Serials begin anew if an index stops forwarding a name, and has a project of its own.
+        """
+        stored = self._catalog.file_urls(name)
+        files = fetched.project.files if fetched.project else ()
+        return any(file.filename not in stored for file in files)
 
     async def _store_record(self, record: PageRecord) -> None:
         """Store the response of the source; a full disk is no error for the client."""

@@ -150,9 +150,7 @@ class Readers:
         """Return whether a request has a valid token, session or signature."""
         if scope.get(CROSS_SITE):
             return False
-        from dpip.simple.server.upload import token_from_header
-
-        secret = token_from_header(header(scope, b"authorization") or "")
+        secret = _token(scope)
         return (secret is not None and self._grants(secret)) or self._signed(scope)
 
     def _is_near(self, address: str) -> bool:
@@ -162,6 +160,17 @@ class Readers:
                 self._addresses.clear()
             found = self._addresses[address] = _is_inside(address, self._networks)
         return found
+
+
+def offers_token(scope: Scope) -> bool:
+    """Return whether a client logs in with a token, be it valid or not."""
+    return not scope.get(CROSS_SITE) and _token(scope) is not None
+
+
+def _token(scope: Scope) -> str | None:
+    from dpip.simple.server.upload import token_from_header
+
+    return token_from_header(header(scope, b"authorization") or "")
 
 
 def is_reader_address(networks: Sequence[str], address: str) -> bool:

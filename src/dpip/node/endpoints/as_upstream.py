@@ -64,7 +64,7 @@ _WRITES_NO_LOCK = re.compile(r'pip/(?!.*"pipenv")|uv/.*"subcommand":\["(?:pip|to
 """User agents of tools that write no lock file."""
 _UV_INSTALLS = re.compile(r'uv/.*"subcommand":\[(?:"tool"|"pip","(?:install|sync)")')
 """User agents of uv where it writes no URLs: for a proxy index, it would write public ones."""
-_SAMPLE = 3
+SAMPLE = 3
 """Stored pages that are searched for the hosts of files."""
 
 
@@ -188,15 +188,13 @@ class UpstreamHosts:
     async def _of_files(self) -> set[str]:
         """Return the origins of some files of upstream."""
         rows = self._catalog.page_names()
-        names = [name for name, _, source in rows if source == DEFAULT_SOURCE][:_SAMPLE]
+        names = [name for name, _, source in rows if source == DEFAULT_SOURCE][:SAMPLE]
         if not names:
             # Most indexes have it.
             names = ["pip"]
             with contextlib.suppress(DpipError):
                 await self._index.pages.page("pip")
-        urls = {url for name in names for url in self._catalog.file_urls(name).values()}
-        starts = {"/".join(url.split("/", 3)[:3]) for url in urls}
-        return {_origin(url) for url in starts if url.startswith("http")}
+        return origins_of_files(self._catalog, names)
 
 
 class AsUpstream:
@@ -367,6 +365,13 @@ def _not_to_store(send: Send) -> Send:
         await send(message)
 
     return sending
+
+
+def origins_of_files(catalog: Catalog, names: list[str]) -> set[str]:
+    """Return the origins of the files on the stored pages of some projects."""
+    urls = {url for name in names for url in catalog.file_urls(name).values()}
+    starts = {"/".join(url.split("/", 3)[:3]) for url in urls}
+    return {_origin(root) for url in starts if (root := index_root(url))}
 
 
 def _origin(url: str) -> str:

@@ -26,7 +26,7 @@ import time
 from dataclasses import dataclass, replace
 from math import inf
 from posixpath import commonpath
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 import msgspec
@@ -37,9 +37,16 @@ from dpip.http.urls import index_root, location_of, origin
 from dpip.mirror.catalog.catalog import PageRecord
 from dpip.mirror.catalog.file_records import OWN_INDEX
 from dpip.mirror.pages.storing import store_page
-from dpip.node.endpoints.as_upstream import PREFIX, NotForPackages, writes_no_lock
-from dpip.node.endpoints.relayed_pages import rewritten, send_response
+from dpip.node.endpoints.as_upstream import (
+    PREFIX,
+    SAMPLE,
+    NotForPackages,
+    origins_of_files,
+    writes_no_lock,
+)
+from dpip.node.endpoints.relayed_pages import naming_withheld, rewritten, send_response
 from dpip.node.hosts import Hosts, ToolRequest
+from dpip.node.http.mounts import send_json
 from dpip.node.tools.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.simple.client.upstream import TEMPORARY_STATUSES, Validators, decoded
 from dpip.simple.filenames import project_from_filename
@@ -74,6 +81,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 UNVERIFIED = "#unverified"
 """Added to the URL of an index whose certificate is not checked: anybody may have answered."""
+MAX_FILE_HOSTS = 8
 _NOT_FOUND = frozenset({404, 410})
 
 
@@ -146,7 +154,10 @@ class Relay:
             # The node may have been restarted while a tool runs.
             await self._upstream_hosts.load()
             request = ToolRequest(scope, msgspec.json.decode(context, type=RelayContext))
-            await self._answer(request, receive, send)
+            if scope["path"] == PREFIX:
+                await send_json(send, 200, await self._plan(request.context))
+            else:
+                await self._answer(request, receive, send)
         except (NotForPackages, msgspec.DecodeError) as error:
             try:
                 await self._guards.main.policy.wait_for_feeds()
@@ -163,21 +174,41 @@ class Relay:
             await self._stored(name)
         await self._hosts.aclose()
 
+    async def _plan(self, context: RelayContext) -> dict[str, Any]:
+        """Return what the proxy of a command with some extra indexes needs to know beforehand."""
+
+        def file_origins(url: str) -> list[str]:
+            found: set[str] = set()
+            for key in (url, url + UNVERIFIED):
+                catalog = self._indexes.own.catalog.for_index(key)
+                found |= origins_of_files(
+                    catalog, [row[0] for row in catalog.page_names()[:SAMPLE]]
+                )
+            return sorted(found)[:MAX_FILE_HOSTS]
+
+        found = await self._upstream_hosts.describe()
+        origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
+        is_guarded = self._guards.main.policy.has_rules or self._index.is_composed
+        return found | {"file_origins": origins, "has_rules": found["has_routes"] or is_guarded}
+
     async def _answer(self, request: ToolRequest, receive: Receive, send: Send) -> None:
         location = request.scope["path"].removeprefix(PREFIX)
         name = project_from_filename(location.rpartition("/")[2].removesuffix(METADATA_SUFFIX))
         page = None if name else self._page_in(request)
         if self._is_for_own_index(request, location, name, page):
+            if page is not None:
+                send = naming_withheld(send, self._guards.main, page.name)
             await self._own(request.scope, receive, _raising_pass_through(send))
         elif name is not None:
             await self._file(request, name, receive, send)
         elif page is None:
             raise NotForPackages(f"{location[:200]!r} is neither a page nor a package")
         elif await self._may_ask(request, page.root, page.name):
-            await self._page(request, page, send)
+            await self._page(request, page, naming_withheld(send, page.cache.guard, page.name))
         elif writes_no_lock(request.scope) or self._is_default(page.root):
             # As if the tool had asked the node's own index.
             path = f"{PREFIX}{location_of(self._index.upstream.root)}{page.name}/"
+            send = naming_withheld(send, self._guards.main, page.name)
             await self._own({**request.scope, "path": path}, receive, send)
         else:
             raise ProjectNotFound(f"{page.name!r} has another source than {page.root}")

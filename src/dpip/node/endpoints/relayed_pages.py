@@ -6,9 +6,12 @@ import asyncio
 import hashlib
 from dataclasses import replace
 from typing import TYPE_CHECKING
+from urllib.parse import quote
 
 import msgspec
 
+from dpip.node.access.visitors import WITHHELD
+from dpip.node.tools.relay_protocol import WITHHELD_RELEASES
 from dpip.simple import html_codec, json_codec
 from dpip.simple.render import render
 from dpip.simple.repository import ProjectNotFound
@@ -20,12 +23,13 @@ from dpip.simple.server.negotiation import PageFormat
 from dpip.simple.server.page_responses import STALE
 
 if TYPE_CHECKING:
+    from dpip.guard.policy import Guard
     from dpip.mirror.pages.available import AvailableFiles
     from dpip.node.hosts import ToolRequest
     from dpip.node.indexes import CachedIndex
     from dpip.simple.model import Project
     from dpip.simple.repository import StoredPage
-    from dpip.simple.server.asgi import Send
+    from dpip.simple.server.asgi import Message, Send
 
 
 async def rewritten(
@@ -66,6 +70,24 @@ def _encode(project: Project, shown: StoredPage, *, is_json: bool) -> bytes:
     )
     page = replace(page, files=files)
     return json_codec.encode_project(page) if is_json else html_codec.encode_project(page)
+
+
+def naming_withheld(send: Send, guard: Guard, name: str) -> Send:
+    """Return a `send` that names the last release that each rule withholds from a page."""
+
+    async def sending(message: Message) -> None:
+        if message.get("status") in {200, 304} and guard.rules(name):
+            notices = await asyncio.to_thread(guard.decisions, name)
+            last = {each.kind: each.version for each in notices if each.kind in WITHHELD}
+            texts = (
+                f"{name} {version}".strip()[:200] + f" ({kind})" for kind, version in last.items()
+            )
+            if value := " ".join(map(quote, texts)):
+                field = WITHHELD_RELEASES.encode(), value.encode()
+                message = {**message, "headers": [*message["headers"], field]}
+        await send(message)
+
+    return sending
 
 
 async def send_response(

@@ -40,7 +40,18 @@ class CommandFiles:
     """Those of the lock files alone."""
     index_urls: list[str] = field(default_factory=list)
     """The indexes in requirements files, which are asked for all names."""
+    find_links: list[str] = field(default_factory=list)
+    trusted_hosts: list[str] = field(default_factory=list)
     scripts: list[Path] = field(default_factory=list)
+
+
+def option_values(command: Sequence[str], *options: str) -> Iterator[str]:
+    """Yield the values of options in a command. A word may be a command too, for `sh -c`."""
+    for words in (command, " ".join(command).split()):
+        for word, following in pairwise((*words, "")):
+            name, equals, value = word.partition("=")
+            if name in options and (value := value if equals else following):
+                yield value
 
 
 def project_folder(command: Sequence[str], folder: Path) -> Path:
@@ -64,7 +75,7 @@ def read_files(command: Sequence[str], folder: Path, environ: Mapping[str, str])
             elif path.suffix == ".py":
                 found.scripts.append(path)
             elif path.suffix != ".toml":
-                found.index_urls += _index_urls(path, files, folder, environ)
+                _add_options(found, path, files, folder, environ)
         found.texts += files.texts.values()
     return found
 
@@ -92,13 +103,15 @@ def _names(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[str]:
     yield from (name for variable in _VARIABLES for name in environ.get(variable, "").split())
 
 
-def _index_urls(
-    path: Path, files: ProjectFiles, folder: Path, environ: Mapping[str, str]
-) -> list[str]:
+def _add_options(
+    found: CommandFiles, path: Path, files: ProjectFiles, folder: Path, environ: Mapping[str, str]
+) -> None:
     # Imported on demand: it takes 50 ms, and most commands name no such file.
     from dpip.resolve.formats import requirements_txt
 
     inputs = requirements_txt.read(
         str(path), files.includes(), working_directory=str(folder), environ=environ, keep_going=True
     )
-    return [*filter(None, [inputs.index_url]), *inputs.extra_index_urls]
+    found.index_urls += [*filter(None, [inputs.index_url]), *inputs.extra_index_urls]
+    found.find_links += inputs.find_links
+    found.trusted_hosts += inputs.trusted_hosts

@@ -22,20 +22,24 @@ from dpip.errors import DpipError, UsageError
 from dpip.home import disk_errors
 from dpip.http.urls import index_root, origin
 from dpip.node.tools.certificates import certificate_for, trusted
-from dpip.node.tools.pip_config import connection_settings, public_index, settings_on
+from dpip.node.tools.pip_config import public_index, settings_on
 from dpip.node.tools.proxy import ProxiedIndexes, Proxy
+from dpip.node.tools.tool_settings import tool_settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
     from types import FrameType
 
     from dpip.node.tools.project_indexes import NamedIndex
-    from dpip.node.tools.proxy import NodeAccess, Origin
+    from dpip.node.tools.proxy import NodeAccess, Origin, Report
+    from dpip.node.tools.tool_settings import ToolSettings
 
 OUTSIDE = "DPIP_OUTSIDE"
 """Variable with the values of those that were changed, for dpip itself (`cli/main.py`)."""
 _PROXIES = ("HTTPS_PROXY", "https_proxy")
 _PLAIN_PROXIES = ("HTTP_PROXY", "http_proxy")
+MAX_NAMED = 5
+"""Hosts or releases in one message."""
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
@@ -53,13 +57,17 @@ def through_node(
     directory: Path,
     environ: Mapping[str, str],
     *,
+    settings: ToolSettings | None = None,
     has_routes: bool = False,
+    has_rules: bool = False,
     extra: Sequence[NamedIndex] = (),
+    uncached: Collection[str] = (),
 ) -> Iterator[dict[str, str]]:
     """Run the proxy, and yield a copy of `environ` in which tools use it.
 
     `indexes` are the origins for which the node answers; `directory` keeps the certificate. It
-    also answers for the `extra` indexes, which it never asks for private names.
+    also answers for the `extra` indexes, which it never asks for private names. The proxy only
+    reports the use of the URLs in `uncached`. `has_rules`: the home has routes or other rules.
     """
     places = [origin(index) for index in indexes]
     proxied = _by_origin(extra, places)
@@ -69,14 +77,14 @@ def through_node(
         # The proxy has the token for private packages.
         places.append(origin(node.url))
     pip = settings_on(("proxy", "cert"), environ)
-    settings = connection_settings()
-    settings = settings._replace(no_proxy=",".join([settings.no_proxy, *_LOOPBACK]))
+    settings = settings or tool_settings((), Path.cwd(), environ)
     with contextlib.ExitStack() as stack:
         with disk_errors(Path(environ.get("TMPDIR") or "/tmp")):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dpip-")))
             certificate = certificate_for(hosts, folder, cache=directory)
-        proxy = stack.enter_context(Proxy(node, indexes, certificate, settings, proxied))
-        changed = proxy_variables(proxy.url, places, environ)
+        proxy = Proxy(node, indexes, certificate, settings, proxied, has_rules=has_rules)
+        stack.enter_context(proxy)
+        changed = proxy_variables(proxy.url, [*places, *map(origin, uncached)], environ)
         if environ.get("PIP_PROXY") or pip.get("proxy"):
             # pip would prefer this to all others.
             changed["PIP_PROXY"] = proxy.url
@@ -95,11 +103,29 @@ def through_node(
             changed["PIP_REFRESH_PACKAGE"] = ":all:"
         before = {name: environ.get(name) for name in changed}
         yield {**environ, **changed, OUTSIDE: json.dumps(before)}
-        for host in sorted(proxy.stale_hosts):
-            sys.stderr.write(
-                f"dpip: warning: {host} was not reached; stored pages were used, which may lack"
-                " newer releases\n"
-            )
+        sys.stderr.writelines(f"dpip: {line}\n" for line in explained(proxy.report, has_rules))
+
+
+def explained(report: Report, has_rules: bool) -> Iterator[str]:
+    """Yield a line for each way in which a command was not served as usual."""
+    if report.stale:
+        yield (
+            f"warning: {_named(report.stale)} unreachable or offline: stored pages were used, which"
+            " may lack newer releases"
+        )
+    if report.withheld:
+        yield f"hidden from the resolver: {_named(report.withheld)}; see `dpip explain NAME`"
+    if hosts := report.passed_through | report.unseen:
+        line = f"not cached: responses from {_named(hosts)}"
+        is_unguarded = has_rules and report.unseen
+        yield (
+            f"{line}; your rules do not apply to {_named(report.unseen)}" if is_unguarded else line
+        )
+
+
+def _named(names: Collection[str]) -> str:
+    shown = ", ".join(re.sub("[^ -~]", "?", name) for name in sorted(names)[:MAX_NAMED])
+    return f"{shown} and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else shown
 
 
 def _by_origin(

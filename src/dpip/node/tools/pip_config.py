@@ -177,9 +177,10 @@ def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...
     return tuple(url for url in urls if not url.startswith(own_url))
 
 
-def connection_settings() -> ConnectionSettings:
+def connection_settings(environ: Mapping[str, str] | None = None) -> ConnectionSettings:
     """Return how the user's pip connects, whichever index is asked."""
-    found = _connection(settings_on(_CONNECTION, os.environ), os.environ)
+    environ = os.environ if environ is None else environ
+    found = _connection(settings_on(_CONNECTION, environ), environ)
     # The node has another working directory.
     return found._replace(
         certificates=tuple(map(_absolute, found.certificates)),

@@ -9,9 +9,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import platformdirs
+
 from dpip.errors import UsageError
 from dpip.http.urls import index_root
-from dpip.node.tools.command_files import project_folder, read_files
+from dpip.node.tools.command_files import option_values, project_folder, read_files
 from dpip.node.tools.pip_config import settings_on
 from dpip.resolve.formats.lock_summary import indexes_in
 from dpip.resolve.formats.toml_document import script_metadata
@@ -64,6 +66,26 @@ def extra_indexes(
     return list(found)[:MAX_INDEXES]
 
 
+def find_links(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[str]:
+    """Return the URLs of the pages with links that a command may use besides its indexes."""
+    texts = [environ.get(name, "") for name in ("PIP_FIND_LINKS", "UV_FIND_LINKS")]
+    texts += [*option_values(command, "-f", "--find-links")]
+    texts += read_files(command, folder, environ).find_links
+    sections: list[Mapping[str, Any]] = [*settings_on(["find-links"], environ).values.values()]
+    for document in uv_documents(folder, environ).values():
+        sections += [document, table(document, "pip")]
+    texts += [str(section.get("find-links")) for section in sections]
+    return [url for url in _URL.findall(" ".join(texts)) if index_root(url)]
+
+
+def pdm_sources(folder: Path, environ: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+    """Yield the tables of indexes in pdm's own configuration."""
+    user = environ.get("PDM_CONFIG_FILE") or platformdirs.user_config_path("pdm") / "config.toml"
+    for path in (Path(user), folder / "pdm.toml"):
+        default = table(read_toml(path), "pypi")
+        yield from (each for each in (default, *default.values()) if isinstance(each, dict))
+
+
 def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
     """Yield the indexes in variables and in the configuration of pip and uv, with credentials."""
     texts = [environ.get(name, "") for name in _VARIABLES]
@@ -97,6 +119,8 @@ def _configured(
     yield from user_indexes(folder, environ)
     project = project_folder(command, folder)
     yield from project_indexes(project)
+    for source in pdm_sources(project, environ):
+        yield NamedIndex(str(source.get("url")), "pdm", not source.get("include_packages"))
     for option, value in _OPTION.findall(" ".join(command)):
         for url in _URL.findall(value):
             yield NamedIndex(url, for_all_names=option == "--index" or "extra" in option)

@@ -12,9 +12,13 @@ Where the node answers 421, the request is not for an index, and the host itself
 Connections to hosts use the proxy and the certificates that the user has configured. The proxy
 listens on loopback and wants a password, because other users of the machine can reach it, too.
 
+A tool may have TLS settings that dpip has not found. If it does not trust the proxy, or the proxy
+does not trust the host, the tool's next connections to that host are tunnels, so that it decides
+for itself. In a home with rules they are not: nothing could be guarded in there.
+
 Each connection has a thread that waits in system calls, so that a large file costs little Python.
-Responses are not parsed: a client sends nothing before it has the whole response, so data from the
-client means that the response is complete.
+Bodies of responses are not parsed: a client sends nothing before it has the whole response, so data
+from the client means that the response is complete.
 """
 
 from __future__ import annotations
@@ -23,25 +27,35 @@ import contextlib
 import hmac
 import http.client
 import json
-import re
 import secrets
 import selectors
 import socket
 import ssl
 import threading
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
+
+import h11
 
 from dpip.errors import DpipError
 from dpip.http.credentials import basic
 from dpip.http.urls import origin
-from dpip.node.tools.relay_protocol import INDEX_AUTHORIZATION, PASS_THROUGH, RELAY, RelayContext
+from dpip.node.tools.proxy_messages import CONNECTED, Request, Response, own_response
+from dpip.node.tools.relay_protocol import (
+    INDEX_AUTHORIZATION,
+    PASS_THROUGH,
+    RELAY,
+    WITHHELD_RELEASES,
+    RelayContext,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
     from pathlib import Path
 
     from dpip.http.connection_settings import ConnectionSettings
+    from dpip.node.tools.tool_settings import ToolSettings
 
 Origin = tuple[str, str, int]
 USER = "dpip"
@@ -49,20 +63,10 @@ MAX_CONNECTIONS = 512
 HEAD_TIMEOUT = 10.0
 """Seconds for a client to send its first request, with the password."""
 CONNECT_TIMEOUT = 30.0
-MAX_HEAD = 2**16
+ACCEPT_PAUSE = 0.05
+"""Seconds after a connection could not be accepted, as for lack of file descriptors."""
 PIECE = 2**18
 """Bytes that are copied at once."""
-_END = b"\r\n\r\n"
-_CONNECTED = b"HTTP/1.1 200 Connection established\r\n\r\n"
-_MISDIRECTED = b"HTTP/1.1 %d" % PASS_THROUGH
-_STALE = re.compile(rb"(?i)\r\nx-dpip-stale:")
-_PASSWORD = re.compile(rb"(?i)\r\nproxy-authorization:[ \t]*([^\r\n]*)")
-_AUTHORIZATION = re.compile(rb"(?i)\r\nauthorization:[ \t]*([ -~]*)")
-_FOR_PROXY = re.compile(rb"(?i)\r\nproxy-[a-z-]+:[^\r\n]*")
-_GIT = re.compile(rb"(?i)\r\nuser-agent:[ \t]*git/")
-"""Some hosts have an index and repositories. git trusts other certificates than package tools."""
-_NOT_FOR_NODE = re.compile(rb"(?i)\r\n(?:host|authorization|(?:proxy|dpip)-[a-z-]+):[^\r\n]*")
-"""The node has another name and other passwords than the index."""
 _FAILURES = (OSError, DpipError, http.client.HTTPException)
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
@@ -84,12 +88,26 @@ class ProxiedIndexes(NamedTuple):
     """Those that tools may ask for any name."""
 
 
+@dataclass
+class Report:
+    """What was different from a command with a full cache and no rules. Hosts are names."""
+
+    stale: set[str] = field(default_factory=set)
+    """Hosts in whose place the node has sent stored pages."""
+    passed_through: set[str] = field(default_factory=set)
+    """Hosts of indexes that have sent something that the node does not keep."""
+    unseen: set[str] = field(default_factory=set)
+    """Hosts that were reached without the node, and so without its rules."""
+    withheld: set[str] = field(default_factory=set)
+    """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
+
+
 class Proxy:
     """A proxy that runs until the end of its `with` block.
 
     The node answers for `indexes`, which are origins such as "https://index.example", and `extra`;
-    `certificate` is a file with a certificate for them and its key. All other hosts are reached
-    with `settings`.
+    `certificate` is a file with a certificate for them and its key. `has_rules` says that tools
+    must not reach these hosts without the node.
     """
 
     def __init__(
@@ -97,18 +115,22 @@ class Proxy:
         node: NodeAccess,
         indexes: Collection[str],
         certificate: Path,
-        settings: ConnectionSettings,
+        settings: ToolSettings,
         extra: Mapping[Origin, ProxiedIndexes] | None = None,
+        *,
+        has_rules: bool = False,
     ) -> None:
         self.node = node
         self.extra = extra or {}
-        self.indexes = frozenset(map(origin, (node.url, *indexes))).union(self.extra)
+        self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
         self.settings = settings
-        self.stale_hosts: set[str] = set()
-        """Hosts in whose place the node has sent stored pages."""
-        self._certificate = certificate
+        self.report = Report()
+        self._has_rules = has_rules
+        self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self._context.load_cert_chain(certificate)
         self._password = secrets.token_urlsafe(24)
         self._free = threading.BoundedSemaphore(MAX_CONNECTIONS)
+        self._closed = threading.Event()
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=128)
 
     @property
@@ -123,53 +145,72 @@ class Proxy:
 
     def __exit__(self, *_: object) -> None:
         """Accept no more connections."""
+        self._closed.set()
         with contextlib.suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)  # ends `accept` in the other thread
         self._listener.close()
 
-    def _accept(self) -> None:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(self._certificate)
-        with contextlib.suppress(OSError):  # the listener is closed
-            while self._free.acquire():
-                client, _ = self._listener.accept()
-                threading.Thread(target=self._serve, args=(client, context), daemon=True).start()
+    def leave_to_tools(self, place: Origin) -> bool:
+        """Make the next connections to a host tunnels; return whether that is allowed."""
+        if not self._has_rules:
+            self.indexes.discard(place)
+        return not self._has_rules
 
-    def _serve(self, client: socket.socket, context: ssl.SSLContext) -> None:
+    def _accept(self) -> None:
+        while self._free.acquire() and not self._closed.is_set():
+            try:
+                with contextlib.ExitStack() as unserved:
+                    client = unserved.enter_context(self._listener.accept()[0])
+                    threading.Thread(target=self._serve, args=(client,), daemon=True).start()
+                    unserved.pop_all()
+            except (OSError, RuntimeError):
+                self._free.release()
+                self._closed.wait(ACCEPT_PAUSE)
+
+    def _serve(self, client: socket.socket) -> None:
         try:
-            with client, contextlib.suppress(OSError, ValueError):
+            with client, contextlib.suppress(OSError, ValueError, h11.ProtocolError):
                 client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                self._serve_allowed(client, context)
+                if request := Request.read(client, HEAD_TIMEOUT):
+                    self._serve_first(client, request)
         finally:
             self._free.release()
 
-    def _serve_allowed(self, client: socket.socket, context: ssl.SSLContext) -> None:
-        """Serve a client that knows the password."""
-        client.settimeout(HEAD_TIMEOUT)
-        head = _read_request(client)
-        password = _PASSWORD.search(head)
+    def _serve_first(self, client: socket.socket, request: Request) -> None:
         expected = basic(USER, self._password).encode()
-        if password is None or not hmac.compare_digest(password[1].strip(), expected):
-            client.sendall(_refusal(407, "the proxy of dpip wants a password"))
-            return
-        client.settimeout(None)
-        method, target, _ = head.split(b" ", 2)
-        if method != b"CONNECT":
-            _Requests(self, client, None).serve(head)
-            return
-        place = origin(f"https://{target.decode('ascii')}")
-        if place in self.indexes and not _GIT.search(head):
-            client.sendall(_CONNECTED)
-            with context.wrap_socket(client, server_side=True) as secure:
-                _Requests(self, secure, place).serve(_read_request(secure))
-            return
+        if not hmac.compare_digest(request.header(b"proxy-authorization"), expected):
+            challenge = 'Proxy-Authenticate: Basic realm="dpip"'
+            client.sendall(own_response(407, "the proxy of dpip wants a password", challenge))
+        elif request.method != "CONNECT":
+            _Requests(self, client, None).serve(request)
+        elif (place := origin(f"https://{request.target}")) in self.indexes and not _is_git(
+            request
+        ):
+            self._serve_index(client, place)
+        else:
+            self._serve_tunnel(client, place, request)
+
+    def _serve_index(self, client: socket.socket, place: Origin) -> None:
+        client.sendall(CONNECTED)
+        with self._context.wrap_socket(client, True, do_handshake_on_connect=False) as secure:
+            try:
+                secure.do_handshake()
+            except ssl.SSLError as error:
+                if "ALERT" in str(error.reason):
+                    self.leave_to_tools(place)
+                raise
+            _Requests(self, secure, place).serve(Request.read(secure))
+
+    def _serve_tunnel(self, client: socket.socket, place: Origin, request: Request) -> None:
         try:
-            host = _through_tunnel(self.settings, place)
+            host = _through_tunnel(self.settings.common, place)
         except _FAILURES as error:
-            client.sendall(_refusal(502, f"cannot connect to {place[1]}: {error}"))
+            client.sendall(own_response(502, f"cannot connect to {place[1]}: {error}"))
             return
         with host:
-            client.sendall(_CONNECTED)
+            if not _is_git(request):
+                self.report.unseen.add(place[1])
+            client.sendall(CONNECTED)
             # A thread for each direction, because both sides may send at the same time.
             threading.Thread(target=_copy, args=(host, client), daemon=True).start()
             _copy(client, host)
@@ -186,86 +227,90 @@ class _Requests:
         self._client = client
         self._place = place
         self._server: socket.socket | None = None
-        self._server_place: Origin | None = None
-        """The origin of `_server`; None is the node."""
+        self._server_key: tuple[Origin, ConnectionSettings] | None = None
+        """Where `_server` leads, and how; None is the node."""
 
-    def serve(self, request: bytes) -> None:
+    def serve(self, request: Request | None) -> None:
         """Answer requests until the client or a server ends the connection."""
         try:
             while request and self._answer(request):
-                request = _read_request(self._client)
+                request = Request.read(self._client)
         except _FAILURES as error:
-            self._client.sendall(_refusal(502, f"no response: {error}"))
+            self._client.sendall(own_response(502, f"no response: {error}"))
         finally:
             self._close()
 
-    def _answer(self, request: bytes) -> bool:
+    def _answer(self, request: Request) -> bool:
         """Answer one request; return whether another one may follow."""
-        place, request = (self._place, request) if self._place else _split_target(request)
-        has_body = not request.startswith((b"GET ", b"HEAD "))
-        if place in self._proxy.indexes and not has_body:
-            piece = self._ask(None, _for_node(self._proxy, place, request))
-            if not piece.startswith(_MISDIRECTED):
-                if _STALE.search(piece.partition(_END)[0]):
-                    self._proxy.stale_hosts.add(place[1])
-                return self._relay(piece)
+        proxy = self._proxy
+        place, path = (self._place, request.target) if self._place else _split(request.target)
+        settings = proxy.settings.of(request.header(b"user-agent").decode("latin-1"))
+        is_index = place in proxy.indexes
+        if is_index and request.only_reads:
+            response = self._ask(None, _for_node(proxy, place, path, request, settings))
+            if response.status != PASS_THROUGH:
+                _note(proxy.report, place, response)
+                return self._relay(request, response.data)
             self._close()
-        piece = self._ask(place, self._for_host(place, request), wait=not has_body)
-        return self._relay(piece, has_body=has_body)
+        sent = _for_host(place, path, request, settings)
+        try:
+            response = self._ask((place, settings), sent, only_reads=request.only_reads)
+        except ssl.SSLCertVerificationError:
+            if not proxy.leave_to_tools(place):
+                raise
+            self._client.sendall(
+                own_response(307, "connect again", f"Location: {_url(place)}{path}")
+            )
+            return False
+        if request.method == "GET" and response.status in {200, 206} and not _is_git(request):
+            (proxy.report.passed_through if is_index else proxy.report.unseen).add(place[1])
+        return self._relay(request, response.data)
 
-    def _ask(self, place: Origin | None, request: bytes, *, wait: bool = True) -> bytes:
-        """Send a request, and return the first bytes of the response."""
-        if self._server is not None and self._server_place == place and wait:
+    def _ask(
+        self,
+        key: tuple[Origin, ConnectionSettings] | None,
+        request: bytes,
+        *,
+        only_reads: bool = True,
+    ) -> Response:
+        """Send a request. If it `only_reads`, wait for the beginning of the response."""
+        if self._server is not None and self._server_key == key and only_reads:
             # The server may have closed an idle connection.
             with contextlib.suppress(OSError):
                 self._server.sendall(request)
-                if piece := self._server.recv(PIECE):
-                    return piece
+                if (response := Response.read(self._receive)).data:
+                    return response
         self._close()
-        self._server, self._server_place = self._connect(place), place
+        self._server = _connect(*key) if key else _open(origin(self._proxy.node.url))
+        self._server_key = key
         self._server.sendall(request)
-        return self._server.recv(PIECE) if wait else b""
+        return Response.read(self._receive) if only_reads else Response(0, {}, b"")
 
-    def _relay(self, piece: bytes, *, has_body: bool = False) -> bool:
-        """Pass on a response that begins with `piece`; return whether a request may follow.
+    def _receive(self) -> bytes:
+        assert self._server is not None, "a request was sent"
+        return self._server.recv(PIECE)
 
-        If the request has a body, pass that on, too, and everything after it.
+    def _relay(self, request: Request, piece: bytes) -> bool:
+        """Pass on the rest of a request, and the response that begins with `piece`.
+
+        Returns whether another request may follow.
         """
         assert self._server is not None, "a request was sent"
         client, server = self._client, self._server
         # An error must not add anything to a response that has begun.
         with contextlib.suppress(OSError):
-            while piece or has_body:
+            while piece or not request.only_reads:
                 client.sendall(piece)
                 while server not in _wait(client, server):
-                    if not has_body:
+                    if request.is_complete:
                         return True
                     if not (sent := client.recv(PIECE)):
                         return False
+                    request.note_body(sent)
                     server.sendall(sent)
                 if not (piece := server.recv(PIECE)):
                     return False
         return False
-
-    def _connect(self, place: Origin | None) -> socket.socket:
-        if place is None:
-            return _open(origin(self._proxy.node.url))
-        if place[0] == "https":
-            return _through_tunnel(self._proxy.settings, place, secure=True)
-        proxy, _ = self._proxy.settings.proxy_for(_url(place))
-        return _open(origin(proxy) if proxy else place)
-
-    def _for_host(self, place: Origin, request: bytes) -> bytes:
-        """Return a request as its host gets it, or the user's proxy if there is one."""
-        head, end, body = request.partition(_END)
-        head = _FOR_PROXY.sub(b"", head)
-        if place[0] == "http":
-            proxy, headers = self._proxy.settings.proxy_for(_url(place))
-            if proxy:
-                method, path = head.split(b" ", 1)
-                head = b"%b %b%b" % (method, _url(place).encode(), path)
-            head += "".join(f"\r\n{name}: {value}" for name, value in headers.items()).encode()
-        return head + end + body
 
     def _close(self) -> None:
         if self._server is not None:
@@ -273,41 +318,67 @@ class _Requests:
             self._server = None
 
 
-def _read_request(client: socket.socket) -> bytes:
-    """Return the next request with its headers, and what has come of its body; empty at the end."""
-    data = b""
-    while _END not in data:
-        piece = client.recv(MAX_HEAD)
-        if not piece or len(data) > MAX_HEAD:
-            return b""
-        data += piece
-    return data
+def _is_git(request: Request) -> bool:
+    """Some hosts have an index and repositories. git trusts other certificates than the tools."""
+    return request.header(b"user-agent").startswith(b"git/")
 
 
-def _split_target(request: bytes) -> tuple[Origin, bytes]:
-    """Return the origin in a request line, and the request with only the path there."""
-    method, target, rest = request.split(b" ", 2)
-    url = urlsplit(target.decode("ascii"))
+def _split(target: str) -> tuple[Origin, str]:
+    """Return the origin and the path of a request's target."""
+    url = urlsplit(target)
     if url.scheme != "http" or not url.hostname:
         raise ValueError("a proxy is asked with whole http URLs")
-    path = url._replace(scheme="", netloc="").geturl() or "/"
-    return origin(target.decode("ascii")), b"%b %b %b" % (method, path.encode(), rest)
+    return origin(target), url._replace(scheme="", netloc="").geturl() or "/"
 
 
-def _for_node(proxy: Proxy, place: Origin, request: bytes) -> bytes:
+def _note(report: Report, place: Origin, response: Response) -> None:
+    """Add what the node says in a response."""
+    if b"x-dpip-stale" in response.headers:
+        report.stale.add(place[1])
+    releases = response.headers.get(WITHHELD_RELEASES.encode(), b"").decode("latin-1")
+    report.withheld.update(map(unquote, releases.split()))
+
+
+def _for_node(
+    proxy: Proxy, place: Origin, path: str, request: Request, settings: ConnectionSettings
+) -> bytes:
     """Return a request for an index, or for the node itself, as the node gets it."""
     node = proxy.node
-    method, path = _NOT_FOR_NODE.sub(b"", request.removesuffix(_END)).split(b" ", 1)
-    prefix = "" if place == origin(node.url) else f"/upstream/{urlsplit(_url(place)).netloc}"
-    added = f"host: {urlsplit(node.url).netloc}\r\nauthorization: Bearer {node.token}"
-    if prefix:
+    # The node has another name and other passwords than the index.
+    added = {"host": urlsplit(node.url).netloc, "authorization": f"Bearer {node.token}"}
+    if place != origin(node.url):
+        path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
         urls, for_all_names = proxy.extra.get(place, ((), ()))
         explicit = tuple(url for url in urls if url not in for_all_names)
-        context = RelayContext(place[0], proxy.settings, tuple(urls), explicit, node.started)
-        added += f"\r\n{RELAY}: {json.dumps(context)}"
-        if credentials := _AUTHORIZATION.search(request):
-            added += f"\r\n{INDEX_AUTHORIZATION}: {credentials[1].decode()}"
-    return b"%b %b%b\r\n%b%b" % (method, prefix.encode(), path, added.encode(), _END)
+        context = RelayContext(
+            place[0], settings, tuple(urls), explicit, node.started, proxy.settings.timeout
+        )
+        added[RELAY] = json.dumps(context)
+        if login := request.header(b"authorization"):
+            added[INDEX_AUTHORIZATION] = login.decode("latin-1")
+    return request.encode(
+        path,
+        lambda name: name in {b"host", b"authorization"} or name.startswith((b"proxy-", b"dpip-")),
+        _encoded(added),
+    )
+
+
+def _for_host(place: Origin, path: str, request: Request, settings: ConnectionSettings) -> bytes:
+    """Return a request as its host gets it, or the user's proxy if there is one."""
+    proxy, added = settings.proxy_for(_url(place)) if place[0] == "http" else ("", {})
+    target = _url(place) + path if proxy else path
+    return request.encode(target, lambda name: name.startswith(b"proxy-"), _encoded(added))
+
+
+def _encoded(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
+    return [(name.encode(), value.encode("latin-1")) for name, value in headers.items()]
+
+
+def _connect(place: Origin, settings: ConnectionSettings) -> socket.socket:
+    if place[0] == "https":
+        return _through_tunnel(settings, place, secure=True)
+    proxy, _ = settings.proxy_for(_url(place))
+    return _open(origin(proxy) if proxy else place)
 
 
 def _url(place: Origin) -> str:
@@ -360,10 +431,3 @@ def _copy(source: socket.socket, target: socket.socket) -> None:
             target.sendall(piece)
     with contextlib.suppress(OSError):
         target.shutdown(socket.SHUT_WR)
-
-
-def _refusal(status: int, reason: str) -> bytes:
-    lines = [f"HTTP/1.1 {status} {re.sub('[^ -~]+', ' ', reason)[:300]}"]
-    if status == 407:
-        lines.append('Proxy-Authenticate: Basic realm="dpip"')
-    return "\r\n".join([*lines, "Content-Length: 0", "Connection: close", "", ""]).encode()

@@ -10,6 +10,8 @@ RELAY = "dpip-relay"
 """Header with a `RelayContext` as JSON."""
 INDEX_AUTHORIZATION = "dpip-index-authorization"
 """Header with the `Authorization` that the tool has sent to the host."""
+WITHHELD_RELEASES = "dpip-withheld"
+"""Header of a page with the releases that rules have removed: quoted, separated by spaces."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
 
@@ -19,7 +21,8 @@ class RelayContext(NamedTuple):
 
     `indexes` are those that the command is known to use on this host, for pages or for files;
     `explicit` those that the user has chosen for certain packages. `started` is when a single
-    install began, in seconds since the epoch: a page confirmed since then is current.
+    install began, in seconds since the epoch: a page confirmed since then is current. `timeout`
+    is for how many seconds the user has told the tool to wait for data, or 0.
     """
 
     scheme: str
@@ -27,3 +30,4 @@ class RelayContext(NamedTuple):
     indexes: tuple[str, ...] = ()
     explicit: tuple[str, ...] = ()
     started: float | None = None
+    timeout: float = 0.0

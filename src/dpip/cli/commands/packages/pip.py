@@ -13,6 +13,7 @@ import os
 import sys
 import threading
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -24,7 +25,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from dpip.node.process import RunningNode
+    from dpip.node.tools.project_indexes import NamedIndex
     from dpip.node.tools.proxy import NodeAccess
+    from dpip.node.tools.tool_settings import ToolSettings
     from dpip.settings import Settings
 
 LOCAL = frozenset(
@@ -33,14 +36,13 @@ LOCAL = frozenset(
 )
 """Commands of pip that use no index: no node is started for them."""
 REMOTE = frozenset({"download", "index", "install", "list", "lock", "search", "wheel"})
-_OWN_TLS = (
-    *("SSL_CLIENT_CERT", "POETRY_CERTIFICATES_", "UV_INSECURE_HOST"),
-    *("--cert", "--client-cert", "--trusted-host", "--allow-insecure-host"),
-)
-"""Variables and options that give a tool TLS settings which the node does not have."""
 LOOK_AHEAD = frozenset({"download", "install"})
 NO_NODE = "--no-node"
 """The option that runs a command with the user's own settings."""
+
+
+class BypassesNode(UsageError):
+    """A tool is told to connect in a way that does not lead to the node."""
 
 
 def run_raw(argv: Sequence[str]) -> int:
@@ -89,17 +91,23 @@ def run_through_node(command: Sequence[str], fallback: str, *, safe_path: bool =
     With `safe_path`, the command is `PYTHON -m …` and imports nothing from the current directory.
     """
     from dpip.node.tools.environment import run
+    from dpip.node.tools.tool_settings import without_cert_option
 
     # pipenv asks through pip, but writes a lock file: the node looks for this mark.
     more = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if Path(command[0]).stem == "pipenv" else {}
-    with environment_through_node(command, fallback) as environ:
+    is_pip = _is_pip(command) and Path(command[0]).stem != "uv"
+    words, variables = without_cert_option(command) if is_pip else (command, {})
+    with environment_through_node(words, fallback, variables) as environ:
         began = time.monotonic()
-        code = run(with_safe_path(*command) if safe_path else command, {**environ, **more})
-    if code not in {0, 130} and environ is not os.environ:
+        words = words if environ else command
+        code = run(
+            with_safe_path(*words) if safe_path else words, {**(environ or os.environ), **more}
+        )
+    if code not in {0, 130} and environ:
         from dpip.cli.failure import explain_failure
 
         explain_failure(command, time.monotonic() - began)
-    if code == 0 and environ is not os.environ and {"install", "sync", "add"} & {*command}:
+    if code == 0 and environ and {"install", "sync", "add"} & {*command}:
         mention_lan()
     return code
 
@@ -119,57 +127,73 @@ def mention_lan() -> None:
             )
 
 
-def _check_proxy_option(command: Sequence[str]) -> None:
-    """Raise UsageError for pip's `--proxy`, which replaces the proxy that leads to the node."""
-    is_pip = any(Path(word).stem in {"pip", "pip3"} for word in command[:3])
-    if is_pip and any(word.partition("=")[0] == "--proxy" for word in command):
-        raise UsageError(
-            "--proxy bypasses the node",
-            hint="run `pip config set global.proxy URL` and `dpip node stop` instead",
+def _check_proxy(command: Sequence[str], settings: ToolSettings) -> None:
+    """Raise BypassesNode if the tool has a proxy that the one of dpip cannot replace."""
+    if _is_pip(command) and any(word.partition("=")[0] == "--proxy" for word in command):
+        raise BypassesNode(
+            "--proxy bypasses the node", hint="run `pip config set global.proxy URL` instead"
         )
+    if scheme := settings.unsupported_proxy:
+        raise BypassesNode(f"a {scheme}:// proxy bypasses the node", hint="use an http:// proxy")
+
+
+def _is_pip(command: Sequence[str]) -> bool:
+    return any(Path(word).stem in {"pip", "pip3"} for word in command[:3])
+
+
+def _has_rules(loaded: Settings) -> bool:
+    """Return whether tools must not bypass the node of a home."""
+    from dpip.mirror.published.indexes import ONLY
+    from dpip.node.routes import has_rules, is_guarded
+
+    has_closed_index = any(text.startswith(ONLY) for text in loaded.index)
+    return has_closed_index or has_rules(loaded.home) or is_guarded(loaded)
 
 
 @contextlib.contextmanager
-def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[Mapping[str, str]]:
-    """Yield an environment in which tools use the node, which is started if necessary.
+def environment_through_node(
+    command: Sequence[str], fallback: str, variables: Mapping[str, str] | None = None
+) -> Iterator[Mapping[str, str] | None]:
+    """Yield the environment with more `variables`, in which tools use the node.
 
-    Without a node, print a warning that ends with `fallback` and yield the current environment;
-    but raise the error if the home has private packages, routes or other rules.
+    The node is started if necessary. Without one, print a warning that ends with `fallback` and
+    yield None; but raise the error if the home has private packages, routes or other rules.
     """
     from dpip import settings
+    from dpip.http.urls import index_root
     from dpip.node import control
     from dpip.node.access.owner import Owner
     from dpip.node.tools.environment import as_activated, through_node, without_setup
-    from dpip.node.tools.project_indexes import extra_indexes
+    from dpip.node.tools.project_indexes import extra_indexes, find_links
     from dpip.node.tools.proxy import NodeAccess
+    from dpip.node.tools.tool_settings import has_own_certificates, tool_settings
 
     loaded = settings.load()
+    own = as_activated(command[0], {**os.environ, **(variables or {})})
     try:
-        _check_proxy_option(command)
+        connections = tool_settings(command, Path.cwd(), own)
+        _check_proxy(command, connections)
         running = control.ensure_running(loaded)
         url = running.url
-        found = control.indexes(loaded.home, url)
+        named = extra_indexes(command, Path.cwd(), own, ())
+        found = control.indexes(loaded.home, url, {index.url for index in named})
     except DpipError as error:
-        from dpip.mirror.published.indexes import ONLY
-        from dpip.node.routes import has_rules, is_guarded
-
         if isinstance(error, PortTaken | control.NodeInUse):
             raise
-        has_closed_index = any(text.startswith(ONLY) for text in loaded.index)
-        if has_closed_index or has_rules(loaded.home) or is_guarded(loaded):
+        if _has_rules(loaded):
             hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
             raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
-        sys.stderr.write(f"dpip: no node ({error.message}): {fallback}\n")
-        yield os.environ
+        state = "not cached" if isinstance(error, BypassesNode) else "no node"
+        sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
+        yield None
         return
     is_install = tuple(command[1:3]) == ("-m", "pip") and not LOOK_AHEAD.isdisjoint(command)
     node = NodeAccess(url, Owner(loaded.home).token(), time.time() if is_install else None)
     directory = Home(loaded.home.absolute()).tools
     aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
     known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
-    has_own_tls = any(word.startswith(_OWN_TLS) for word in (*os.environ, *command))
-    own = as_activated(command[0], os.environ)
-    named = extra_indexes(command, Path.cwd(), own, known)
+    has_own_tls = has_own_certificates(command, own)
+    named = [index for index in named if index.url not in map(index_root, known)]
     extra = [
         index
         for index in named
@@ -185,8 +209,11 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
             found["origins"],
             directory,
             own,
+            settings=connections,
             has_routes=found["has_routes"],
-            extra=extra,
+            has_rules=found["has_rules"],
+            extra=_with_file_hosts(extra, found["file_origins"]),
+            uncached=[*direct, *find_links(command, Path.cwd(), own)],
         ) as environ,
         _guarded(command, loaded, running),
     ):
@@ -203,6 +230,14 @@ def environment_through_node(command: Sequence[str], fallback: str) -> Iterator[
         if is_install:
             threading.Thread(target=_look_ahead, args=(command, node, known), daemon=True).start()
         yield environ
+
+
+def _with_file_hosts(
+    indexes: Sequence[NamedIndex], origins: Mapping[str, Sequence[str]]
+) -> list[NamedIndex]:
+    """Add where indexes have their files. The proxy's certificate must name these hosts."""
+    more = (replace(each, file_origin=at) for each in indexes for at in origins.get(each.url, ()))
+    return [*indexes, *more]
 
 
 def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
