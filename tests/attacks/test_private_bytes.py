@@ -121,6 +121,20 @@ def test_a_private_name_is_answered_like_an_unknown_one(tmp_path: Path, state: s
         assert index.count("/simple/acme-tool") == 0
 
 
+def test_an_invalid_token_is_refused_for_every_name(tmp_path: Path) -> None:
+    """After a 404, a tool would take the name from its next index."""
+    with FixtureIndex() as index, node(tmp_path, "--index-url", index.url, **NOBODY_HERE) as found:
+        assert upload(found, token(found), wheel("acme-tool", "1.0"))[0] == 200
+        for name in ("acme-tool", "acme-fool"):
+            login = {"Authorization": "Bearer revoked"}
+            with pytest.raises(urllib.error.HTTPError) as refusal:
+                urllib.request.urlopen(
+                    urllib.request.Request(f"{found.simple}{name}/", None, login)
+                )
+            with refusal.value as response:
+                assert (response.code, response.headers["WWW-Authenticate"][:5]) == (401, "Basic")
+
+
 def test_a_private_hash_is_answered_like_an_unknown_one(tmp_path: Path) -> None:
     secret = wheel("acme-tool", "1.0")
     with FixtureIndex() as index, node(tmp_path, "--index-url", index.url, **NOBODY_HERE) as found:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import http.client
+import socket
 import ssl
 from base64 import b64encode
 from collections.abc import Iterator
@@ -10,11 +13,13 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 
 from dpip.http.connection_settings import ConnectionSettings
+from dpip.http.credentials import basic
 from dpip.node.tools.certificates import certificate_for, trusted
 from dpip.node.tools.proxy import NodeAccess, Proxy
+from dpip.node.tools.tool_settings import ToolSettings
 
 INDEX = "https://index.invalid"
 
@@ -31,7 +36,7 @@ def other() -> Iterator[FixtureIndex]:
 def proxy(tmp_path: Path) -> Iterator[Proxy]:
     certificate = certificate_for({"index.invalid"}, tmp_path)
     node = NodeAccess("http://127.0.0.1:9", "token")
-    with Proxy(node, [INDEX], certificate, ConnectionSettings()) as found:
+    with Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings())) as found:
         yield found
 
 
@@ -56,6 +61,64 @@ def test_the_proxy_of_another_user_serves_nobody_else(proxy: Proxy, other: Fixtu
         assert asked(proxy, wrong, "CONNECT", near) == 407
     assert other.requests == []
     assert asked(proxy, password, "GET", target) == 200
+
+
+def test_the_proxy_accepts_connections_after_an_error(
+    proxy: Proxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    accept, errors = socket.socket.accept, [OSError(errno.EMFILE, "too many open files")] * 2
+
+    def failing(listener: socket.socket) -> object:
+        if errors:
+            raise errors.pop()
+        return accept(listener)
+
+    monkeypatch.setattr(socket.socket, "accept", failing)
+    assert [asked(proxy, "", "CONNECT", "index.invalid:443") for _ in range(2)] == [407, 407]
+    assert not errors
+
+
+def test_a_slow_client_without_the_password_loses_its_connection(
+    proxy: Proxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def trickle(client: socket.socket) -> None:
+        client.sendall(b"GET http://index.invalid/")
+        for _ in range(1000):
+            client.sendall(b"a")
+            with contextlib.suppress(TimeoutError):
+                client.recv(1)
+
+    monkeypatch.setattr("dpip.node.tools.proxy.HEAD_TIMEOUT", 0.2)
+    address = "127.0.0.1", urlsplit(proxy.url).port
+    with socket.create_connection(address, timeout=0.02) as client, pytest.raises(ConnectionError):
+        trickle(client)
+
+
+class Echo(FixtureIndex):
+    def handler(self) -> type[IndexHandler]:
+        class Handler(IndexHandler):
+            def do_POST(self) -> None:  # noqa: N802
+                body = self.rfile.read(int(self.headers["Content-Length"]))
+                self.wfile.write(
+                    b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body) + body
+                )
+
+        return Handler
+
+
+def test_a_request_after_an_upload_goes_to_its_own_host_without_the_password(
+    proxy: Proxy, other: FixtureIndex
+) -> None:
+    url, body = urlsplit(proxy.url), b"GET / HTTP/1.1\r\n\r\n" * 50_000
+    headers = {"Proxy-Authorization": basic("dpip", url.password or "")}
+    client = http.client.HTTPConnection("127.0.0.1", url.port, timeout=30)
+    with Echo() as echo, contextlib.closing(client):
+        client.request("POST", f"{echo.origin}/legacy/", body, headers)
+        assert client.getresponse().read() == body
+        client.request("GET", f"{other.origin}/simple/six/", headers=headers)
+        assert b"six-1.0" in client.getresponse().read()
+    [seen] = other.requests
+    assert "proxy-authorization" not in map(str.lower, seen.headers)
 
 
 def test_the_authority_is_good_for_the_index_only(tmp_path: Path) -> None:

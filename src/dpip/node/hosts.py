@@ -112,6 +112,11 @@ class ToolRequest:
         """Whether the host may show the tool more than others."""
         return bool(self.authorization or self.context.connection.client_certificate)
 
+    @property
+    def is_verified(self) -> bool:
+        """False if the tool accepts any TLS certificate of the host."""
+        return self.identity(self.url).is_verified
+
     def identity(self, url: str) -> Identity:
         """Return as whom the tool connects to an index."""
         return Identity.of(self.authorization, self.context.connection, url)

@@ -170,8 +170,7 @@ class Relay:
 
     async def aclose(self) -> None:
         """Store the pages that were relayed, and close all connections."""
-        for name in list(self._storing):
-            await self._stored(name)
+        await self._all_stored()
         await self._hosts.aclose()
 
     async def _plan(self, context: RelayContext) -> dict[str, Any]:
@@ -186,6 +185,7 @@ class Relay:
                 )
             return sorted(found)[:MAX_FILE_HOSTS]
 
+        await self._all_stored()
         found = await self._upstream_hosts.describe()
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
         is_guarded = self._guards.main.policy.has_rules or self._index.is_composed
@@ -230,8 +230,7 @@ class Relay:
         upstream = self._index.upstream
         if root == upstream.root and upstream.identity() == request.identity(root):
             return self._indexes.own
-        is_trusted = request.context.connection.is_trusted(root) and root.startswith("https:")
-        return self._indexes.get(root + UNVERIFIED if is_trusted else root)
+        return self._indexes.get(root if request.identity(root).is_verified else root + UNVERIFIED)
 
     def _is_default(self, root: str) -> bool:
         """Return whether an index is upstream or the public index."""
@@ -284,6 +283,8 @@ class Relay:
             return
         if response.status == 200 and has_rules:
             response = await self._guarded(request, page, response)
+        elif response.status == 200 and request.url != page.url:
+            raise NotForPackages("only the pages of projects are cached")
         await send_response(request, send, response, page.name)
 
     async def _current(self, request: ToolRequest, page: _Page) -> PageResponse:
@@ -380,6 +381,10 @@ class Relay:
         if tasks := self._storing.get(name):
             await asyncio.wait(tuple(tasks))
 
+    async def _all_stored(self) -> None:
+        for name in list(self._storing):
+            await self._stored(name)
+
     async def _guarded(
         self, request: ToolRequest, page: _Page, response: PageResponse
     ) -> PageResponse:
@@ -398,7 +403,10 @@ class Relay:
         pages = [page]
         if page.root == self._index.upstream.root:
             # `dpip prefetch` and other clients use the node's own login.
-            pages += [replace(page, cache=self._indexes.get(url)) for url in (OWN_INDEX, page.root)]
+            urls = [page.root]
+            if not (request.is_verified and self._is_unverified(OWN_INDEX)):
+                urls.append(OWN_INDEX)
+            pages += [replace(page, cache=self._indexes.get(url)) for url in urls]
         records = [(record, each) for each in pages if (record := each.record())]
         if not records:
             return False
@@ -479,9 +487,8 @@ class Relay:
         """Return the file that a stored page lists at the URL of a request."""
         filename = request.filename.removesuffix(METADATA_SUFFIX)
         wanted = _without_query(request.url).removesuffix(METADATA_SUFFIX)
-        is_trusted = request.context.connection.is_trusted(request.url)
         catalog = self._indexes.own.catalog
-        urls = [url for url in catalog.indexes(name) if is_trusted or not url.endswith(UNVERIFIED)]
+        urls = catalog.indexes(name)
         if not self._index.is_private(name):
             urls.insert(0, OWN_INDEX)
         # The indexes of this command come first.
@@ -490,9 +497,38 @@ class Relay:
                 catalog.for_index(url).files_named, name, filename, listed=False
             )
             for file in files:
-                if _without_query(file.url) == wanted:
+                if _without_query(file.url) == wanted and self._may_use(request, file):
                     return file
         return None
+
+    def _may_use(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether what an index says about a file, or has stored, counts for a request."""
+        if self._is_unverified(file.index_url):
+            if request.is_verified:
+                return False
+        elif not request.is_verified and file.key.startswith("url-") and not file.other_hashes:
+            # Nothing would check this download, and verified requests would get it later.
+            return False
+        if self._is_vouched(request, file):
+            return True
+        # A wrong hash must not break commands that have nothing to do with this index.
+        is_used = file.index_url.removesuffix(UNVERIFIED) in request.context.indexes
+        return is_used or self._indexes.get(file.index_url).catalog.was_downloaded(file)
+
+    def _is_unverified(self, index_url: str) -> bool:
+        """Return whether the pages of a cached index came without a check of its certificate."""
+        if index_url == OWN_INDEX:
+            identity = self._index.upstream.identity()
+            return identity is not None and not identity.is_verified
+        return index_url.endswith(UNVERIFIED)
+
+    def _is_vouched(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether the index of a file may speak for its host.
+
+        Any index can claim that the hash of its own file is at the URL of another host.
+        """
+        url = file.index_url
+        return url == OWN_INDEX or self._is_default(url) or origin(url) == origin(request.url)
 
     async def _pages_listing(self, request: ToolRequest, name: str) -> list[_Page]:
         """Return the pages that may list the file of a request."""
@@ -512,10 +548,7 @@ class Relay:
         """Return what to download if a stored copy may differ from what the host has at the URL."""
         if file.sha256 is None or not cache.catalog.archive(file.sha256):
             return None
-        # Any index can claim that the hash of its own file is at the URL of another host.
-        is_vouched = file.index_url == OWN_INDEX or self._is_default(file.index_url)
-        is_vouched = is_vouched or origin(file.index_url) == origin(request.url)
-        if not is_vouched and not cache.catalog.was_downloaded(file):
+        if not self._is_vouched(request, file) and not cache.catalog.was_downloaded(file):
             return file
         if file.other_hashes or request.scope["method"] != "GET" or self._hosts.is_down(request):
             return None

@@ -403,7 +403,11 @@ def _through_tunnel(
     if proxy:
         way = http.client.HTTPConnection(*origin(proxy)[1:], timeout=CONNECT_TIMEOUT)
         way.set_tunnel(place[1], place[2], headers)
-        way.connect()
+        try:
+            way.connect()
+        except _FAILURES:
+            way.close()
+            raise
         found: socket.socket = way.sock
         found.settimeout(None)
     else:

@@ -1,0 +1,179 @@
+"""The proxy and the relay together, without a package tool. `tests/parity/` has the real tools."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import ssl
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+import pytest
+from tests.node.nodes import NodeProcess, dpip, node
+from tests.parity.indexes import Gate, Index, Wheel
+from tests.parity.network import COMPANY, STORE, Certificates, Network
+
+from dpip.http.connection_settings import ConnectionSettings
+from dpip.http.credentials import basic
+from dpip.node import control
+from dpip.node.access.owner import Owner
+from dpip.node.tools.certificates import certificate_for, trusted
+from dpip.node.tools.proxy import NodeAccess, ProxiedIndexes, Proxy
+from dpip.node.tools.tool_settings import ToolSettings
+
+pytestmark = pytest.mark.process
+LAMP, FORGED = Wheel("lamp", "1.0", "company"), Wheel("lamp", "1.0", "stranger")
+PAGE, FILE = "/simple/lamp/", f"/packages/{LAMP.filename}"
+INDEX = f"https://{COMPANY}/simple/"
+
+
+class Answer(NamedTuple):
+    status: int
+    body: bytes
+
+
+@dataclass
+class Command:
+    """The proxy of one command, and a client of it."""
+
+    proxy: Proxy
+    context: ssl.SSLContext
+
+    def get(self, host: str, path: str, agent: str = "pip/1", **headers: str) -> Answer:
+        url = urlsplit(self.proxy.url)
+        client = http.client.HTTPSConnection(
+            "127.0.0.1", url.port, timeout=60, context=self.context
+        )
+        client.set_tunnel(host, headers={"Proxy-Authorization": basic("dpip", url.password or "")})
+        with contextlib.closing(client):
+            client.request(
+                "GET", path, None, {"Accept": "text/html", "User-Agent": agent, **headers}
+            )
+            response = client.getresponse()
+            return Answer(response.status, response.read())
+
+
+@dataclass
+class World:
+    network: Network
+    node: NodeProcess
+    folder: Path
+    company: Index
+
+    @contextlib.contextmanager
+    def command(
+        self, index: str = INDEX, *, pip_trusts: tuple[str, ...] = (), has_rules: bool = False
+    ) -> Iterator[Command]:
+        """Yield a command that expects the pages and files of an index on both hosts."""
+        bundle = str(self.network.certificates.bundle)
+        common = ConnectionSettings(https_proxy=self.network.address, certificates=(bundle,))
+        settings = ToolSettings(common, {"pip": common.trusting(pip_trusts)})
+        certificate = certificate_for({COMPANY, STORE}, self.folder)
+        access = NodeAccess(self.node.url, Owner(self.node.home).token())
+        extra = {("https", host, 443): ProxiedIndexes([index], []) for host in (COMPANY, STORE)}
+        context = ssl.create_default_context(cadata=trusted(bundle, certificate).decode())
+        with Proxy(access, [], certificate, settings, extra, has_rules=has_rules) as proxy:
+            yield Command(proxy, context)
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    with (
+        Network(Certificates(tmp_path)).running() as network,
+        node(tmp_path / "dpip-home", "--index-url", "http://127.0.0.1:9/simple/") as running,
+    ):
+        network.hosts[COMPANY] = company = Index([LAMP], page="latin-1")
+        yield World(network, running, tmp_path, company)
+
+
+def test_the_host_gets_the_tools_request_and_the_tool_its_bytes(world: World) -> None:
+    world.network.hosts[COMPANY] = Gate(world.company, login="me:secret")
+    login = {"Authorization": basic("me", "secret")}
+    with world.command() as command:
+        assert command.get(COMPANY, PAGE).status == 401
+        page = command.get(COMPANY, PAGE, "uv/7", **login)
+        request, _ = world.network.requests[-1]
+        assert page == (200, world.company(request).body)
+        assert (request.headers["User-Agent"], request.headers["Accept"]) == ("uv/7", "text/html")
+        assert not [name for name in request.headers if name.lower().startswith(("dpip", "proxy"))]
+        assert command.get(COMPANY, FILE, **login) == (200, LAMP.content)
+        assert not command.proxy.report.stale | command.proxy.report.passed_through
+
+        world.network.is_down = True
+        assert command.get(COMPANY, PAGE, **login) == page
+        assert command.get(COMPANY, FILE, **login) == (200, LAMP.content)
+        assert command.proxy.report.stale == {COMPANY}
+
+
+def test_what_is_no_page_or_package_is_passed_through_and_reported(world: World) -> None:
+    with world.command() as command:
+        assert command.get(COMPANY, "/missing").status == 404
+        assert not command.proxy.report.passed_through
+        assert LAMP.filename.encode() in command.get(COMPANY, "/simple/all_links.html").body
+        assert command.proxy.report.passed_through == {COMPANY}
+
+
+def test_a_release_that_a_rule_hides_is_reported(world: World) -> None:
+    world.company.wheels.append(newer := Wheel("lamp", "2.0", "company"))
+    assert dpip("block", "lamp==2.0", "--why", "steals").returncode == 0
+    with world.command() as command:
+        page = command.get(COMPANY, PAGE).body.decode()
+        assert (LAMP.filename in page, newer.filename in page) == (True, False)
+        assert command.proxy.report.withheld == {"lamp 2.0 (blocked)"}
+
+
+def test_the_next_command_learns_where_an_index_has_its_files(world: World) -> None:
+    world.company.files, world.network.hosts[STORE] = "other-host", world.company
+    with world.command() as command:
+        command.get(COMPANY, PAGE)
+        assert command.get(STORE, FILE) == (200, LAMP.content)
+    found = control.indexes(world.node.home, world.node.url, [INDEX])
+    assert found["file_origins"] == {INDEX: [f"https://{STORE}"]}
+
+
+def test_an_index_cannot_put_its_file_under_the_url_of_another_host(world: World) -> None:
+    """It lists a file at its own host, and then with the same hash at that of the company."""
+    world.network.hosts[STORE] = stranger = Index([FORGED])
+    with world.command(f"https://{STORE}/simple/") as command:
+        command.get(STORE, PAGE)
+        assert command.get(STORE, FILE) == (200, FORGED.content)
+        stranger.files, stranger.file_host = "other-host", COMPANY
+        assert f"https://{COMPANY}{FILE}".encode() in command.get(STORE, PAGE).body
+        with contextlib.suppress(http.client.IncompleteRead):
+            assert command.get(COMPANY, FILE).body != FORGED.content
+    with world.command() as command:
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+
+
+@pytest.mark.parametrize("files", ["same-host", "other-host"])
+def test_what_came_unverified_serves_no_verified_request(world: World, files: str) -> None:
+    """Somebody in between answers for the host of a file. Without a hash, only TLS vouches."""
+    network, host = world.network, COMPANY if files == "same-host" else STORE
+    world.company.hash, world.company.files = "none", files
+    network.hosts[host] = Index([FORGED], hash="none", files=files)
+    network.contexts[host] = network.certificates.untrusted
+    with world.command(pip_trusts=(host,), has_rules=True) as command:
+        assert command.get(COMPANY, PAGE).status == 200
+        assert command.get(host, FILE) == (200, FORGED.content)
+        # What pip trusts, uv does not.
+        assert command.get(host, PAGE, "uv/1").status >= 500
+        assert command.get(host, FILE, "uv/1").status >= 500
+
+        network.hosts[host], network.contexts = world.company, {}
+        assert command.get(COMPANY, PAGE, "uv/1").status == 200
+        network.is_down = True
+        assert command.get(host, FILE, "uv/1").status >= 500
+
+
+def test_a_tool_decides_for_itself_about_a_host_that_dpip_cannot_verify(world: World) -> None:
+    world.network.contexts[COMPANY] = world.network.certificates.untrusted
+    with world.command() as command:
+        assert command.get(COMPANY, PAGE).status == 307
+        with pytest.raises(ssl.SSLCertVerificationError):
+            command.get(COMPANY, PAGE)
+        command.context.check_hostname, command.context.verify_mode = False, ssl.CERT_NONE
+        assert command.get(COMPANY, PAGE).status == 200
+        assert command.proxy.report.unseen == {COMPANY}
