@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dpip.node.tools.environment import explained
-from dpip.node.tools.proxy import Report
+from dpip.node.tools.proxy import ProxyReport
 from dpip.node.tools.tool_settings import (
     ToolSettings,
     has_own_certificates,
@@ -59,8 +59,8 @@ def test_the_cert_option_becomes_a_variable(option: tuple[str, ...]) -> None:
 
 
 def test_each_kind_of_difference_has_one_printable_line() -> None:
-    assert list(explained(Report(), has_rules=True)) == []
-    report = Report(passed_through={"a"}, unseen={"b\x1b"}, withheld=set("1234567"))
+    assert list(explained(ProxyReport(), has_rules=True)) == []
+    report = ProxyReport(passed_through={"a"}, unseen={"b\x1b"}, withheld=set("1234567"))
     assert list(explained(report, has_rules=True)) == [
         "hidden from the resolver: 1, 2, 3, 4, 5 and 2 more; see `dpip explain NAME`",
         "not cached: responses from a, b?; your rules do not apply to b?",

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from types import FrameType
 
     from dpip.node.tools.project_indexes import NamedIndex
-    from dpip.node.tools.proxy import NodeAccess, Origin, Report
+    from dpip.node.tools.proxy import NodeAccess, Origin, ProxyReport
     from dpip.node.tools.tool_settings import ToolSettings
 
 OUTSIDE = "DPIP_OUTSIDE"
@@ -106,7 +106,7 @@ def through_node(
         sys.stderr.writelines(f"dpip: {line}\n" for line in explained(proxy.report, has_rules))
 
 
-def explained(report: Report, has_rules: bool) -> Iterator[str]:
+def explained(report: ProxyReport, has_rules: bool) -> Iterator[str]:
     """Yield a line for each way in which a command was not served as usual."""
     if report.stale:
         yield (

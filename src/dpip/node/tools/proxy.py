@@ -41,7 +41,7 @@ import h11
 from dpip.errors import DpipError
 from dpip.http.credentials import basic
 from dpip.http.urls import origin
-from dpip.node.tools.proxy_messages import CONNECTED, Request, Response, own_response
+from dpip.node.tools.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
 from dpip.node.tools.relay_protocol import (
     INDEX_AUTHORIZATION,
     PASS_THROUGH,
@@ -89,7 +89,7 @@ class ProxiedIndexes(NamedTuple):
 
 
 @dataclass
-class Report:
+class ProxyReport:
     """What was different from a command with a full cache and no rules. Hosts are names."""
 
     stale: set[str] = field(default_factory=set)
@@ -124,7 +124,7 @@ class Proxy:
         self.extra = extra or {}
         self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
         self.settings = settings
-        self.report = Report()
+        self.report = ProxyReport()
         self._has_rules = has_rules
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._context.load_cert_chain(certificate)
@@ -171,12 +171,12 @@ class Proxy:
         try:
             with client, contextlib.suppress(OSError, ValueError, h11.ProtocolError):
                 client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                if request := Request.read(client, HEAD_TIMEOUT):
+                if request := ProxiedRequest.read(client, HEAD_TIMEOUT):
                     self._serve_first(client, request)
         finally:
             self._free.release()
 
-    def _serve_first(self, client: socket.socket, request: Request) -> None:
+    def _serve_first(self, client: socket.socket, request: ProxiedRequest) -> None:
         expected = basic(USER, self._password).encode()
         if not hmac.compare_digest(request.header(b"proxy-authorization"), expected):
             challenge = 'Proxy-Authenticate: Basic realm="dpip"'
@@ -199,9 +199,9 @@ class Proxy:
                 if "ALERT" in str(error.reason):
                     self.leave_to_tools(place)
                 raise
-            _Requests(self, secure, place).serve(Request.read(secure))
+            _Requests(self, secure, place).serve(ProxiedRequest.read(secure))
 
-    def _serve_tunnel(self, client: socket.socket, place: Origin, request: Request) -> None:
+    def _serve_tunnel(self, client: socket.socket, place: Origin, request: ProxiedRequest) -> None:
         try:
             host = _through_tunnel(self.settings.common, place)
         except _FAILURES as error:
@@ -230,17 +230,17 @@ class _Requests:
         self._server_key: tuple[Origin, ConnectionSettings] | None = None
         """Where `_server` leads, and how; None is the node."""
 
-    def serve(self, request: Request | None) -> None:
+    def serve(self, request: ProxiedRequest | None) -> None:
         """Answer requests until the client or a server ends the connection."""
         try:
             while request and self._answer(request):
-                request = Request.read(self._client)
+                request = ProxiedRequest.read(self._client)
         except _FAILURES as error:
             self._client.sendall(own_response(502, f"no response: {error}"))
         finally:
             self._close()
 
-    def _answer(self, request: Request) -> bool:
+    def _answer(self, request: ProxiedRequest) -> bool:
         """Answer one request; return whether another one may follow."""
         proxy = self._proxy
         place, path = (self._place, request.target) if self._place else _split(request.target)
@@ -272,25 +272,25 @@ class _Requests:
         request: bytes,
         *,
         only_reads: bool = True,
-    ) -> Response:
+    ) -> ResponseStart:
         """Send a request. If it `only_reads`, wait for the beginning of the response."""
         if self._server is not None and self._server_key == key and only_reads:
             # The server may have closed an idle connection.
             with contextlib.suppress(OSError):
                 self._server.sendall(request)
-                if (response := Response.read(self._receive)).data:
+                if (response := ResponseStart.read(self._receive)).data:
                     return response
         self._close()
         self._server = _connect(*key) if key else _open(origin(self._proxy.node.url))
         self._server_key = key
         self._server.sendall(request)
-        return Response.read(self._receive) if only_reads else Response(0, {}, b"")
+        return ResponseStart.read(self._receive) if only_reads else ResponseStart(0, {}, b"")
 
     def _receive(self) -> bytes:
         assert self._server is not None, "a request was sent"
         return self._server.recv(PIECE)
 
-    def _relay(self, request: Request, piece: bytes) -> bool:
+    def _relay(self, request: ProxiedRequest, piece: bytes) -> bool:
         """Pass on the rest of a request, and the response that begins with `piece`.
 
         Returns whether another request may follow.
@@ -318,7 +318,7 @@ class _Requests:
             self._server = None
 
 
-def _is_git(request: Request) -> bool:
+def _is_git(request: ProxiedRequest) -> bool:
     """Some hosts have an index and repositories. git trusts other certificates than the tools."""
     return request.header(b"user-agent").startswith(b"git/")
 
@@ -331,7 +331,7 @@ def _split(target: str) -> tuple[Origin, str]:
     return origin(target), url._replace(scheme="", netloc="").geturl() or "/"
 
 
-def _note(report: Report, place: Origin, response: Response) -> None:
+def _note(report: ProxyReport, place: Origin, response: ResponseStart) -> None:
     """Add what the node says in a response."""
     if b"x-dpip-stale" in response.headers:
         report.stale.add(place[1])
@@ -340,7 +340,7 @@ def _note(report: Report, place: Origin, response: Response) -> None:
 
 
 def _for_node(
-    proxy: Proxy, place: Origin, path: str, request: Request, settings: ConnectionSettings
+    proxy: Proxy, place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
 ) -> bytes:
     """Return a request for an index, or for the node itself, as the node gets it."""
     node = proxy.node
@@ -363,7 +363,9 @@ def _for_node(
     )
 
 
-def _for_host(place: Origin, path: str, request: Request, settings: ConnectionSettings) -> bytes:
+def _for_host(
+    place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
+) -> bytes:
     """Return a request as its host gets it, or the user's proxy if there is one."""
     proxy, added = settings.proxy_for(_url(place)) if place[0] == "http" else ("", {})
     target = _url(place) + path if proxy else path

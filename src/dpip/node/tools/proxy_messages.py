@@ -17,7 +17,7 @@ MAX_HEAD = 2**17
 CONNECTED = b"HTTP/1.1 200 Connection established\r\n\r\n"
 
 
-class Request:
+class ProxiedRequest:
     """The head of a request, and `body`: what has come of its body together with the head."""
 
     def __init__(self, head: h11.Request, parser: h11.Connection) -> None:
@@ -30,7 +30,7 @@ class Request:
         self._parse_body()
 
     @classmethod
-    def read(cls, client: socket.socket, timeout: float | None = None) -> Request | None:
+    def read(cls, client: socket.socket, timeout: float | None = None) -> ProxiedRequest | None:
         """Return the next request; None if the client has closed the connection.
 
         `timeout` is in seconds, for the whole head. Raises OSError and h11.ProtocolError.
@@ -74,7 +74,7 @@ class Request:
             raise h11.RemoteProtocolError("a request was sent before the last one had a response")
 
 
-class Response(NamedTuple):
+class ResponseStart(NamedTuple):
     """The beginning of a response. `data` has all bytes that were read, with those of the head.
 
     `status` is 0 if the head is not valid: it is up to the tool what to make of that.
@@ -85,7 +85,7 @@ class Response(NamedTuple):
     data: bytes
 
     @classmethod
-    def read(cls, receive: Callable[[], bytes]) -> Response:
+    def read(cls, receive: Callable[[], bytes]) -> ResponseStart:
         """Call `receive` until the head is complete."""
         parser, data = h11.Connection(h11.CLIENT, MAX_HEAD), b""
         while piece := receive():
