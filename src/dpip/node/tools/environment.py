@@ -110,8 +110,8 @@ def explained(report: ProxyReport, has_rules: bool) -> Iterator[str]:
     """Yield a line for each way in which a command was not served as usual."""
     if report.stale:
         yield (
-            f"warning: {_named(report.stale)} unreachable or offline: stored pages were used, which"
-            " may lack newer releases"
+            f"warning: {_named(report.stale)} not reached; stored pages were used, which may lack"
+            " newer releases"
         )
     if report.withheld:
         yield f"hidden from the resolver: {_named(report.withheld)}; see `dpip explain NAME`"

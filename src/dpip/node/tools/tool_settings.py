@@ -23,6 +23,10 @@ if TYPE_CHECKING:
 
     from dpip.http.connection_settings import ConnectionSettings
 
+_TIMEOUTS = (
+    *("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT", "UV_HTTP_TIMEOUT"),
+    *("POETRY_REQUESTS_TIMEOUT", "PDM_REQUEST_TIMEOUT"),
+)
 _LOOPBACK = "localhost,127.0.0.1,::1"
 
 
@@ -113,9 +117,7 @@ def _path(folder: Path, path: str) -> str:
 
 
 def _timeouts(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[float]:
-    names = ("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT", "UV_HTTP_TIMEOUT")
-    names += ("POETRY_REQUESTS_TIMEOUT", "PDM_REQUEST_TIMEOUT")
     pip = settings_on(["timeout"], environ)
-    texts = [*map(environ.get, names), pip.get("timeout"), pip.get("default-timeout")]
+    texts = [*map(environ.get, _TIMEOUTS), pip.get("timeout"), pip.get("default-timeout")]
     texts += [*option_values(command, "--timeout"), *option_values(command, "--default-timeout")]
     return (float(text) for text in texts if text and re.fullmatch(r"\d{1,9}(\.\d*)?", text))

@@ -225,6 +225,9 @@ def environment_through_node(
         elif is_lock and without_setup(url, upstream, own):
             # This way the files come from the node, too.
             environ.setdefault("PIP_INDEX_URL", upstream)
+        if tool == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
+            # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
+            del environ["REQUESTS_CA_BUNDLE"]
         if found["has_routes"] and tool in {"uv", "uvx"}:
             _clean_uv_cache(command[0], loaded.home)
         if is_install:
