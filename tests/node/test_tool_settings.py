@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.node.tools.environment import explained
-from dpip.node.tools.proxy import ProxyReport
+from dpip.node.tools.proxy_report import ProxyReport
 from dpip.node.tools.tool_settings import (
     ToolSettings,
     has_own_certificates,
@@ -59,9 +58,11 @@ def test_the_cert_option_becomes_a_variable(option: tuple[str, ...]) -> None:
 
 
 def test_each_kind_of_difference_has_one_printable_line() -> None:
-    assert list(explained(ProxyReport(), has_rules=True)) == []
+    assert ProxyReport(has_rules=True).lines() == []
     report = ProxyReport(passed_through={"a"}, unseen={"b\x1b"}, withheld=set("1234567"))
-    assert list(explained(report, has_rules=True)) == [
-        "hidden from the resolver: 1, 2, 3, 4, 5 and 2 more; see `dpip explain NAME`",
+    report.has_rules = True
+    assert report.lines() == [
         "not cached: responses from a, b?; your rules do not apply to b?",
+        "hidden from the resolver: 1, 2, 3, 4, 5 and 2 more; see `dpip explain NAME`",
     ]
+    assert report.lines("1 is blocked")[1:] == ["1 is blocked"]

@@ -10,6 +10,8 @@ from urllib.parse import quote
 
 import msgspec
 
+from dpip.guard.policy import listed_files
+from dpip.guard.rules import NoticeKind, version_of
 from dpip.node.access.visitors import WITHHELD
 from dpip.node.tools.relay_protocol import WITHHELD_RELEASES
 from dpip.simple import html_codec, json_codec
@@ -77,17 +79,24 @@ def naming_withheld(send: Send, guard: Guard, name: str) -> Send:
 
     async def sending(message: Message) -> None:
         if message.get("status") in {200, 304} and guard.rules(name):
-            notices = await asyncio.to_thread(guard.decisions, name)
-            last = {each.kind: each.version for each in notices if each.kind in WITHHELD}
-            texts = (
-                f"{name} {version}".strip()[:200] + f" ({kind})" for kind, version in last.items()
-            )
-            if value := " ".join(map(quote, texts)):
+            releases = await asyncio.to_thread(_withheld, guard, name)
+            if value := " ".join(map(quote, releases)):
                 field = WITHHELD_RELEASES.encode(), value.encode()
                 message = {**message, "headers": [*message["headers"], field]}
         await send(message)
 
     return sending
+
+
+def _withheld(guard: Guard, name: str) -> list[str]:
+    notices = [each for each in guard.decisions(name) if each.kind in WITHHELD]
+    if notices and (keys := guard.policy.locked):
+        # A cooldown does not apply to the releases in the lock file of a command.
+        files = listed_files(guard.catalog.page(name))
+        locked = {version_of(name, file.filename) for file in files if file.key in keys}
+        notices = [x for x in notices if x.kind is NoticeKind.BLOCKED or x.version not in locked]
+    last = {each.kind: f"{name} {each.version}".strip()[:200] for each in notices}
+    return [f"{release} ({kind})" for kind, release in last.items()]
 
 
 async def send_response(

@@ -13,7 +13,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -31,15 +30,14 @@ if TYPE_CHECKING:
     from types import FrameType
 
     from dpip.node.tools.project_indexes import NamedIndex
-    from dpip.node.tools.proxy import NodeAccess, Origin, ProxyReport
+    from dpip.node.tools.proxy import NodeAccess, Origin
+    from dpip.node.tools.proxy_report import ProxyReport
     from dpip.node.tools.tool_settings import ToolSettings
 
 OUTSIDE = "DPIP_OUTSIDE"
 """Variable with the values of those that were changed, for dpip itself (`cli/main.py`)."""
 _PROXIES = ("HTTPS_PROXY", "https_proxy")
 _PLAIN_PROXIES = ("HTTP_PROXY", "http_proxy")
-MAX_NAMED = 5
-"""Hosts or releases in one message."""
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
@@ -58,6 +56,7 @@ def through_node(
     environ: Mapping[str, str],
     *,
     settings: ToolSettings | None = None,
+    report: ProxyReport | None = None,
     has_routes: bool = False,
     has_rules: bool = False,
     extra: Sequence[NamedIndex] = (),
@@ -67,7 +66,8 @@ def through_node(
 
     `indexes` are the origins for which the node answers; `directory` keeps the certificate. It
     also answers for the `extra` indexes, which it never asks for private names. The proxy only
-    reports the use of the URLs in `uncached`. `has_rules`: the home has routes or other rules.
+    notes in `report` the use of the URLs in `uncached`.
+    `has_rules`: the home has routes or other rules.
     """
     places = [origin(index) for index in indexes]
     proxied = _by_origin(extra, places)
@@ -82,7 +82,9 @@ def through_node(
         with disk_errors(Path(environ.get("TMPDIR") or "/tmp")):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dpip-")))
             certificate = certificate_for(hosts, folder, cache=directory)
-        proxy = Proxy(node, indexes, certificate, settings, proxied, has_rules=has_rules)
+        proxy = Proxy(
+            node, indexes, certificate, settings, proxied, report=report, has_rules=has_rules
+        )
         stack.enter_context(proxy)
         changed = proxy_variables(proxy.url, [*places, *map(origin, uncached)], environ)
         if environ.get("PIP_PROXY") or pip.get("proxy"):
@@ -103,29 +105,6 @@ def through_node(
             changed["PIP_REFRESH_PACKAGE"] = ":all:"
         before = {name: environ.get(name) for name in changed}
         yield {**environ, **changed, OUTSIDE: json.dumps(before)}
-        sys.stderr.writelines(f"dpip: {line}\n" for line in explained(proxy.report, has_rules))
-
-
-def explained(report: ProxyReport, has_rules: bool) -> Iterator[str]:
-    """Yield a line for each way in which a command was not served as usual."""
-    if report.stale:
-        yield (
-            f"warning: {_named(report.stale)} not reached; stored pages were used, which may lack"
-            " newer releases"
-        )
-    if report.withheld:
-        yield f"hidden from the resolver: {_named(report.withheld)}; see `dpip explain NAME`"
-    if hosts := report.passed_through | report.unseen:
-        line = f"not cached: responses from {_named(hosts)}"
-        is_unguarded = has_rules and report.unseen
-        yield (
-            f"{line}; your rules do not apply to {_named(report.unseen)}" if is_unguarded else line
-        )
-
-
-def _named(names: Collection[str]) -> str:
-    shown = ", ".join(re.sub("[^ -~]", "?", name) for name in sorted(names)[:MAX_NAMED])
-    return f"{shown} and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else shown
 
 
 def _by_origin(

@@ -32,7 +32,6 @@ import selectors
 import socket
 import ssl
 import threading
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import unquote, urlsplit
 
@@ -42,6 +41,7 @@ from dpip.errors import DpipError
 from dpip.http.credentials import basic
 from dpip.http.urls import origin
 from dpip.node.tools.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
+from dpip.node.tools.proxy_report import ProxyReport
 from dpip.node.tools.relay_protocol import (
     INDEX_AUTHORIZATION,
     PASS_THROUGH,
@@ -88,20 +88,6 @@ class ProxiedIndexes(NamedTuple):
     """Those that tools may ask for any name."""
 
 
-@dataclass
-class ProxyReport:
-    """What was different from a command with a full cache and no rules. Hosts are names."""
-
-    stale: set[str] = field(default_factory=set)
-    """Hosts in whose place the node has sent stored pages."""
-    passed_through: set[str] = field(default_factory=set)
-    """Hosts of indexes that have sent something that the node does not keep."""
-    unseen: set[str] = field(default_factory=set)
-    """Hosts that were reached without the node, and so without its rules."""
-    withheld: set[str] = field(default_factory=set)
-    """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
-
-
 class Proxy:
     """A proxy that runs until the end of its `with` block.
 
@@ -118,14 +104,15 @@ class Proxy:
         settings: ToolSettings,
         extra: Mapping[Origin, ProxiedIndexes] | None = None,
         *,
+        report: ProxyReport | None = None,
         has_rules: bool = False,
     ) -> None:
         self.node = node
         self.extra = extra or {}
         self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
         self.settings = settings
-        self.report = ProxyReport()
-        self._has_rules = has_rules
+        self.report = report or ProxyReport()
+        self._has_rules = self.report.has_rules = has_rules
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._context.load_cert_chain(certificate)
         self._password = secrets.token_urlsafe(24)

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from dpip.node.process import RunningNode
     from dpip.node.tools.project_indexes import NamedIndex
     from dpip.node.tools.proxy import NodeAccess
+    from dpip.node.tools.proxy_report import ProxyReport
     from dpip.node.tools.tool_settings import ToolSettings
     from dpip.settings import Settings
 
@@ -91,22 +92,25 @@ def run_through_node(command: Sequence[str], fallback: str, *, safe_path: bool =
     With `safe_path`, the command is `PYTHON -m …` and imports nothing from the current directory.
     """
     from dpip.node.tools.environment import run
+    from dpip.node.tools.proxy_report import ProxyReport
     from dpip.node.tools.tool_settings import without_cert_option
 
     # pipenv asks through pip, but writes a lock file: the node looks for this mark.
     more = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if Path(command[0]).stem == "pipenv" else {}
     is_pip = _is_pip(command) and Path(command[0]).stem != "uv"
     words, variables = without_cert_option(command) if is_pip else (command, {})
-    with environment_through_node(words, fallback, variables) as environ:
+    report, reason = ProxyReport(), ""
+    with environment_through_node(words, fallback, variables, report) as environ:
         began = time.monotonic()
         words = words if environ else command
         code = run(
             with_safe_path(*words) if safe_path else words, {**(environ or os.environ), **more}
         )
     if code not in {0, 130} and environ:
-        from dpip.cli.failure import explain_failure
+        from dpip.cli.failure import failure_reason
 
-        explain_failure(command, time.monotonic() - began)
+        reason = failure_reason(command, time.monotonic() - began)
+    sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     if code == 0 and environ and {"install", "sync", "add"} & {*command}:
         mention_lan()
     return code
@@ -152,7 +156,10 @@ def _has_rules(loaded: Settings) -> bool:
 
 @contextlib.contextmanager
 def environment_through_node(
-    command: Sequence[str], fallback: str, variables: Mapping[str, str] | None = None
+    command: Sequence[str],
+    fallback: str,
+    variables: Mapping[str, str] | None = None,
+    report: ProxyReport | None = None,
 ) -> Iterator[Mapping[str, str] | None]:
     """Yield the environment with more `variables`, in which tools use the node.
 
@@ -163,7 +170,7 @@ def environment_through_node(
     from dpip.http.urls import index_root
     from dpip.node import control
     from dpip.node.access.owner import Owner
-    from dpip.node.tools.environment import as_activated, through_node, without_setup
+    from dpip.node.tools.environment import as_activated, through_node
     from dpip.node.tools.project_indexes import extra_indexes, find_links
     from dpip.node.tools.proxy import NodeAccess
     from dpip.node.tools.tool_settings import has_own_certificates, tool_settings
@@ -189,7 +196,6 @@ def environment_through_node(
         return
     is_install = tuple(command[1:3]) == ("-m", "pip") and not LOOK_AHEAD.isdisjoint(command)
     node = NodeAccess(url, Owner(loaded.home).token(), time.time() if is_install else None)
-    directory = Home(loaded.home.absolute()).tools
     aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
     known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
     has_own_tls = has_own_certificates(command, own)
@@ -207,9 +213,10 @@ def environment_through_node(
         through_node(
             node,
             found["origins"],
-            directory,
+            Home(loaded.home.absolute()).tools,
             own,
             settings=connections,
+            report=report,
             has_routes=found["has_routes"],
             has_rules=found["has_rules"],
             extra=_with_file_hosts(extra, found["file_origins"]),
@@ -218,13 +225,7 @@ def environment_through_node(
         _guarded(command, loaded, running),
     ):
         tool = Path(command[0]).stem
-        upstream = found["urls"][0]
-        is_lock = next((word for word in command if word in REMOTE), "") == "lock"
-        if tool in {"pipenv", "pip-compile"}:
-            environ.update(without_setup(url, upstream, own) | environ)
-        elif is_lock and without_setup(url, upstream, own):
-            # This way the files come from the node, too.
-            environ.setdefault("PIP_INDEX_URL", upstream)
+        environ.update(_variables_for_locks(command, url, found["urls"][0], own) | environ)
         if tool == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
             # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
             del environ["REQUESTS_CA_BUNDLE"]
@@ -233,6 +234,23 @@ def environment_through_node(
         if is_install:
             threading.Thread(target=_look_ahead, args=(command, node, known), daemon=True).start()
         yield environ
+
+
+def _variables_for_locks(
+    command: Sequence[str], node_url: str, upstream: str, environ: Mapping[str, str]
+) -> dict[str, str]:
+    """Return variables that keep the node out of a lock file after `dpip setup`."""
+    from dpip.node.tools.environment import without_setup
+
+    if Path(command[0]).stem in {"pipenv", "pip-compile"}:
+        return without_setup(node_url, upstream, environ)
+    is_lock = next((word for word in command if word in REMOTE), "") == "lock"
+    # This way the files come from the node, too.
+    return (
+        {"PIP_INDEX_URL": upstream}
+        if is_lock and without_setup(node_url, upstream, environ)
+        else {}
+    )
 
 
 def _with_file_hosts(
