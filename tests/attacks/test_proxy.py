@@ -13,6 +13,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from tests.parity.network import Certificates
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 
 from dpip.http.connection_settings import ConnectionSettings
@@ -95,8 +96,21 @@ def test_a_slow_client_without_the_password_loses_its_connection(
 
 
 class Echo(FixtureIndex):
+    tls: ssl.SSLContext | None = None
+
     def handler(self) -> type[IndexHandler]:
+        echo = self
+
         class Handler(IndexHandler):
+            def setup(self) -> None:
+                if echo.tls:
+                    self.request = echo.tls.wrap_socket(self.request, server_side=True)
+                super().setup()
+
+            def finish(self) -> None:
+                super().finish()
+                self.request.close()
+
             def do_POST(self) -> None:  # noqa: N802
                 body = self.rfile.read(int(self.headers["Content-Length"]))
                 self.wfile.write(
@@ -119,6 +133,24 @@ def test_a_request_after_an_upload_goes_to_its_own_host_without_the_password(
         assert b"six-1.0" in client.getresponse().read()
     [seen] = other.requests
     assert "proxy-authorization" not in map(str.lower, seen.headers)
+
+
+def test_an_upload_reaches_the_host_of_an_index(tmp_path: Path) -> None:
+    """With TLS 1.3 a host sends session tickets, which are not the beginning of its response."""
+    hosts, certificate = Certificates(tmp_path), certificate_for({"127.0.0.1"}, tmp_path)
+    settings = ToolSettings(ConnectionSettings(certificates=(str(hosts.bundle),)))
+    context = ssl.create_default_context(cadata=trusted("/dev/null", certificate).decode())
+    node, body = NodeAccess("http://127.0.0.1:9", "token"), bytes(2**22)
+    with Echo() as echo:
+        echo.tls, index = hosts.trusted, echo.origin.replace("http:", "https:")
+        with Proxy(node, [index], certificate, settings) as proxy:
+            url = urlsplit(proxy.url)
+            client = http.client.HTTPSConnection("127.0.0.1", url.port, timeout=20, context=context)
+            password = {"Proxy-Authorization": basic("dpip", url.password or "")}
+            client.set_tunnel("127.0.0.1", urlsplit(index).port, password)
+            with contextlib.closing(client):
+                client.request("POST", "/legacy/", body)
+                assert client.getresponse().read() == body
 
 
 def test_the_authority_is_good_for_the_index_only(tmp_path: Path) -> None:

@@ -286,16 +286,21 @@ class _Requests:
         client, server = self._client, self._server
         # An error must not add anything to a response that has begun.
         with contextlib.suppress(OSError):
-            while piece or not request.only_reads:
-                client.sendall(piece)
-                while server not in _wait(client, server):
-                    if request.is_complete:
-                        return True
-                    if not (sent := client.recv(PIECE)):
+            if not piece and request.only_reads:
+                return False
+            client.sendall(piece)
+            while True:
+                if server in _wait(client, server):
+                    received = server.recv(PIECE) if request.is_complete else _available(server)
+                    if received == b"":
                         return False
+                    client.sendall(received or b"")
+                elif request.is_complete:
+                    return True
+                elif sent := client.recv(PIECE):
                     request.note_body(sent)
                     server.sendall(sent)
-                if not (piece := server.recv(PIECE)):
+                else:
                     return False
         return False
 
@@ -415,6 +420,17 @@ def _wait(*sockets: socket.socket) -> list[Any]:
         for each in sockets:
             selector.register(each, selectors.EVENT_READ)
         return [key.fileobj for key, _ in selector.select()]
+
+
+def _available(server: socket.socket) -> bytes | None:
+    """Receive without waiting; None if TLS has only had a message of its own, such as a ticket."""
+    server.setblocking(False)
+    try:
+        return server.recv(PIECE)
+    except (ssl.SSLWantReadError, BlockingIOError):
+        return None
+    finally:
+        server.setblocking(True)
 
 
 def _copy(source: socket.socket, target: socket.socket) -> None:
