@@ -22,6 +22,7 @@ from dpip.node import control
 from dpip.node.access.owner import Owner
 from dpip.node.tools.certificates import certificate_for, trusted
 from dpip.node.tools.proxy import NodeAccess, ProxiedIndexes, Proxy
+from dpip.node.tools.relay_protocol import plan_headers
 from dpip.node.tools.tool_settings import ToolSettings
 
 pytestmark = pytest.mark.process
@@ -130,7 +131,7 @@ def test_the_next_command_learns_where_an_index_has_its_files(world: World) -> N
     with world.command() as command:
         command.get(COMPANY, PAGE)
         assert command.get(STORE, FILE) == (200, LAMP.content)
-    found = control.indexes(world.node.home, world.node.url, [INDEX])
+    found = control.indexes(world.node.home, world.node.url, plan_headers([INDEX]))
     assert found["file_origins"] == {INDEX: [f"https://{STORE}"]}
 
 

@@ -43,11 +43,10 @@ from dpip.node.process import (
     try_lock,
     user_environment,
 )
-from dpip.node.tools.relay_protocol import RELAY, RelayContext
 from dpip.settings import ENVIRONMENT_PREFIX, Settings, names
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
     from pathlib import Path
 
 _KNOWN: dict[str, type[DpipError]] = {
@@ -292,10 +291,9 @@ def readiness(home: Path, url: str, timeout: float = 20.0) -> dict[str, Any]:
     return found if "status" in found else {}
 
 
-def indexes(home: Path, url: str, extra: Iterable[str] = ()) -> dict[str, Any]:
-    """Return for which indexes the node answers, and where `extra` ones have their files."""
-    context = json.dumps(RelayContext("http", indexes=tuple(extra)))
-    found = _get(url, "/upstream/", 30.0, {**_as_owner(home), RELAY: context})
+def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:
+    """Return the JSON of `/upstream/`: for which indexes the node answers."""
+    found = _get(url, "/upstream/", 30.0, {**_as_owner(home), **(headers or {})})
     if "urls" not in found:
         hint = "if it is of an earlier version, run `dpip node stop`"
         raise NotRunning(f"the node does not know its index: {found.get('message')}", hint=hint)

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+import json
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.http.connection_settings import ConnectionSettings
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 RELAY = "dpip-relay"
 """Header with a `RelayContext` as JSON."""
@@ -31,3 +35,11 @@ class RelayContext(NamedTuple):
     explicit: tuple[str, ...] = ()
     started: float | None = None
     timeout: float = 0.0
+
+
+def plan_headers(indexes: Iterable[str]) -> dict[str, str]:
+    """Return the headers with which `/upstream/` adds what a proxy must know before it starts.
+
+    That is `has_rules`, and `file_origins`: where each of the extra `indexes` has had its files.
+    """
+    return {RELAY: json.dumps(RelayContext("http", indexes=tuple(set(indexes))))}

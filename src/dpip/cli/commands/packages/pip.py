@@ -173,6 +173,7 @@ def environment_through_node(
     from dpip.node.tools.environment import as_activated, through_node
     from dpip.node.tools.project_indexes import extra_indexes, find_links
     from dpip.node.tools.proxy import NodeAccess
+    from dpip.node.tools.relay_protocol import plan_headers
     from dpip.node.tools.tool_settings import has_own_certificates, tool_settings
 
     loaded = settings.load()
@@ -183,7 +184,7 @@ def environment_through_node(
         running = control.ensure_running(loaded)
         url = running.url
         named = extra_indexes(command, Path.cwd(), own, ())
-        found = control.indexes(loaded.home, url, {index.url for index in named})
+        found = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
     except DpipError as error:
         if isinstance(error, PortTaken | control.NodeInUse):
             raise
