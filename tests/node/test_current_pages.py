@@ -84,17 +84,20 @@ def test_a_release_made_a_moment_ago_installs(
             time.sleep(2)
 
 
-def test_a_slow_upstream_delays_a_stored_page_by_a_second(
+def test_a_slow_upstream_is_no_outage_but_a_silent_one_is(
     tmp_path: Path, index: FixtureIndex
 ) -> None:
     with node(tmp_path, "--index-url", index.url) as running:
         assert listed(running) == [OLD.filename]
         store(running, OLD)
         time.sleep(2)
-        index.switches.delay = 8
+        index.switches.delay = 1.5
+        assert "x-dpip-stale" not in ask(f"{running.simple}demo/", REFRESH)[1]
+        time.sleep(2)
+        index.switches.delay = 20
         began = time.monotonic()
         page, headers = ask(f"{running.simple}demo/", REFRESH)
-        assert 0.9 < time.monotonic() - began < 4
+        assert 4.9 < time.monotonic() - began < 15, "pip waits for 15 seconds"
         assert headers["x-dpip-stale"] == "1"
         assert headers["cache-control"] == "no-cache"
         assert len(page["files"]) == 1
