@@ -21,7 +21,7 @@ from dpip.http.transport import Request
 from dpip.http.urls import without_credentials
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import CachedPage
-from dpip.resolve.fetch.cache_directory import LONGEST_TERM, is_fresh
+from dpip.resolve.fetch.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.resolve.fetch.page_parser import absolute_url
 from dpip.resolve.search.facts import ProjectPage, UnavailableFact, split_page_key
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -177,7 +177,7 @@ class IndexClient:
         with self._transport.send(
             Request(url, {**self._headers, **_validators(cached)})
         ) as response:
-            until = self._now + min(max_age(response.headers), LONGEST_TERM)
+            until = self._now + min(max_age(response.headers), MAX_LIFETIME)
             if response.status == 304 and cached is not None:
                 self._cache.refresh_page(bare, until)
                 return cached._replace(fresh_until=until)
@@ -255,3 +255,24 @@ def max_age(headers: Mapping[str, str]) -> float:
             age = float(value.strip('"'))
     spent = headers.get("age", "")
     return max(0.0, age - (float(spent) if spent.isdigit() else 0.0))
+
+
+class SharedPages:
+    """Project pages, cached in memory for all builds of a run."""
+
+    def __init__(self, pages: IndexClient) -> None:
+        self._pages = pages
+        self._kept: dict[str, ProjectPage | UnavailableFact] = {}
+        self._lock = threading.Lock()
+
+    def cached(self, name: str) -> ProjectPage | UnavailableFact | None:
+        """Return a page without any request, or None."""
+        with self._lock:
+            found = self._kept.get(name)
+        return found or self._pages.cached(name)
+
+    def project(self, name: str) -> ProjectPage | UnavailableFact:
+        """Return a page, and request it if needed."""
+        found = self._pages.project(name)
+        with self._lock:
+            return self._kept.setdefault(name, found)
