@@ -21,6 +21,8 @@ class Known:
     """The scenarios that show it, separated by spaces."""
     kind: str = "result"
     """The kind of difference. A wrong result brings other differences with it, or hides them."""
+    sometimes: Callable[[Case], bool] = lambda _: False
+    """Further combinations, in which a race inside dpip decides. They may show it or not."""
 
     def names(self, case: Case) -> bool:
         return case.scenario in self.scenarios.split() if case.scenario else self.when(case)
@@ -28,22 +30,13 @@ class Known:
 
 KNOWN = [
     Known(
-        "Connection settings of the tool are lost.",
-        scenarios="socks-proxy trusted-host-option trusted-host-in-requirements",
-    ),
-    Known(
-        "The tool fails in another way if the node finds that a file is forged.",
+        "The node breaks off a forged file, so uv reports a failed download: exit code 2, not 1.",
         scenarios="forged-file-with-md5",
     ),
     Known(
-        "The node sends the login of an earlier command.",
+        "The node fetches ahead of pip with the login that it found at its start.",
         scenarios="new-token-in-pip-conf new-token-in-keyring",
         kind="credentials",
-    ),
-    Known(
-        "dpip does not say that a cooldown has led to an older release.",
-        scenarios="cooldown-chooses-an-older-release",
-        kind="message",
     ),
 ]
 
@@ -53,7 +46,12 @@ def verdict(case: Case, kinds: set[str], table: list[Known]) -> tuple[str, list[
 
     The list has the causes of the entries that this is about.
     """
-    entries = [entry for entry in table if entry.names(case)]
+    entries = [
+        entry
+        for entry in table
+        if entry.names(case)
+        or (entry.kind in kinds and not case.scenario and entry.sometimes(case))
+    ]
     expected = {entry.kind for entry in entries}
     if "result" in expected & kinds:
         return "known", [f"known: {entry.cause}" for entry in entries]

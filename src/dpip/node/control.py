@@ -291,9 +291,9 @@ def readiness(home: Path, url: str, timeout: float = 20.0) -> dict[str, Any]:
     return found if "status" in found else {}
 
 
-def indexes(home: Path, url: str) -> dict[str, Any]:
+def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
-    found = _get(url, "/upstream/", 30.0, _as_owner(home))
+    found = _get(url, "/upstream/", 30.0, {**_as_owner(home), **(headers or {})})
     if "urls" not in found:
         hint = "if it is of an earlier version, run `dpip node stop`"
         raise NotRunning(f"the node does not know its index: {found.get('message')}", hint=hint)

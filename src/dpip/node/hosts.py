@@ -1,7 +1,7 @@
 """The hosts that the relay sends requests to, in the name of a tool: connections and outages.
 
 A slow host is not down. It is down if it refuses or ignores new connections, or fails for longer
-than the setting `upstream_timeout`.
+than the setting `upstream_timeout` and the tool's own time-out.
 """
 
 from __future__ import annotations
@@ -111,6 +111,11 @@ class ToolRequest:
     def has_login(self) -> bool:
         """Whether the host may show the tool more than others."""
         return bool(self.authorization or self.context.connection.client_certificate)
+
+    @property
+    def is_verified(self) -> bool:
+        """False if the tool accepts any TLS certificate of the host."""
+        return self.identity(self.url).is_verified
 
     def identity(self, url: str) -> Identity:
         """Return as whom the tool connects to an index."""
@@ -230,7 +235,7 @@ class Hosts:
         transport = AsyncTransport(
             request.url,
             request.context.connection,
-            timeout=self._settings.upstream_timeout,
+            timeout=max(self._settings.upstream_timeout, request.context.timeout),
             pool=self._host(request).pool,
             login=FixedLogin(request.url, request.authorization),
             headers=headers,

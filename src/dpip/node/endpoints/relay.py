@@ -26,7 +26,7 @@ import time
 from dataclasses import dataclass, replace
 from math import inf
 from posixpath import commonpath
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
 import msgspec
@@ -37,9 +37,16 @@ from dpip.http.urls import index_root, location_of, origin
 from dpip.mirror.catalog.catalog import PageRecord
 from dpip.mirror.catalog.file_records import OWN_INDEX
 from dpip.mirror.pages.storing import store_page
-from dpip.node.endpoints.as_upstream import PREFIX, NotForPackages, writes_no_lock
-from dpip.node.endpoints.relayed_pages import rewritten, send_response
+from dpip.node.endpoints.as_upstream import (
+    PREFIX,
+    SAMPLE,
+    NotForPackages,
+    origins_of_files,
+    writes_no_lock,
+)
+from dpip.node.endpoints.relayed_pages import naming_withheld, rewritten, send_response
 from dpip.node.hosts import Hosts, ToolRequest
+from dpip.node.http.mounts import send_json
 from dpip.node.tools.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.simple.client.upstream import TEMPORARY_STATUSES, Validators, decoded
 from dpip.simple.filenames import project_from_filename
@@ -74,6 +81,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 UNVERIFIED = "#unverified"
 """Added to the URL of an index whose certificate is not checked: anybody may have answered."""
+MAX_FILE_HOSTS = 8
 _NOT_FOUND = frozenset({404, 410})
 
 
@@ -146,7 +154,10 @@ class Relay:
             # The node may have been restarted while a tool runs.
             await self._upstream_hosts.load()
             request = ToolRequest(scope, msgspec.json.decode(context, type=RelayContext))
-            await self._answer(request, receive, send)
+            if scope["path"] == PREFIX:
+                await send_json(send, 200, await self._plan(request.context))
+            else:
+                await self._answer(request, receive, send)
         except (NotForPackages, msgspec.DecodeError) as error:
             try:
                 await self._guards.main.policy.wait_for_feeds()
@@ -159,25 +170,45 @@ class Relay:
 
     async def aclose(self) -> None:
         """Store the pages that were relayed, and close all connections."""
-        for name in list(self._storing):
-            await self._stored(name)
+        await self._all_stored()
         await self._hosts.aclose()
+
+    async def _plan(self, context: RelayContext) -> dict[str, Any]:
+        """Return what the proxy of a command with some extra indexes needs to know beforehand."""
+
+        def file_origins(url: str) -> list[str]:
+            found: set[str] = set()
+            for key in (url, url + UNVERIFIED):
+                catalog = self._indexes.own.catalog.for_index(key)
+                found |= origins_of_files(
+                    catalog, [row[0] for row in catalog.page_names()[:SAMPLE]]
+                )
+            return sorted(found)[:MAX_FILE_HOSTS]
+
+        await self._all_stored()
+        found = await self._upstream_hosts.describe()
+        origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
+        is_guarded = self._guards.main.policy.has_rules or self._index.is_composed
+        return found | {"file_origins": origins, "has_rules": found["has_routes"] or is_guarded}
 
     async def _answer(self, request: ToolRequest, receive: Receive, send: Send) -> None:
         location = request.scope["path"].removeprefix(PREFIX)
         name = project_from_filename(location.rpartition("/")[2].removesuffix(METADATA_SUFFIX))
         page = None if name else self._page_in(request)
         if self._is_for_own_index(request, location, name, page):
+            if page is not None:
+                send = naming_withheld(send, self._guards.main, page.name)
             await self._own(request.scope, receive, _raising_pass_through(send))
         elif name is not None:
             await self._file(request, name, receive, send)
         elif page is None:
             raise NotForPackages(f"{location[:200]!r} is neither a page nor a package")
         elif await self._may_ask(request, page.root, page.name):
-            await self._page(request, page, send)
+            await self._page(request, page, naming_withheld(send, page.cache.guard, page.name))
         elif writes_no_lock(request.scope) or self._is_default(page.root):
             # As if the tool had asked the node's own index.
             path = f"{PREFIX}{location_of(self._index.upstream.root)}{page.name}/"
+            send = naming_withheld(send, self._guards.main, page.name)
             await self._own({**request.scope, "path": path}, receive, send)
         else:
             raise ProjectNotFound(f"{page.name!r} has another source than {page.root}")
@@ -199,8 +230,7 @@ class Relay:
         upstream = self._index.upstream
         if root == upstream.root and upstream.identity() == request.identity(root):
             return self._indexes.own
-        is_trusted = request.context.connection.is_trusted(root) and root.startswith("https:")
-        return self._indexes.get(root + UNVERIFIED if is_trusted else root)
+        return self._indexes.get(root if request.identity(root).is_verified else root + UNVERIFIED)
 
     def _is_default(self, root: str) -> bool:
         """Return whether an index is upstream or the public index."""
@@ -253,6 +283,8 @@ class Relay:
             return
         if response.status == 200 and has_rules:
             response = await self._guarded(request, page, response)
+        elif response.status == 200 and request.url != page.url:
+            raise NotForPackages("only the pages of projects are cached")
         await send_response(request, send, response, page.name)
 
     async def _current(self, request: ToolRequest, page: _Page) -> PageResponse:
@@ -349,6 +381,10 @@ class Relay:
         if tasks := self._storing.get(name):
             await asyncio.wait(tuple(tasks))
 
+    async def _all_stored(self) -> None:
+        for name in list(self._storing):
+            await self._stored(name)
+
     async def _guarded(
         self, request: ToolRequest, page: _Page, response: PageResponse
     ) -> PageResponse:
@@ -367,7 +403,10 @@ class Relay:
         pages = [page]
         if page.root == self._index.upstream.root:
             # `dpip prefetch` and other clients use the node's own login.
-            pages += [replace(page, cache=self._indexes.get(url)) for url in (OWN_INDEX, page.root)]
+            urls = [page.root]
+            if not (request.is_verified and self._is_unverified(OWN_INDEX)):
+                urls.append(OWN_INDEX)
+            pages += [replace(page, cache=self._indexes.get(url)) for url in urls]
         records = [(record, each) for each in pages if (record := each.record())]
         if not records:
             return False
@@ -448,9 +487,8 @@ class Relay:
         """Return the file that a stored page lists at the URL of a request."""
         filename = request.filename.removesuffix(METADATA_SUFFIX)
         wanted = _without_query(request.url).removesuffix(METADATA_SUFFIX)
-        is_trusted = request.context.connection.is_trusted(request.url)
         catalog = self._indexes.own.catalog
-        urls = [url for url in catalog.indexes(name) if is_trusted or not url.endswith(UNVERIFIED)]
+        urls = catalog.indexes(name)
         if not self._index.is_private(name):
             urls.insert(0, OWN_INDEX)
         # The indexes of this command come first.
@@ -459,9 +497,38 @@ class Relay:
                 catalog.for_index(url).files_named, name, filename, listed=False
             )
             for file in files:
-                if _without_query(file.url) == wanted:
+                if _without_query(file.url) == wanted and self._may_use(request, file):
                     return file
         return None
+
+    def _may_use(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether what an index says about a file, or has stored, counts for a request."""
+        if self._is_unverified(file.index_url):
+            if request.is_verified:
+                return False
+        elif not request.is_verified and file.key.startswith("url-") and not file.other_hashes:
+            # Nothing would check this download, and verified requests would get it later.
+            return False
+        if self._is_vouched(request, file):
+            return True
+        # A wrong hash must not break commands that have nothing to do with this index.
+        is_used = file.index_url.removesuffix(UNVERIFIED) in request.context.indexes
+        return is_used or self._indexes.get(file.index_url).catalog.was_downloaded(file)
+
+    def _is_unverified(self, index_url: str) -> bool:
+        """Return whether the pages of a cached index came without a check of its certificate."""
+        if index_url == OWN_INDEX:
+            identity = self._index.upstream.identity()
+            return identity is not None and not identity.is_verified
+        return index_url.endswith(UNVERIFIED)
+
+    def _is_vouched(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether the index of a file may speak for its host.
+
+        Any index can claim that the hash of its own file is at the URL of another host.
+        """
+        url = file.index_url
+        return url == OWN_INDEX or self._is_default(url) or origin(url) == origin(request.url)
 
     async def _pages_listing(self, request: ToolRequest, name: str) -> list[_Page]:
         """Return the pages that may list the file of a request."""
@@ -481,10 +548,7 @@ class Relay:
         """Return what to download if a stored copy may differ from what the host has at the URL."""
         if file.sha256 is None or not cache.catalog.archive(file.sha256):
             return None
-        # Any index can claim that the hash of its own file is at the URL of another host.
-        is_vouched = file.index_url == OWN_INDEX or self._is_default(file.index_url)
-        is_vouched = is_vouched or origin(file.index_url) == origin(request.url)
-        if not is_vouched and not cache.catalog.was_downloaded(file):
+        if not self._is_vouched(request, file) and not cache.catalog.was_downloaded(file):
             return file
         if file.other_hashes or request.scope["method"] != "GET" or self._hosts.is_down(request):
             return None

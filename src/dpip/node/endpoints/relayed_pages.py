@@ -6,9 +6,14 @@ import asyncio
 import hashlib
 from dataclasses import replace
 from typing import TYPE_CHECKING
+from urllib.parse import quote
 
 import msgspec
 
+from dpip.guard.policy import listed_files
+from dpip.guard.rules import NoticeKind, version_of
+from dpip.node.access.visitors import WITHHELD
+from dpip.node.tools.relay_protocol import WITHHELD_RELEASES
 from dpip.simple import html_codec, json_codec
 from dpip.simple.render import render
 from dpip.simple.repository import ProjectNotFound
@@ -20,12 +25,13 @@ from dpip.simple.server.negotiation import PageFormat
 from dpip.simple.server.page_responses import STALE
 
 if TYPE_CHECKING:
+    from dpip.guard.policy import Guard
     from dpip.mirror.pages.available import AvailableFiles
     from dpip.node.hosts import ToolRequest
     from dpip.node.indexes import CachedIndex
     from dpip.simple.model import Project
     from dpip.simple.repository import StoredPage
-    from dpip.simple.server.asgi import Send
+    from dpip.simple.server.asgi import Message, Send
 
 
 async def rewritten(
@@ -66,6 +72,31 @@ def _encode(project: Project, shown: StoredPage, *, is_json: bool) -> bytes:
     )
     page = replace(page, files=files)
     return json_codec.encode_project(page) if is_json else html_codec.encode_project(page)
+
+
+def naming_withheld(send: Send, guard: Guard, name: str) -> Send:
+    """Return a `send` that names the last release that each rule withholds from a page."""
+
+    async def sending(message: Message) -> None:
+        if message.get("status") in {200, 304} and guard.rules(name):
+            releases = await asyncio.to_thread(_withheld, guard, name)
+            if value := " ".join(map(quote, releases)):
+                field = WITHHELD_RELEASES.encode(), value.encode()
+                message = {**message, "headers": [*message["headers"], field]}
+        await send(message)
+
+    return sending
+
+
+def _withheld(guard: Guard, name: str) -> list[str]:
+    notices = [each for each in guard.decisions(name) if each.kind in WITHHELD]
+    if notices and (keys := guard.policy.locked):
+        # A cooldown does not apply to the releases in the lock file of a command.
+        files = listed_files(guard.catalog.page(name))
+        locked = {version_of(name, file.filename) for file in files if file.key in keys}
+        notices = [x for x in notices if x.kind is NoticeKind.BLOCKED or x.version not in locked]
+    last = {each.kind: f"{name} {each.version}".strip()[:200] for each in notices}
+    return [f"{release} ({kind})" for kind, release in last.items()]
 
 
 async def send_response(

@@ -13,7 +13,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -22,8 +21,9 @@ from dpip.errors import DpipError, UsageError
 from dpip.home import disk_errors
 from dpip.http.urls import index_root, origin
 from dpip.node.tools.certificates import certificate_for, trusted
-from dpip.node.tools.pip_config import connection_settings, public_index, settings_on
+from dpip.node.tools.pip_config import public_index, settings_on
 from dpip.node.tools.proxy import ProxiedIndexes, Proxy
+from dpip.node.tools.tool_settings import tool_settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
     from dpip.node.tools.project_indexes import NamedIndex
     from dpip.node.tools.proxy import NodeAccess, Origin
+    from dpip.node.tools.proxy_report import ProxyReport
+    from dpip.node.tools.tool_settings import ToolSettings
 
 OUTSIDE = "DPIP_OUTSIDE"
 """Variable with the values of those that were changed, for dpip itself (`cli/main.py`)."""
@@ -53,13 +55,19 @@ def through_node(
     directory: Path,
     environ: Mapping[str, str],
     *,
+    settings: ToolSettings | None = None,
+    report: ProxyReport | None = None,
     has_routes: bool = False,
+    has_rules: bool = False,
     extra: Sequence[NamedIndex] = (),
+    uncached: Collection[str] = (),
 ) -> Iterator[dict[str, str]]:
     """Run the proxy, and yield a copy of `environ` in which tools use it.
 
     `indexes` are the origins for which the node answers; `directory` keeps the certificate. It
-    also answers for the `extra` indexes, which it never asks for private names.
+    also answers for the `extra` indexes, which it never asks for private names. The proxy only
+    notes in `report` the use of the URLs in `uncached`.
+    `has_rules`: the home has routes or other rules.
     """
     places = [origin(index) for index in indexes]
     proxied = _by_origin(extra, places)
@@ -69,14 +77,16 @@ def through_node(
         # The proxy has the token for private packages.
         places.append(origin(node.url))
     pip = settings_on(("proxy", "cert"), environ)
-    settings = connection_settings()
-    settings = settings._replace(no_proxy=",".join([settings.no_proxy, *_LOOPBACK]))
+    settings = settings or tool_settings((), Path.cwd(), environ)
     with contextlib.ExitStack() as stack:
         with disk_errors(Path(environ.get("TMPDIR") or "/tmp")):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dpip-")))
             certificate = certificate_for(hosts, folder, cache=directory)
-        proxy = stack.enter_context(Proxy(node, indexes, certificate, settings, proxied))
-        changed = proxy_variables(proxy.url, places, environ)
+        proxy = Proxy(
+            node, indexes, certificate, settings, proxied, report=report, has_rules=has_rules
+        )
+        stack.enter_context(proxy)
+        changed = proxy_variables(proxy.url, [*places, *map(origin, uncached)], environ)
         if environ.get("PIP_PROXY") or pip.get("proxy"):
             # pip would prefer this to all others.
             changed["PIP_PROXY"] = proxy.url
@@ -95,11 +105,6 @@ def through_node(
             changed["PIP_REFRESH_PACKAGE"] = ":all:"
         before = {name: environ.get(name) for name in changed}
         yield {**environ, **changed, OUTSIDE: json.dumps(before)}
-        for host in sorted(proxy.stale_hosts):
-            sys.stderr.write(
-                f"dpip: warning: {host} was not reached; stored pages were used, which may lack"
-                " newer releases\n"
-            )
 
 
 def _by_origin(
