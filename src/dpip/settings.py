@@ -21,6 +21,8 @@ ENVIRONMENT_PREFIX = "DPIP_"
 SECRETS = frozenset({"fleet_secret", "kubo_authorization"})
 """Settings that hold a password or a token. URLs may contain one too."""
 MIN_SECRET_LENGTH = 32
+SELECT_PACKAGES = ("index_url", "offline", "index", "cooldown", "cooldown_exceptions", "osv_feeds")
+"""Settings that decide which packages a node offers."""
 
 
 def default_home() -> Path:
@@ -254,6 +256,16 @@ def load(
     merged = {**from_file(Home(home).config), **_from_environment(environ), **given}
     merged["home"] = home
     return Settings(**{key: coerce(key, value) for key, value in merged.items()})
+
+
+def saved(home: Path) -> Settings:
+    """Return the settings of a home without those of the environment. Raises UsageError."""
+    return load({"home": home}, environ={})
+
+
+def package_settings(settings: Settings) -> dict[str, str]:
+    """Return the settings that select packages, as text that is equal for equal values."""
+    return {name: str(getattr(settings, name)).rstrip("/") for name in SELECT_PACKAGES}
 
 
 def find_home(flag: str | Path | None = None, environ: Mapping[str, str] = os.environ) -> Path:

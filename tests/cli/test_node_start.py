@@ -79,3 +79,43 @@ def test_node_in_use_is_not_restarted_with_other_settings(public: PublicIndex) -
         first.communicate(b"\n")
     assert second.returncode == 5
     assert "another command is using the node with another DPIP_COOLDOWN" in second.stderr
+
+
+def test_node_in_use_does_not_lend_its_certificates(
+    public: PublicIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    waiting = [sys.executable, "-c", "print(flush=True); input()"]
+    command = [sys.executable, "-m", "dpip", "run", "--", *waiting]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as first:
+        assert first.stdout is not None
+        first.stdout.readline()
+        monkeypatch.delenv("SSL_CERT_FILE")
+        monkeypatch.delenv("REQUESTS_CA_BUNDLE")
+        second = download(tmp_path / "second", PIP_RETRIES="0")
+        first.communicate(b"\n")
+    assert second == []
+
+
+def test_configuration_file_of_one_command_is_not_used_for_the_next(
+    public: PublicIndex, stranger: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("PIP_CONFIG_FILE", raising=False)
+    monkeypatch.delenv("DPIP_INDEX_URL", raising=False)
+    for name, index in (("first", stranger), ("second", public)):
+        (tmp_path / name / "pip").mkdir(parents=True)
+        (tmp_path / name / "pip" / "pip.conf").write_text(f"[global]\nindex-url = {index.url}\n")
+    found = [
+        dpip("resolve", "--no-annotate", "lamp", XDG_CONFIG_HOME=str(tmp_path / name)).stdout
+        for name in ("first", "second")
+        if download(tmp_path / f"{name}-files", XDG_CONFIG_HOME=str(tmp_path / name))
+    ]
+    assert found == ["lamp==9.0\n", "lamp==1.0\n"]
+
+
+def test_node_that_the_user_started_refuses_other_settings(public: PublicIndex) -> None:
+    assert dpip("node", "start", DPIP_COOLDOWN="1 day").returncode == 0
+    run = ("run", "--", sys.executable, "-c", "pass")
+    assert dpip(*run).returncode == dpip(*run, DPIP_COOLDOWN="1 day").returncode == 0
+    refused = dpip(*run, DPIP_COOLDOWN="1 week")
+    assert refused.returncode == 5
+    assert "DPIP_COOLDOWN would change it for everybody" in refused.stderr

@@ -199,6 +199,19 @@ def test_the_users_own_index_becomes_the_nodes_upstream(user: Path, index: Publi
     assert config.read_text() == PIP.format(url=index.url)
 
 
+def test_variables_of_one_command_never_reach_plain_pip(user: Path, index: PublicIndex) -> None:
+    with FixtureIndex() as stranger:
+        stranger.add("demo", wheel("demo", "9.0"))
+        assert f"index:   {index.url}" in dpip("setup", DPIP_OFFLINE="1").stdout
+        assert "demo (1.0)" in pip("index", "versions", "demo").stdout
+        dpip("node", "stop")
+        refused = dpip("download", "demo", DPIP_INDEX_URL=stranger.url)
+    assert refused.returncode == 5
+    assert "DPIP_INDEX_URL would change it for everybody" in refused.stderr
+    assert dpip("download", "demo").returncode == 0
+    assert "demo (1.0)" in pip("index", "versions", "demo").stdout
+
+
 def test_a_dry_run_and_invalid_options_change_nothing(user: Path) -> None:
     assert dpip("setup", "--url", "http://node.invalid/simple/").returncode == 0
     before = files(user / ".config")

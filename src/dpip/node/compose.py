@@ -419,6 +419,7 @@ def _build_admin(
     )
     questions: Operations = {
         "launch": live.launch,
+        "settings": live.package_settings,
         "upstream": sync.upstream,
         "refusal": refusals.latest,
         **GuardQuestions(guarding, core.access, downloads.provenances).questions,

@@ -2,8 +2,12 @@
 
 What a command installs must not depend on which command happened to start the node. So a node never
 inherits the settings of package tools, nor the active environment: it reads the user's own files.
-It does inherit `DPIP_*` settings, proxies and certificates, and remembers their digests. A command
-that has others restarts the node, unless another command is using it.
+It does inherit `DPIP_*` settings, proxies, certificates and the location of those files, and
+remembers their digests. A command that has others restarts the node, unless another command is
+using it.
+
+A node that the user has started, or that plain pip and uv use after `dpip setup`, is shared and
+keeps its settings. A command that asks for other packages by a `DPIP_*` variable is refused.
 """
 
 from __future__ import annotations
@@ -43,7 +47,7 @@ from dpip.node.process import (
     try_lock,
     user_environment,
 )
-from dpip.settings import ENVIRONMENT_PREFIX, Settings, names
+from dpip.settings import ENVIRONMENT_PREFIX, Settings, names, package_settings, saved
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -57,6 +61,8 @@ START_TIMEOUT = 15.0
 STOP_TIMEOUT = 15.0
 _HARMLESS = frozenset({"home", "host", "port", "name", "log_level"})
 """Settings that do not change what a command gets from the node."""
+_LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
+"""Variables that say where the user's own configuration files are."""
 
 
 class StartFailed(DpipError):
@@ -75,11 +81,19 @@ class StopFailed(DpipError):
 
 
 class NodeInUse(DpipError):
-    """Another command is using the node, with other `DPIP_*` variables."""
+    """Another command is using the node, with other environment variables."""
 
     slug = "node-in-use"
     exit_code = 5
     default_hint = "wait until that command has ended, or use another home with DPIP_HOME"
+
+
+class SettingsDiffer(DpipError):
+    """A `DPIP_*` variable of the command differs from the setting of the node."""
+
+    slug = "settings-differ"
+    exit_code = 5
+    default_hint = "change the setting with `dpip config set`, or use another home with DPIP_HOME"
 
 
 class NotRestartable(DpipError):
@@ -108,30 +122,47 @@ def ensure_running(settings: Settings) -> RunningNode:
 
     If the configured port is taken, for example by another user's node, a free one is used. But
     after `dpip setup`, pip and uv would then ask a stranger, so PortTaken is raised. Raises
-    NodeInUse, and the errors of `start` and `stop`.
+    NodeInUse, SettingsDiffer, and the errors of `start` and `stop`.
     """
     variables = _inherited(os.environ)
     with _as_user(settings.home) as has_other_users:
         found = _answering(settings.home)
-        if found is None:
-            return _start_on_any_port(settings, variables)
-        if found.variables is None or found.variables == variables:
+        if found and found.variables is None:
+            _require_same_packages(settings, partial(Admin(settings.home, found).get, "settings"))
             return found
-        if not has_other_users:
-            stop(settings.home)
+        if found and found.variables == variables:
+            return found
+        if needs_port(settings.home):
+            _require_same_packages(settings, lambda: package_settings(saved(settings.home)))
+        if found is None or not has_other_users:
+            if found:
+                stop(settings.home)
             return _start_on_any_port(settings, variables)
-    differing = {name for name, _ in found.variables.items() ^ variables.items()}
-    if own := sorted(name for name in differing if name.startswith(ENVIRONMENT_PREFIX)):
-        raise NodeInUse(f"another command is using the node with another {', '.join(own)}")
-    return found
+    differing = sorted({name for name, _ in (found.variables or {}).items() ^ variables.items()})
+    own = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
+    message = f"another command is using the node with another {', '.join(own or differing)}"
+    raise SettingsDiffer(message, hint=NodeInUse.default_hint) if own else NodeInUse(message)
+
+
+def _require_same_packages(settings: Settings, of_node: Callable[[], Mapping[str, str]]) -> None:
+    """Raise SettingsDiffer if a variable selects other packages than the shared node serves."""
+    asked = {
+        name: value
+        for name, value in package_settings(settings).items()
+        if os.environ.get(ENVIRONMENT_PREFIX + name.upper())
+    }
+    if asked and (differing := sorted(asked.items() - of_node().items())):
+        variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name, _ in differing)
+        raise SettingsDiffer(f"the node is shared, and {variables} would change it for everybody")
 
 
 def _inherited(environ: Mapping[str, str]) -> dict[str, str]:
     """Return digests of the variables that change what a node serves; they may hold secrets."""
     own = [ENVIRONMENT_PREFIX + name.upper() for name in names() if name not in _HARMLESS]
+    environ = user_environment(environ)
     return {
         name: sha256(os.fsencode(environ[name])).hexdigest()
-        for name in (*own, *NETWORK_VARIABLES)
+        for name in (*own, *NETWORK_VARIABLES, *_LOCATIONS)
         if environ.get(name)
     }
 

@@ -52,12 +52,16 @@ class LiveSettings:
                 apply(updated)
                 self._current = updated
         pending = [n for n in settings.names() if getattr(wanted, n) != getattr(self._current, n)]
-        overrides, in_file = None, settings.load({"home": wanted.home}, environ={})
+        overrides, in_file = None, settings.saved(wanted.home)
         if getattr(in_file, name, None) != getattr(wanted, name, None):
             is_option = self._launch.flags.get(name) is not None
             variable = settings.ENVIRONMENT_PREFIX + name.upper()
             overrides = f"--{name.replace('_', '-')}" if is_option else variable
         return {"need_restart": pending, "overrides": overrides}
+
+    async def package_settings(self) -> dict[str, str]:
+        """Return the settings in force that select packages."""
+        return settings.package_settings(self._current)
 
     async def launch(self) -> dict[str, Any] | None:
         """Return what a restart needs; None if the node belongs to a terminal or a service."""

@@ -186,7 +186,9 @@ def environment_through_node(
         named = extra_indexes(command, Path.cwd(), own, ())
         found = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
     except DpipError as error:
-        if isinstance(error, PortTaken | control.NodeInUse):
+        if isinstance(error, PortTaken | control.SettingsDiffer):
+            raise
+        if isinstance(error, control.NodeInUse) and (loaded.index_url or loaded.offline):
             raise
         if _has_rules(loaded):
             hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"

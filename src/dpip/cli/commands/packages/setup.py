@@ -24,6 +24,7 @@ from dpip.cli.output import print_result
 from dpip.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.home import Home, prepare
 from dpip.http.urls import without_credentials
+from dpip.node.process import read_record, user_environment
 
 if TYPE_CHECKING:
     import argparse
@@ -94,6 +95,7 @@ def _set_up(args: argparse.Namespace, config: Settings, record: SetupRecord) -> 
     files = {each.path: each for each in planned if each.path}
     answer: dict[str, Any] = {
         "node": without_credentials(node),
+        "upstream": without_credentials(own["index_url"]) if own.get("index_url") else None,
         "changed": [{"tool": each.tool, "path": str(path)} for path, each in files.items()],
         "not_changed": [{"tool": e.tool, "reason": e.reason} for e in planned if not e.path],
     }
@@ -124,6 +126,8 @@ def _set_up(args: argparse.Namespace, config: Settings, record: SetupRecord) -> 
 
 def _lines(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
     yield f"node:    {answer['node']}"
+    if answer["upstream"]:
+        yield f"index:   {answer['upstream']}"
     if "service" in answer:
         yield f"started: {answer['service'] or 'now; after a restart, run `dpip node start`'}"
     for each in answer["changed"]:
@@ -138,7 +142,6 @@ def _lines(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
 
 def _own_settings(config: Settings, port: int | None) -> dict[str, Any]:
     """Return the settings that the home needs: a port of its own, and the URL of its upstream."""
-    from dpip.node.process import user_environment
     from dpip.node.tools.setup import index_without_node
 
     found = settings.from_file(Home(config.home).config)
@@ -185,8 +188,6 @@ def require_port(config: Settings) -> None:
 
 def _has_port(config: Settings) -> bool:
     """Return whether the home's node runs on its port."""
-    from dpip.node.process import read_record
-
     node = read_record(config.home)
     return node is not None and urlsplit(node.url).port == config.port
 
@@ -205,7 +206,10 @@ def _start(config: Settings, *, as_service: bool) -> str | None:
     if not _has_port(config):
         with contextlib.suppress(NotRunning):
             control.stop(config.home)
-        control.start(config, ["--port", str(config.port)])
+        # The node outlives this command, so it has only the saved settings.
+        own = {settings.ENVIRONMENT_PREFIX + name.upper() for name in settings.SELECT_PACKAGES}
+        environ = {k: v for k, v in user_environment(os.environ).items() if k not in own}
+        control.start(config, ["--port", str(config.port)], environ)
     return None
 
 
