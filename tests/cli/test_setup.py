@@ -192,7 +192,7 @@ def test_the_users_own_index_becomes_the_nodes_upstream(user: Path, index: Publi
     config = user / ".config" / "pip" / "pip.conf"
     config.parent.mkdir(parents=True)
     config.write_text(PIP.format(url=index.url))
-    assert dpip("setup").returncode == 0
+    assert f"index:   {index.url}" in dpip("setup").stdout
     assert json.loads(dpip("status", "--json").stdout)["upstream"] == index.url
     assert dpip("setup").returncode == 0, "once more changes nothing"
     assert dpip("setup", "--undo").returncode == 0
@@ -202,7 +202,7 @@ def test_the_users_own_index_becomes_the_nodes_upstream(user: Path, index: Publi
 def test_variables_of_one_command_never_reach_plain_pip(user: Path, index: PublicIndex) -> None:
     with FixtureIndex() as stranger:
         stranger.add("demo", wheel("demo", "9.0"))
-        assert f"index:   {index.url}" in dpip("setup", DPIP_OFFLINE="1").stdout
+        assert dpip("setup", DPIP_OFFLINE="1").returncode == 0
         assert "demo (1.0)" in pip("index", "versions", "demo").stdout
         dpip("node", "stop")
         refused = dpip("download", "demo", DPIP_INDEX_URL=stranger.url)
