@@ -12,7 +12,7 @@ import msgspec
 
 from dpip.guard.policy import listed_files
 from dpip.guard.rules import NoticeKind, version_of
-from dpip.node.access.visitors import WITHHELD
+from dpip.node.guarding import WITHHELD
 from dpip.node.tools.relay_protocol import WITHHELD_RELEASES
 from dpip.simple import html_codec, json_codec
 from dpip.simple.render import render
