@@ -13,15 +13,8 @@ from typing import Any, cast
 import pytest
 from tests.node.test_server import body_of, connected, get, hello, loop_factory, running, talk
 
-from dpip.node.http.limits import (
-    FILES_PER_CONNECTION,
-    GRACE_PERIOD,
-    RESERVED_FILES,
-    ClientConnections,
-    Limits,
-    client_network,
-    raise_file_limit,
-)
+from dpip.node.http.connection import GRACE_PERIOD, ClientConnections, client_network
+from dpip.node.http.limits import FILES_PER_CONNECTION, RESERVED_FILES, Limits, raise_file_limit
 
 
 class Peer:
@@ -123,7 +116,7 @@ def test_a_hard_limit_reserves_file_descriptors(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_a_lack_of_files_stops_no_server(
+def test_server_survives_running_out_of_file_descriptors(
     limit: Any, loop: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """An idle connection is closed for a new one; if there is none, the new one waits."""
@@ -166,7 +159,7 @@ async def _ask(sock: socket.socket) -> bytes:
     return answer
 
 
-def test_a_full_server_says_so() -> None:
+def test_full_server_returns_503() -> None:
     begun, finish = asyncio.Event(), asyncio.Event()
 
     async def slow(scope: Any, receive: Any, send: Any) -> None:

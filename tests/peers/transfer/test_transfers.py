@@ -31,7 +31,7 @@ from dpip.node import ipfs_content
 from dpip.node.access.peer_access import PeerAccess
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.compose import build
-from dpip.peers.transfer.client import HELLO
+from dpip.peers.client import HELLO
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
 from dpip.simple.server.asgi import Scope, Send, header
@@ -113,7 +113,7 @@ class BlameShifter(FakePeer):
 
 
 @pytest.mark.parametrize("kind", [Evasive, BlameShifter])
-def test_a_peer_cannot_avoid_the_blame(run: Run, kind: type[FakePeer]) -> None:
+def test_failure_is_counted_against_the_peer(run: Run, kind: type[FakePeer]) -> None:
     async def scenario(local: LocalNetwork) -> None:
         local.index.switches.etag = False
         peer = await local.fake(kind(content=bytes(100)))
