@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class FileFinding:
     """What is wrong with the file `name`. `kind` is a stable identifier, `detail` is for people.
 
     `hashes` has the SHA-256 that the file has in each place, such as "index" and "store".

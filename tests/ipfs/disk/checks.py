@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.fsck import check_archive, check_blocks
-from dpip.ipfs.findings import Finding
+from dpip.ipfs.findings import FileFinding
 
 
-def check(archives: Archives, *, repair: bool = False) -> list[Finding]:
+def check(archives: Archives, *, repair: bool = False) -> list[FileFinding]:
     """Return what is wrong with the blocks and the archives."""
     found = list(check_blocks(archives, repair=repair))
     each = (check_archive(archives, one, repair=repair) for one in archives.listing())

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from ..archive.rebuild import rebuild
 from ..errors import IpfsError, NotFound, Unavailable
-from ..findings import Finding
+from ..findings import FileFinding
 from ..unixfs.dag import children
 from . import frames
 from .index import remove_block
@@ -45,7 +45,7 @@ class Expected(Protocol):
         """Its size in bytes."""
 
 
-def check_blocks(archives: Archives, *, repair: bool = False) -> Iterator[Finding]:
+def check_blocks(archives: Archives, *, repair: bool = False) -> Iterator[FileFinding]:
     """Hash all blocks, and look for files that belong to nothing."""
     yield from _frames(archives.store, repair=repair)
     yield from _stray_packs(archives.store, repair=repair)
@@ -54,7 +54,7 @@ def check_blocks(archives: Archives, *, repair: bool = False) -> Iterator[Findin
 
 def check_archive(
     archives: Archives, expected: Expected, *, deep: bool = True, repair: bool = False
-) -> Finding | None:
+) -> FileFinding | None:
     """Check an archive's size; if `deep`, also hash its complete file and rebuild its recipe.
 
     Raises Unavailable if this machine cannot rebuild the only copy.
@@ -78,15 +78,15 @@ def check_archive(
             return None
         fixed = repair and archives.restore_blocks(archive)
         fixed = fixed and not _fault_of_blocks(archives.store, archive)
-        return Finding("damaged-recipe", name, fault, repaired=fixed)
+        return FileFinding("damaged-recipe", name, fault, repaired=fixed)
     hashes = {"index": sha256, "store": actual if deep else None}
     detail = "the file is damaged" if is_damaged else fault or "the file is missing"
     if archive is None or archive.recipe is None or fault:
-        return Finding(LOST, name, detail, hashes)
-    return Finding("damaged-archive", name, detail, hashes, repair) if is_damaged else None
+        return FileFinding(LOST, name, detail, hashes)
+    return FileFinding("damaged-archive", name, detail, hashes, repair) if is_damaged else None
 
 
-def _frames(store: DiskBlockstore, *, repair: bool) -> Iterator[Finding]:
+def _frames(store: DiskBlockstore, *, repair: bool) -> Iterator[FileFinding]:
     last = 0
     while rows := store.index.read(
         "SELECT id, pack, at, length FROM frames WHERE id > ? ORDER BY id LIMIT 200", last
@@ -98,7 +98,7 @@ def _frames(store: DiskBlockstore, *, repair: bool) -> Iterator[Finding]:
 
 def _frame(
     store: DiskBlockstore, number: int, place: tuple[int, int, int], *, repair: bool
-) -> Iterator[Finding]:
+) -> Iterator[FileFinding]:
     """Compare the blocks of a frame with the index."""
     found: dict[bytes, int] = {}
     damaged = ""
@@ -120,7 +120,7 @@ def _frame(
             for multihash in bad:
                 remove_block(db, multihash)
     detail = f"{len(bad)} blocks in frame {number}: {damaged or 'missing'}"
-    yield Finding("damaged-blocks", store.packs.path(place[0]).name, detail, repaired=repair)
+    yield FileFinding("damaged-blocks", store.packs.path(place[0]).name, detail, repaired=repair)
 
 
 def _moved(store: DiskBlockstore, number: int, place: tuple[int, int, int]) -> bool:
@@ -129,14 +129,14 @@ def _moved(store: DiskBlockstore, number: int, place: tuple[int, int, int]) -> b
     return bool(now != place)
 
 
-def _stray_packs(store: DiskBlockstore, *, repair: bool) -> Iterator[Finding]:
+def _stray_packs(store: DiskBlockstore, *, repair: bool) -> Iterator[FileFinding]:
     """Find packs that are not in the index. They are normally deleted when a store is opened."""
     with store.index.write():
         strays = store.stray_packs()
     if repair:
         store.drop_strays()
     for pack in sorted(strays):
-        yield Finding("stray-pack", store.packs.path(pack).name, "not in use", repaired=repair)
+        yield FileFinding("stray-pack", store.packs.path(pack).name, "not in use", repaired=repair)
 
 
 def _fault_of_blocks(store: DiskBlockstore, archive: Archive) -> str:
@@ -174,7 +174,7 @@ def _missing_block(store: DiskBlockstore, root: CID, *, leaves: bool) -> CID | N
     return None
 
 
-def _stray_files(archives: Archives, *, repair: bool) -> Iterator[Finding]:
+def _stray_files(archives: Archives, *, repair: bool) -> Iterator[FileFinding]:
     """Find complete and partial files that belong to no archive, except recent ones."""
     before = archives.store.clock() - HEADROOM
     files = archives.files
@@ -182,4 +182,4 @@ def _stray_files(archives: Archives, *, repair: bool) -> Iterator[Finding]:
         if path.stat().st_mtime < before:
             if repair:
                 path.unlink(missing_ok=True)
-            yield Finding("stray-file", path.name, "not in use", repaired=repair)
+            yield FileFinding("stray-file", path.name, "not in use", repaired=repair)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal
 
-from dpip.ipfs.findings import Finding
+from dpip.ipfs.findings import FileFinding
 from dpip.mirror.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def differences(
     *,
     asked: bool,
     whole: bool,
-) -> Iterator[Finding]:
+) -> Iterator[FileFinding]:
     """Yield the differences; `stored` maps file names to the SHA-256 of the stored files.
 
     `asked`: upstream was asked, so `upstream` None means that the project does not exist there.
@@ -41,7 +41,7 @@ def differences(
         store = stored.get(filename)
         for kind, detail in _compare(here, there, store, whole=whole):
             hashes = {"index": _hash(here), "upstream": _hash(there), "store": store}
-            yield Finding(kind, filename, detail, hashes)
+            yield FileFinding(kind, filename, detail, hashes)
 
 
 def _compare(

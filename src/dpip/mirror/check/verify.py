@@ -15,7 +15,7 @@ import msgspec
 
 from dpip.ipfs.disk.fsck import LOST, check_archive, check_blocks
 from dpip.ipfs.errors import Unavailable
-from dpip.ipfs.findings import Finding
+from dpip.ipfs.findings import FileFinding
 from dpip.mirror.sync.due import SyncItem
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.simple.provenance import VerificationResult  # noqa: TC001 - msgspec needs it
@@ -47,7 +47,7 @@ class Report:
     blocks: int = 0
     projects: int = 0
     files: int = 0
-    findings: list[Finding] = field(default_factory=list)
+    findings: list[FileFinding] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     attested: dict[str, VerificationResult] = field(default_factory=dict)
     resumed: bool = False
@@ -139,13 +139,13 @@ class Scan:
                 self._check(record)
                 self._run.advance()
 
-    def _check_catalog(self) -> Iterable[Finding]:
+    def _check_catalog(self) -> Iterable[FileFinding]:
         name = self._catalog.path.name
         if self._catalog.set_aside is not None:
             detail = "replaced; the node rebuilds it at its next start"
-            yield Finding("damaged-catalog", name, detail, repaired=True)
+            yield FileFinding("damaged-catalog", name, detail, repaired=True)
         elif self._catalog.read("PRAGMA quick_check(1)") != [("ok",)]:
-            yield Finding("damaged-catalog", name, "stop the node and delete it; it is rebuilt")
+            yield FileFinding("damaged-catalog", name, "stop the node and delete it; it is rebuilt")
 
     def _check(self, archive: Expected, *, is_recorded: bool = True) -> None:
         deep, sha256 = random.random() < self._share, archive.sha256

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
 from dpip.ipfs.errors import NotFound
-from dpip.ipfs.findings import Finding
+from dpip.ipfs.findings import FileFinding
 from dpip.mirror.check.verify import Report
 from dpip.mirror.databases import Databases
 from dpip.mirror.files.content_store import ipfs_errors, opened
@@ -105,11 +105,11 @@ class IndexComparison(Report):
         for name, sha256 in ours:
             hashes = {"index": sha256, "upstream": theirs.get(name)}
             if name not in theirs:
-                self.findings.append(Finding("extra", name, "not listed upstream", hashes))
+                self.findings.append(FileFinding("extra", name, "not listed upstream", hashes))
             elif theirs[name] is None:
                 self.problems.append(f"{name}: upstream gives no SHA-256")
             elif theirs[name] != sha256:
-                self.findings.append(Finding("different", name, DISAGREE, hashes))
+                self.findings.append(FileFinding("different", name, DISAGREE, hashes))
         self._compare_metadata(listed, upstream)
         names = {name for name, _ in ours}
         self.projects += 1
@@ -125,7 +125,7 @@ class IndexComparison(Report):
         for name, sha256, metadata in _metadata_hashes(listed):
             if (wanted := expected.get((name, sha256))) not in {None, metadata}:
                 hashes = {"index": metadata, "upstream": wanted}
-                self.findings.append(Finding("different", f"{name}.metadata", DISAGREE, hashes))
+                self.findings.append(FileFinding("different", f"{name}.metadata", DISAGREE, hashes))
 
 
 def _metadata_hashes(files: Iterable[File]) -> set[tuple[str, str | None, str | None]]:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from dpip.errors import DpipError, UsageError
 from dpip.home import Home
 from dpip.ipfs.disk.store import INDEX
-from dpip.ipfs.findings import Finding
+from dpip.ipfs.findings import FileFinding
 from dpip.mirror.catalog.file_records import to_records
 from dpip.mirror.catalog.totals import totals
 from dpip.mirror.check.differences import differences
@@ -106,21 +106,21 @@ def verify(
     return report
 
 
-def _repair_block_index(home: Path) -> Iterator[Finding]:
+def _repair_block_index(home: Path) -> Iterator[FileFinding]:
     blocks, remade = open_blocks(home)
     blocks.close()
     if remade:
-        yield Finding("damaged-index", INDEX, "rebuilt from packs and journal", repaired=True)
+        yield FileFinding("damaged-index", INDEX, "rebuilt from packs and journal", repaired=True)
 
 
-def _unlisted_archives(databases: Databases) -> Iterator[Finding]:
+def _unlisted_archives(databases: Databases) -> Iterator[FileFinding]:
     """Yield the stored archives that no page lists or listed, except uploads and the owner's."""
     catalog = databases.catalog
     ours = {*databases.private.listed_hashes(), *OwnerFiles(databases.home.root)}
     for archive in catalog.archives():
         if archive.sha256 not in ours and not catalog.is_known(archive.sha256):
             why = "stored, but no page lists it"
-            yield Finding("extra", archive.filename, why, {"store": archive.sha256})
+            yield FileFinding("extra", archive.filename, why, {"store": archive.sha256})
 
 
 def attestation_verifier(trusted_root: str) -> Verifier:
@@ -195,7 +195,7 @@ class _Comparison:
                 state.last_project = batch[-1]
                 self._run.advance()
 
-    async def _project(self, name: str) -> list[Finding]:
+    async def _project(self, name: str) -> list[FileFinding]:
         async with self._slots:
             ours = self._catalog.project(name)
             if ours is None and self._catalog.indexes(name):
