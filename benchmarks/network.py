@@ -28,7 +28,7 @@ from tests.peers.processes import fetch as get
 from tests.peers.processes import filenames, network, rid, until
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.mirror.files.content_store import opened
+from dpip.store.content_store import opened
 from koinode import RID, Bundle, EventType, RIDType
 from koinode.testing import Ring
 

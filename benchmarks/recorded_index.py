@@ -21,7 +21,7 @@ from pathlib import Path
 from aiohttp import web
 from msgspec.structs import replace
 
-from dpip.node.tools.pip_config import pip_indexes
+from dpip.http.pip_config import pip_indexes
 from dpip.settings import load
 from dpip.simple.client.upstream import Upstream
 from dpip.simple.json_codec import decode_project, encode_project

@@ -31,8 +31,8 @@ from benchmarks.projects import PROJECTS, write_requirements
 from benchmarks.report import Row, print_rows
 from benchmarks.solver import PEERS
 
-from dpip.node.tools.certificates import certificate_for, trusted
-from dpip.node.tools.pip_config import pip_indexes
+from dpip.client.certificates import certificate_for, trusted
+from dpip.http.pip_config import pip_indexes
 from dpip.settings import load
 
 if TYPE_CHECKING:

@@ -29,22 +29,22 @@ from typing import TYPE_CHECKING, Any
 
 from benchmarks.simulated import MemoryUpstream, make, name_of, project_of
 
+from dpip.index.files.downloads import Downloader
+from dpip.index.files.sources import OriginSource
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.names.keys import PrivateKey
 from dpip.ipfs.wrappers import BlockstoreWrapper
-from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.files.downloads import Downloader
-from dpip.mirror.files.sources import OriginSource
-from dpip.mirror.published.publish import ProjectChange, Publisher
-from dpip.mirror.published.tree import PublishedFile
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_sidecars
 from dpip.mirror.rules.scope import MirrorScope
 from dpip.mirror.sync.plan import RULES
 from dpip.mirror.sync.queue import SyncQueue, coverage
 from dpip.mirror.sync.sync import Sync
+from dpip.published.publish import ProjectChange, Publisher
+from dpip.published.tree import PublishedFile
+from dpip.store.catalog.catalog import Catalog
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

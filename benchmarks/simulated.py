@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 
 from msgspec import structs
 
-from dpip.mirror.catalog import schema, triggers
-from dpip.mirror.catalog.file_records import key_prefix
-from dpip.mirror.catalog.page_values import encode_value
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.model import File, Project, ProjectEntry
+from dpip.store.catalog import schema, triggers
+from dpip.store.catalog.file_records import key_prefix
+from dpip.store.catalog.page_values import encode_value
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

@@ -16,7 +16,7 @@ import tempfile
 from pathlib import Path
 
 from dpip.errors import UsageError
-from dpip.mirror.published.indexes import Subscription
+from dpip.published.indexes import Subscription
 from dpip.unpack import unpack_tar
 
 ROOT = Path(__file__).resolve().parent.parent

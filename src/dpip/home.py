@@ -42,7 +42,7 @@ class Home:
     keys = _Entry("keys")
     """Private keys of IPNS names."""
     state = _Entry("state.db")
-    """What cannot be fetched again, see `dpip.mirror.state`."""
+    """What cannot be fetched again, see `dpip.store.state`."""
     state_mark = _Entry("state.created")
     recovery_mark = _Entry("state.recovering")
 
@@ -96,7 +96,7 @@ class Home:
     old_rulings = _Entry("guard/rulings.sqlite3")
 
     def has_old_layout(self) -> bool:
-        """Return whether the home has files from before `state.db`, see `dpip.mirror.upgrade`."""
+        """Return whether the home has files from before `state.db`, see `dpip.store.upgrade`."""
         return any(map(Path.exists, (self.old_catalog, self.old_private, self.old_rulings)))
 
     def has_state(self) -> bool:

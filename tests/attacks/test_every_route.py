@@ -12,7 +12,7 @@ from tests.node.nodes import node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.node.access.owner import Owner
+from dpip.ipc.owner import Owner
 from dpip.node.compose import build
 from dpip.settings import Settings
 

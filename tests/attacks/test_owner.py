@@ -14,7 +14,7 @@ from tests.node.nodes import NodeProcess, dpip, node
 from tests.peers.processes import until
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.node.access.owner import LINK_TIME, Owner
+from dpip.ipc.owner import LINK_TIME, Owner
 
 pytestmark = pytest.mark.process
 

@@ -23,10 +23,10 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.traverse import walk
-from dpip.mirror.files.content_store import opened
 from dpip.resolve.closure import protocol
 from dpip.resolve.markers.environment import current_target
 from dpip.resolve.search.request import ResolveRequest
+from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
 
@@ -175,7 +175,7 @@ def test_a_guess_of_what_a_private_file_holds_is_not_confirmed(tmp_path: Path) -
         maintain = [
             sys.executable,
             "-m",
-            "dpip.node.background.maintain_store",
+            "dpip.node.maintenance.worker",
             str(tmp_path),
             str(2**30),
             "0",

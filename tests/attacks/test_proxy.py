@@ -16,11 +16,11 @@ import pytest
 from tests.parity.network import Certificates
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 
+from dpip.client.certificates import certificate_for, trusted
+from dpip.client.proxy import NodeAccess, Proxy
+from dpip.client.tool_settings import ToolSettings
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.credentials import basic
-from dpip.node.tools.certificates import certificate_for, trusted
-from dpip.node.tools.proxy import NodeAccess, Proxy
-from dpip.node.tools.tool_settings import ToolSettings
 
 INDEX = "https://index.invalid"
 
@@ -89,7 +89,7 @@ def test_a_slow_client_without_the_password_loses_its_connection(
             with contextlib.suppress(TimeoutError):
                 client.recv(1)
 
-    monkeypatch.setattr("dpip.node.tools.proxy.HEAD_TIMEOUT", 0.2)
+    monkeypatch.setattr("dpip.client.proxy.HEAD_TIMEOUT", 0.2)
     address = "127.0.0.1", urlsplit(proxy.url).port
     with socket.create_connection(address, timeout=0.02) as client, pytest.raises(ConnectionError):
         trickle(client)

@@ -13,7 +13,7 @@ from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
 from dpip.cli import command_cache as warm
 from dpip.cli import main
-from dpip.node.tools import pip_config
+from dpip.http import pip_config
 from dpip.settings import SECRETS
 
 pytestmark = pytest.mark.process

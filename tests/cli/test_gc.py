@@ -13,11 +13,11 @@ from tests.simple.fixture_index import Archive, wheel
 
 from dpip.cli import main
 from dpip.ipfs.disk.archive_store import LocalArchives
-from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
-from dpip.mirror.databases import Databases
-from dpip.mirror.files.content_store import maintain, opened
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
+from dpip.store.catalog.catalog import ArchiveRecord, Catalog
+from dpip.store.content_store import maintain, opened
+from dpip.store.databases import Databases
 
 NOW = "2026-01-01T00:00:00Z"
 FETCHED, UPLOADED = wheel("fetched", "1.0", size=5000), wheel("uploaded", "1.0", size=5000)

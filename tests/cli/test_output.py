@@ -15,10 +15,10 @@ from tests.ipfs.disk.conftest import path_of
 
 from dpip.cli.main import main
 from dpip.ipfs.disk.archives import Archive
-from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, PageRecord
-from dpip.mirror.catalog.tombstones import Reason
-from dpip.mirror.files.content_store import opened
 from dpip.simple.model import File, Project
+from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
+from dpip.store.catalog.tombstones import Reason
+from dpip.store.content_store import opened
 
 NAME = "demo-1.0-py3-none-any.whl"
 

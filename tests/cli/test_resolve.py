@@ -8,8 +8,8 @@ import pytest
 from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
+from dpip.cache_directory import FILE_NAME
 from dpip.cli import main
-from dpip.resolve.fetch.cache_directory import FILE_NAME
 
 pytestmark = pytest.mark.process
 

@@ -25,7 +25,7 @@ import dpip
 from dpip import settings
 from dpip.cli.main import COMMANDS, RAW_COMMANDS
 from dpip.errors import DpipError
-from dpip.mirror.check.backup import restore
+from dpip.store.backup import restore
 
 RECORD = HERE / "interface.json"
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))

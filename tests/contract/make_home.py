@@ -65,8 +65,8 @@ def fetch(url: str, name: str) -> bytes:
 
 def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
     """Use a home: a recipe, a whole file, an upload, routes, a published index, an identity."""
-    from dpip.mirror.files.content_store import maintain, opened
-    from dpip.mirror.state import State
+    from dpip.store.content_store import maintain, opened
+    from dpip.store.state import State
 
     known = {"DPIP_HOME": str(home)}
     with node(home, "--index-url", index.url) as running:
@@ -108,7 +108,7 @@ def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
 
 def main(number: int) -> None:
     """Write the files of one format."""
-    from dpip.mirror.check.backup import backup
+    from dpip.store.backup import backup
 
     with tempfile.TemporaryDirectory() as folder, FixtureIndex() as index:
         for archive in (RECIPE, WHOLE):

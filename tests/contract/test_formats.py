@@ -12,8 +12,8 @@ from tests.node.nodes import dpip, node
 from tests.peers.processes import until
 
 from dpip.ipfs.database import DatabaseFormat, connect
-from dpip.mirror.check.backup import restore
-from dpip.mirror.databases import Databases
+from dpip.store.backup import restore
+from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
 

@@ -19,9 +19,9 @@ from tests.simple.fixture_index import wheel
 
 from dpip.guard.store import RulingLog
 from dpip.home import Home
-from dpip.mirror.check.backup import restore
-from dpip.mirror.databases import Databases
-from dpip.node.stores import Stores
+from dpip.store.backup import restore
+from dpip.store.databases import Databases
+from dpip.store.stores import Stores
 
 pytestmark = pytest.mark.process
 

@@ -12,7 +12,7 @@ import pytest
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.mirror.files.content_store import maintain, opened
+from dpip.store.content_store import maintain, opened
 
 pytestmark = pytest.mark.process
 

@@ -12,8 +12,8 @@ from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.errors import DiskFull
-from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.files import disk_reserve
+from dpip.store import disk_reserve
+from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process
 

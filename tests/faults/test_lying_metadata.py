@@ -13,7 +13,7 @@ import pytest
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.mirror.catalog.catalog import Catalog
+from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process
 

@@ -11,8 +11,8 @@ from tests.node.nodes import dpip, node
 from tests.peers import processes
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.mirror.check.backup import restore
-from dpip.node.process import temporary_home
+from dpip.ipc.process import temporary_home
+from dpip.store.backup import restore
 
 pytestmark = pytest.mark.process
 

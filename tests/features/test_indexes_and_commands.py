@@ -23,8 +23,8 @@ from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.cli.main import main
-from dpip.node import control
-from dpip.node.process import read_record
+from dpip.client import control
+from dpip.ipc.process import read_record
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
 

@@ -19,13 +19,13 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.cli.main import main
+from dpip.client import control
 from dpip.guard.rules import Action, Ruling, Subject
 from dpip.guard.store import RulingLog
-from dpip.mirror.databases import Databases
-from dpip.node import control
-from dpip.node.access.owner import Owner
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.monitoring.refusals import PackageRequest
-from dpip.node.tools.relay_protocol import RelayContext
+from dpip.store.databases import Databases
 
 # ruff: noqa: F811 - the fixtures above
 pytestmark = pytest.mark.process

@@ -19,7 +19,7 @@ from tests.peers.processes import filenames, page, until
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
-from dpip.node import control
+from dpip.client import control
 
 pytestmark = pytest.mark.process
 OLD, NEW = aged(wheel("demo", "1.0"), 20), aged(wheel("demo", "2.0"), 1)

@@ -18,7 +18,7 @@ from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
 
 from dpip.ipfs.traverse import walk
-from dpip.mirror.files import content_store
+from dpip.store import content_store
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 SHARED = {"demo/data": noise(300_000)}

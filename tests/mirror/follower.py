@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from tests.mirror.conftest import Mirror
+from tests.index.homes import Mirror
 
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.read_metadata import MetadataFilter, read_through

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.mirror.conftest import Mirror
+from tests.index.homes import Mirror
 from tests.mirror.follower import Follower
 from tests.simple.fixture_index import sdist, zip_bytes
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
-from tests.mirror.conftest import Mirror
+from tests.index.homes import Mirror
 from tests.mirror.follower import Follower
 
 from dpip.mirror.sync.plan import LIST_INTERVAL

@@ -5,14 +5,14 @@ from typing import Any
 
 import pytest
 from msgspec import structs
-from tests.mirror.conftest import Mirror
+from tests.index.homes import Mirror
 from tests.mirror.follower import Follower
 
 from dpip.errors import DiskFull
-from dpip.mirror.catalog.catalog import PageRecord
 from dpip.mirror.sync.queue import coverage, failing, missing
 from dpip.simple.model import Project
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.store.catalog.catalog import PageRecord
 
 
 @pytest.fixture

@@ -11,13 +11,13 @@ from tests.simple.fixture_index import wheel
 
 from dpip.cli.main import main
 from dpip.ipfs.disk.archives import Archives as Contents
-from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog, PageRecord
 from dpip.mirror.check import verify as scan
-from dpip.mirror.files.content_store import opened
 from dpip.mirror.sync.queue import SyncQueue
-from dpip.node.mirroring.verification import Options, verify
+from dpip.mirror.verification import Options, verify
 from dpip.settings import load
 from dpip.simple.model import File, Project
+from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
+from dpip.store.content_store import opened
 
 
 class Home:

@@ -19,11 +19,11 @@ from tests.node.uploading import token, upload
 from tests.peers.processes import fetch, until
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, zip_bytes
 
-from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.files.traffic import HOUR, MissReason, Traffic
+from dpip.index.files.traffic import HOUR, MissReason, Traffic
+from dpip.mirror import mirror
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node.lifecycle import TRAFFIC_MARK
-from dpip.node.mirroring import mirror
+from dpip.store.catalog.catalog import Catalog
 
 MIRRORED = ("attrs", "cffi", "docutils", "idna", "markupsafe", "multidict", "platformdirs", "yarl")
 SHARED = ("zstandard", "uvloop", "filelock", "aiohttp", "cryptography", "msgspec", "jinja2")
@@ -88,7 +88,7 @@ def _record_week(home: Path) -> None:
             sizes = [int(load * chance.uniform(0.5, 1.5) * mean) for mean in (9e7, 3e7, 2e7)]
             traffic.add(now, cache=sizes[0], requests=int(load * 400))
             traffic.count_download({"peer": sizes[1], "upstream": sizes[2]}, MissReason.ABSENT, now)
-        SyncQueue(catalog).set_mark(TRAFFIC_MARK, traffic.encode()).result(60)
+        catalog.set_mark(TRAFFIC_MARK, traffic.encode()).result(60)
 
 
 @contextmanager

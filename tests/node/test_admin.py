@@ -16,13 +16,13 @@ from tests.peers.processes import filenames, page, until
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.cli.main import main
+from dpip.client import changes, control
 from dpip.errors import DpipError, NotRunning
-from dpip.mirror.databases import Databases
-from dpip.node import control
-from dpip.node.access.owner import Owner
-from dpip.node.admin import changes, client
-from dpip.node.process import home_lock
-from dpip.node.routes import routes_at
+from dpip.guard.routing_table import routes_at
+from dpip.ipc import admin as client
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import home_lock
+from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
 

@@ -14,8 +14,8 @@ from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip import settings
 from dpip.cli.main import main
+from dpip.client import control
 from dpip.errors import NotRunning
-from dpip.node import control
 
 pytestmark = pytest.mark.process
 

@@ -19,7 +19,7 @@ from tests.node.uploading import token, upload
 from tests.simple.fixture_index import sdist, wheel
 from tests.simple.public_index import PublicIndex
 
-from dpip.mirror.catalog.catalog import Catalog
+from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process
 

@@ -20,7 +20,7 @@ from tests.node.nodes import NodeProcess, dpip, node
 from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 
-from dpip.node import control
+from dpip.client import control
 
 pytestmark = pytest.mark.process
 

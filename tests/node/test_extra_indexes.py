@@ -17,11 +17,11 @@ from tests.node.test_clients import PYPROJECT, TOOLS, Place, place  # noqa: F401
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
+from dpip.client.project_indexes import NamedIndex, extra_indexes
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root
-from dpip.node.tools.project_indexes import NamedIndex, extra_indexes
-from dpip.node.tools.relay_protocol import RELAY, RelayContext
+from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.simple.client.upstream import Upstream
 from dpip.simple.repository import AccessDenied, ProjectNotFound
 

@@ -18,11 +18,11 @@ from tests import programs
 from tests.ipfs import kubo as scratch
 from tests.ipfs.gateway.asking import Reply
 from tests.node.nodes import node
-from tests.node.test_following import ask, get, run
+from tests.published.test_following import ask, get, run
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.ipfs.gateway.subdomains import Subdomain
-from dpip.mirror.files.content_store import opened
+from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
 

@@ -16,9 +16,9 @@ from tests.node.nodes import dpip, node
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
-from dpip.mirror.files.content_store import opened
-from dpip.node import ipfs_content
+from dpip.published import ipfs_content
 from dpip.settings import Settings
+from dpip.store.content_store import opened
 
 if TYPE_CHECKING:
     from pathlib import Path

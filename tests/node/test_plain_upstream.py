@@ -9,11 +9,11 @@ from tests.simple.fixture_index import FixtureIndex, Switches, sdist, wheel
 
 from dpip import settings
 from dpip.ipfs.disk.archive_store import LocalArchives
-from dpip.mirror.catalog.catalog import Catalog
+from dpip.mirror import mirror
 from dpip.mirror.sync.queue import Coverage
 from dpip.mirror.sync.sync import SyncLimits, SyncRound
-from dpip.node.mirroring import mirror
 from dpip.simple import json_codec
+from dpip.store.catalog.catalog import Catalog
 
 OLD, NEW = wheel("plain", "1.0", requires=["other"]), wheel("plain", "2.0")
 SOURCE, OTHER = sdist("plain", "2.0"), wheel("other", "1.0")

@@ -23,14 +23,14 @@ from tests.peers.processes import fetch, until
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.errors import UsageError
+from dpip.index.files.restricted_files import PrivateFiles
 from dpip.ipfs.cid import CID, RAW
-from dpip.mirror.files.content_store import opened
-from dpip.mirror.files.restricted_files import PrivateFiles
 from dpip.node.access.access_control import Readers
 from dpip.node.access.private_packages import BlockAccessControl
 from dpip.resolve.closure import protocol
 from dpip.resolve.markers.environment import current_target
 from dpip.resolve.search.request import ResolveRequest
+from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from dpip.mirror.state import State
-from dpip.node.routes import RoutesUnreadable, RoutingTable
+from dpip.guard.routing_table import RoutesUnreadable, RoutingTable
 from dpip.simple.routing import Routes
+from dpip.store.state import State
 
 
 def test_without_routes_no_name_is_public(tmp_path: Path) -> None:

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 from tests.ipfs.s3 import s3_server
 from tests.node.nodes import node
-from tests.node.test_following import ask, get, run
+from tests.published.test_following import ask, get, run
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.ipfs.bucket import connect
-from dpip.mirror.files.content_store import opened
+from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
 

@@ -6,14 +6,8 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from dpip.node.monitoring import supervisor as module
-from dpip.node.monitoring.supervisor import (
-    LONGEST_PAUSE,
-    Failure,
-    Supervisor,
-    aligned_pause,
-    restart_pause,
-)
+from dpip.node import supervisor as module
+from dpip.node.supervisor import LONGEST_PAUSE, Failure, Supervisor, aligned_pause, restart_pause
 
 
 @pytest.fixture(autouse=True)

@@ -16,11 +16,11 @@ from tests.peers.processes import until
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.cli.main import main
+from dpip.client import control
 from dpip.errors import DpipError
+from dpip.mirror import mirror
 from dpip.mirror.sync.sync import SyncLimits
-from dpip.node import control
 from dpip.node.admin.application import AdminApplication
-from dpip.node.mirroring import mirror
 from dpip.settings import Settings
 
 pytestmark = pytest.mark.process

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from dpip.node.tools.proxy_report import ProxyReport
-from dpip.node.tools.tool_settings import (
+from dpip.client.proxy_report import ProxyReport
+from dpip.client.tool_settings import (
     ToolSettings,
     has_own_certificates,
     tool_settings,

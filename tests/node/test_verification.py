@@ -18,14 +18,14 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.errors import UsageError
 from dpip.ipfs.disk.archive_store import LocalArchives
-from dpip.mirror.catalog.catalog import ArchiveRecord, Catalog
+from dpip.mirror import verification
 from dpip.mirror.check import verify as scan
-from dpip.mirror.databases import Databases
-from dpip.mirror.files.content_store import opened
-from dpip.node.mirroring import verification
 from dpip.settings import load
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
+from dpip.store.catalog.catalog import ArchiveRecord, Catalog
+from dpip.store.content_store import opened
+from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
 

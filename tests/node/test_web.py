@@ -25,10 +25,9 @@ from tests.node.uploading import token, upload
 from tests.peers.processes import until
 from tests.simple.fixture_index import FixtureIndex
 
-from dpip.mirror.files.traffic import HOUR, Traffic
+from dpip.index.files.traffic import HOUR, Traffic
 from dpip.node.web.application import MAX_STREAMS
 from dpip.node.web.display import plot_week
-from dpip.node.web.markup import to_html
 from dpip.node.web.readme import ReadmeRenderer
 from dpip.simple.archive_metadata import parse_metadata
 
@@ -204,41 +203,11 @@ def test_event_streams_are_limited_and_end_with_the_node(tmp_path: Path) -> None
 
 
 @pytest.mark.process
-def test_a_node_starts_without_the_page_and_other_optional_parts() -> None:
+def test_a_node_starts_without_the_libraries_of_the_web_page() -> None:
     code = "import sys, dpip.node.compose; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     assert "dpip.node.web.site" in loaded
     assert not {"jinja2", "nh3", "docutils", "markdown_it"}.intersection(loaded)
-    optional = {"dpip.ipfs.gateway.server", "dpip.resolve.closure.protocol", "python_multipart"}
-    assert not optional.intersection(loaded)
-
-
-@pytest.mark.parametrize(
-    ("kind", "attack"),
-    [
-        ("markdown", "<script>evil()</script><style>evil{}</style>"),
-        ("markdown", '<p onclick="evil()" id="evil" class="evil" style="evil" data-evil>x</p>'),
-        ("markdown", '<a href="javascript:evil()">x</a> [x](/evil) [x](//evil.example)'),
-        ("markdown", '![](https://evil.example) <form action="evil"><iframe src="evil">'),
-        ("x-rst", f".. include:: {__file__}\n   :literal:"),
-        ("x-rst", f".. csv-table::\n   :file: {__file__}"),
-        ("x-rst", ".. raw:: html\n\n   <b>evil</b>"),
-        ("x-rst", ".. image:: https://evil.example/badge.svg"),
-    ],
-    ids=range(8),
-)
-def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
-    html = to_html(f"**good**\n\n{attack}\n", f"text/{kind}")
-    assert "<strong>good</strong>" in html
-    assert "evil" not in html
-
-
-@pytest.mark.process
-def test_a_readme_is_plain_text_without_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "nh3", None)
-    html = asyncio.run(ReadmeRenderer().render("# <b>", "text/markdown"))
-    assert "the extra <code>readme</code>" in html
-    assert html.endswith("<pre># &lt;b&gt;</pre>")
 
 
 def test_a_readme_that_takes_too_long_is_plain_text() -> None:

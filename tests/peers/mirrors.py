@@ -7,12 +7,11 @@ import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from tests.mirror.fakes import FakeIndex
+from tests.index.fakes import FakeIndex
 
+from dpip.index.pages.freshness import FreshnessPolicy
+from dpip.index.pages.pages import Pages
 from dpip.ipfs.names.records import MemoryRecords
-from dpip.mirror.catalog.catalog import Catalog
-from dpip.mirror.pages.freshness import FreshnessPolicy
-from dpip.mirror.pages.pages import Pages
 from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.handlers import NewsHandlers
 from dpip.peers.news.importer import NewsImporter
@@ -21,6 +20,7 @@ from dpip.peers.news.publisher import NewsPublisher
 from dpip.peers.news.rids import KINDS, IpnsName
 from dpip.peers.news.trust import Trust, TrustPolicy
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
+from dpip.store.catalog.catalog import Catalog
 from koinode import Cache, KnowledgeObject, KnowledgeSource
 from koinode.processor.default_handlers import coordinator_handlers
 from koinode.testing import Ring

@@ -20,10 +20,10 @@ from tests.peers.processes import fetch, filenames, page, rid, until
 from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.mirror.files.content_store import opened
-from dpip.mirror.pages.sources import NETWORK, add_peer_routes
-from dpip.mirror.state import State
 from dpip.peers.news.private import PeerPrivateNames
+from dpip.simple.routing import NETWORK, add_peer_routes
+from dpip.store.content_store import opened
+from dpip.store.state import State
 from koinode import KoiNetNode
 
 pytestmark = pytest.mark.process

@@ -9,7 +9,7 @@ from tests.node.nodes import dpip, node
 from tests.peers.processes import fetch, filenames, page, rid, until
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.mirror.files.content_store import opened
+from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
 

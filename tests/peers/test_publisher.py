@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from tests.peers.processes import until
 
-from dpip.mirror.catalog.catalog import Catalog, PageRecord
 from dpip.peers.news import publisher
 from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.publisher import NewsPublisher
 from dpip.simple.model import Project
+from dpip.store.catalog.catalog import Catalog, PageRecord
 from koinode import Cache, KnowledgeObject
 
 pytestmark = pytest.mark.process

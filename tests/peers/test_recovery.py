@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from dpip.mirror.state import State
 from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.rids import PypiProject
 from dpip.peers.recovery import recover_identity, recover_news, recover_peer_names, recover_state
+from dpip.store.state import State
 from koinode import Bundle, Cache, KoiNetNode
 from koinode.identity import NodeIdentity
 from koinode.protocol.node import NodeProfile, NodeType

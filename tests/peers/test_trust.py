@@ -4,10 +4,10 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from dpip.mirror.catalog.catalog import PageRecord
 from dpip.peers.news.records import ProjectClaim, is_newer
 from dpip.peers.news.rids import PypiFile, PypiProject
 from dpip.peers.news.trust import Trust, TrustPolicy, Verdict
+from dpip.store.catalog.catalog import PageRecord
 from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
 from koinode.cache import Record
 from koinode.processor.policy import Facts

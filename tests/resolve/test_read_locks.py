@@ -1,4 +1,4 @@
-"""Lock files of other tools. `tests/node/test_prefetch.py` reads those that real tools wrote."""
+"""Lock files of other tools. `tests/client/test_prefetch.py` reads those that real tools wrote."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ import time
 from zlib import crc32
 
 from dpip import __version__
-from dpip.resolve.fetch.cache_directory import default_directory, is_fresh, replace, state
+from dpip.cache_directory import default_directory, is_fresh, replace, state
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

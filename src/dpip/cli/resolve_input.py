@@ -201,8 +201,8 @@ def _bytes(location: str, args: argparse.Namespace) -> bytes:
         return sys.stdin.read().encode()
     if not location.startswith(("http://", "https://")):
         return Path(location).read_bytes()
+    from dpip.http.pip_config import connection_settings
     from dpip.http.transport import Transport, get
-    from dpip.node.tools.pip_config import connection_settings
 
     if args.offline:
         raise UsageError(f"cannot read {location} offline")
@@ -257,7 +257,7 @@ def _through_node(places: IndexConfig, node: str | None) -> IndexConfig:
     has_rules = bool(others) and _needs_node(loaded)
     if not (has_rules or (others and places.offline and Home(loaded.home).catalog.is_file())):
         return msgspec.structs.replace(places, home_node=node or "")
-    from dpip.node.tools.node_indexes import NodeIndexes
+    from dpip.client.node_indexes import NodeIndexes
 
     if not (url := node or _optional_node(loaded)):
         return places
@@ -286,7 +286,7 @@ def _without_proxy(connection: ConnectionSettings, node: str | None) -> Connecti
 
 
 def _home_routes() -> Routes:
-    from dpip.node.routes import routes_at
+    from dpip.guard.routing_table import routes_at
 
     return routes_at(settings.load().home)
 
@@ -296,8 +296,8 @@ def _builds(args: argparse.Namespace, inputs: Inputs) -> BuildOptions | None:
     texts = [*inputs.config_settings, *args.config_settings]
     if not (inputs.build_constraints or texts or args.no_build_isolation):
         return None
-    from dpip.node.tools.pip_config import environment_python
-    from dpip.node.tools.target_environment import target_python
+    from dpip.client.target_environment import target_python
+    from dpip.http.pip_config import environment_python
     from dpip.resolve.metadata.isolated_build import BuildOptions
 
     settings: dict[str, str | list[str]] = {}
@@ -344,7 +344,7 @@ def find_default_index(node: str | None) -> DefaultIndex:
 
     Raises PipMissing, HomeNotWritable and the errors of starting a node.
     """
-    from dpip.node.tools.pip_config import (
+    from dpip.http.pip_config import (
         command_index,
         connection_settings,
         extra_index_urls,
@@ -369,7 +369,7 @@ def _optional_node(loaded: Settings) -> str | None:
     is_needed = running_node() is not None or _needs_node(loaded)
     if not (is_needed or Home(loaded.home).catalog.is_file()):
         return None
-    from dpip.node import control
+    from dpip.client import control
 
     try:
         # A running one may have been started with the variables of another command.
@@ -384,21 +384,21 @@ def _optional_node(loaded: Settings) -> str | None:
 
 def _needs_node(loaded: Settings) -> bool:
     """Return whether a home has a cooldown, blocks, followed indexes or a mirror's rules."""
-    from dpip.node.routes import is_guarded
+    from dpip.guard.routing_table import is_guarded
 
     return bool(loaded.index) or is_guarded(loaded) or Home(loaded.home).mirror_config.is_file()
 
 
 def own_index(words: CommandInputs, args: argparse.Namespace) -> str:
     """Return the index that would be used without a node."""
-    from dpip.node.tools.pip_config import upstream_of
+    from dpip.http.pip_config import upstream_of
 
     return args.index_url or words.inputs.index_url or upstream_of(settings.load()).index_url
 
 
 def running_node() -> str | None:
     """Return the URL of the running node, with a token if reading requires one."""
-    from dpip.node.process import read_record
+    from dpip.ipc.process import read_record
 
     loaded = settings.load()
     record = read_record(loaded.home)
@@ -406,7 +406,7 @@ def running_node() -> str | None:
         return None
     if loaded.private_readers == settings.THIS_MACHINE:
         return record.url
-    from dpip.node.access.owner import readable_url
+    from dpip.ipc.owner import readable_url
 
     return readable_url(loaded, record.url)
 
@@ -416,7 +416,7 @@ def watched_files() -> list[str]:
 
     They include the write-ahead log of the catalog.
     """
-    from dpip.node.tools import pip_config
+    from dpip.http import pip_config
 
     home = settings.load().home
     pip_files = pip_config.configuration(None, os.environ)

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.cache_directory import state
 from dpip.errors import DpipError
 from dpip.guard.osv import decode_advisory
 from dpip.home import Home
-from dpip.mirror.catalog.read_pool import ReadPool
-from dpip.resolve.fetch.cache_directory import state
+from dpip.store.catalog.read_pool import ReadPool
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING
 
 from dpip.guard.policy import Guard
 from dpip.guard.rules import NoticeKind, PackageBlocked, version_of
-from dpip.mirror.catalog.file_records import OWN_INDEX
+from dpip.resolve.popular_names import PROJECTS
 from dpip.simple.names import normalize
+from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
     from dpip.guard.rules import Notice, Ruling
@@ -63,8 +64,6 @@ class Guards:
 
     def is_only_on_extra_index(self, name: str) -> bool:
         """Return whether an extra index has a project that is not known to be public."""
-        from dpip.resolve.popular_names import PROJECTS
-
         if not name or name in PROJECTS or self.main.known_files(name):
             return False
         return bool(self.main.catalog.indexes(name))

@@ -11,6 +11,7 @@ import os
 import sqlite3
 import struct
 import tempfile
+import zipfile
 import zlib
 from dataclasses import dataclass
 from functools import partial
@@ -21,13 +22,16 @@ from typing import IO, TYPE_CHECKING
 from urllib.parse import quote
 
 import msgspec
+from filelock import FileLock
 
+from dpip.cache_directory import state
 from dpip.errors import DpipError
 from dpip.guard.advisories import NoOsvData, copy_of
 from dpip.guard.osv import decode_advisory
 from dpip.home import prepare
+from dpip.http.transport import Request
 from dpip.http.urls import without_credentials
-from dpip.resolve.fetch.cache_directory import state
+from dpip.resolve.fetch.find_links import local_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -72,8 +76,6 @@ class FeedState:
 
 def local_place(home: Path, feed: str) -> Path | None:
     """Return the path of a feed, None for a URL. Relative paths start at the home."""
-    from dpip.resolve.fetch.find_links import local_path
-
     if feed.startswith(("http://", "https://")):
         return None
     return local_path(feed) if feed.startswith("file:") else home / Path(feed).expanduser()
@@ -81,8 +83,6 @@ def local_place(home: Path, feed: str) -> Path | None:
 
 def update(home: Path, feed: str, transport: Transport, *, force: bool = False) -> FeedState:
     """Load a feed if it has changed. Raises NoOsvData."""
-    from filelock import FileLock
-
     target = copy_of(home, feed)
     prepare(home)
     prepare(target.parent)
@@ -102,8 +102,6 @@ def update(home: Path, feed: str, transport: Transport, *, force: bool = False) 
 
 def export(advisories: Advisories, file: IO[bytes]) -> None:
     """Write all records as OSV's `all.zip`, which is also the local database of osv-scanner."""
-    import zipfile
-
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
         for identifier, body in advisories.records():
             archive.writestr(f"{quote(identifier, safe='')}.json", body)
@@ -120,8 +118,6 @@ def _state(copy: Path) -> FeedState:
 
 def _download(transport: Transport, url: str, known: str, spool: IO[bytes]) -> str:
     """Write a feed to `spool` unless it is unchanged; return its validator."""
-    from dpip.http.transport import Request
-
     condition, _, value = known.partition(": ")
     with transport.send(Request(url, {condition: value} if value else {})) as response:
         if response.status == 304 and value:

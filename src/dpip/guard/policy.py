@@ -30,22 +30,21 @@ from dpip.guard.rules import (
     version_of,
 )
 from dpip.guard.store import RulingLog
-from dpip.mirror.catalog.arrivals import FIRST_STORED
-from dpip.mirror.catalog.tombstones import QUARANTINED, Reason
-from dpip.mirror.pages.sources import NETWORK, PRIVATE
 from dpip.peers.news.trust import key_hash
 from dpip.settings import parse_duration
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.provenance import Provenance
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, NETWORK, PRIVATE
+from dpip.store.catalog.arrivals import FIRST_STORED
+from dpip.store.catalog.tombstones import QUARANTINED, Reason
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.state import State
     from dpip.settings import Settings
     from dpip.simple.repository import StoredPage
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.state import State
 
 log = logging.getLogger(__name__)
 FIRST_LOAD = 12.0

@@ -23,11 +23,11 @@ from dpip.guard.rules import NoticeKind, PackageBlocked, Subject, printable, ver
 from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
 from dpip.ipfs.unixfs.dag import children, get
-from dpip.mirror.catalog.tombstones import QUARANTINED
 from dpip.simple.render import with_content
 from dpip.simple.routing import SupportsValidator
 from dpip.simple.server.asgi import send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence

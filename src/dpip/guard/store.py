@@ -17,13 +17,13 @@ import msgspec
 from dpip.guard.rules import Action, Notice, Ruling
 from dpip.home import Home, prepare
 from dpip.ipfs.database import DatabaseFormat
-from dpip.mirror.catalog.database import handle_sqlite_error, open_database
+from dpip.store.sqlite import handle_sqlite_error, open_database
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
-    from dpip.mirror.state import State
+    from dpip.store.state import State
 
 _HISTORY = """
 CREATE TABLE IF NOT EXISTS requests (name TEXT PRIMARY KEY, count INTEGER NOT NULL) WITHOUT ROWID;

@@ -18,6 +18,7 @@ from dpip.guard.environments import installations, installed
 from dpip.guard.policy import listed_files
 from dpip.guard.rules import DAY, NoticeKind, Subject, printable, version_of
 from dpip.guard.store import GuardHistory
+from dpip.resolve.popular_names import PROJECTS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -186,8 +187,6 @@ class Watch:
         }
 
     def _rank(self) -> None:
-        from dpip.resolve.popular_names import PROJECTS
-
         counts = Counter(self.most_requested()) + Counter(self.at_peers)
         counts.update(dict.fromkeys(PROJECTS, HEAD_START))
         self._guard.popular = dict(counts.most_common(POPULAR + len(PROJECTS)))

@@ -1,1 +1,1 @@
-"""A mirror of a package index: catalog, archives, filter rules and sync."""
+"""Mirroring: the rules that select packages, the sync, and checks."""

@@ -8,45 +8,41 @@ from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from dpip.guard.audit import AuditApplication
+from dpip.index.files.downloads import CHECK_DELAY, Downloader
+from dpip.index.files.files import Files
+from dpip.index.files.provenance import ProvenanceStore
+from dpip.index.files.sources import BucketSource, OriginSource
+from dpip.index.files.traffic import Traffic
+from dpip.ipc.owner import Owner
 from dpip.ipfs.gateway.server import GatewayApplication
 from dpip.ipfs.names.dnslink import DnsLinks
-from dpip.mirror.files.content_store import rebuild_archive
-from dpip.mirror.files.downloads import CHECK_DELAY, Downloader
-from dpip.mirror.files.files import Files
-from dpip.mirror.files.owner_files import Audience
-from dpip.mirror.files.provenance import ProvenanceStore
-from dpip.mirror.files.sources import BucketSource, OriginSource
-from dpip.mirror.files.traffic import Traffic
-from dpip.mirror.sync.queue import SyncQueue
-from dpip.node import ipfs_content
 from dpip.node.access.access_control import AccessControl
-from dpip.node.access.owner import OpenPage, Owner, is_owner
 from dpip.node.access.peer_access import PeerAccess
 from dpip.node.access.policy import Access, Policy, Route, View
 from dpip.node.access.private_packages import PackageAccess
+from dpip.node.access.sessions import OpenPage, is_owner
 from dpip.node.access.visitors import identify
 from dpip.node.admin.application import AdminApplication
+from dpip.node.admin.mirror_sync import NodeSync
 from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_changes
 from dpip.node.admin.settings import Launch, LiveSettings
-from dpip.node.background.kubo import KuboConnection, is_chosen
-from dpip.node.background.peer_port import LIVE_SETTINGS, PeerPort
 from dpip.node.endpoints.as_upstream import UpstreamHosts
 from dpip.node.endpoints.extra_indexes import ExtraIndexes
+from dpip.node.endpoints.guard_questions import GuardApplication
 from dpip.node.endpoints.packages import PackageApplications
 from dpip.node.endpoints.relay import Relay
 from dpip.node.endpoints.stored_files import counting_hits
-from dpip.node.guarding import GuardApplication, Guarding, PeerQuestions
+from dpip.node.guarding import Guarding, PeerQuestions
 from dpip.node.http.mounts import Dispatcher
 from dpip.node.index import Index
 from dpip.node.indexes import CachedIndexes
 from dpip.node.lifecycle import TRAFFIC_MARK, Node
-from dpip.node.mirroring.node_sync import NodeSync
 from dpip.node.monitoring.metrics import Metrics, RequestMonitor, RequestStats
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import Readiness, Status
-from dpip.node.monitoring.supervisor import Supervisor
 from dpip.node.network_settings import peer_config
-from dpip.node.stores import Stores, save_index_url
+from dpip.node.peer_port import LIVE_SETTINGS, PeerPort
+from dpip.node.supervisor import Supervisor
 from dpip.node.web.lazy import WEB_PATHS, LazyWebApplication
 from dpip.node.web.site import WebSite
 from dpip.peers.discovery.koi import PeerGraph
@@ -59,8 +55,13 @@ from dpip.peers.signatures import RequestSignatures
 from dpip.peers.transfer.deltas import Recipes
 from dpip.peers.transfer.exchange import PeerExchange
 from dpip.peers.transfer.server import PeerServer
+from dpip.published import ipfs_content
+from dpip.published.kubo import KuboConnection, is_chosen
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.legacy_json import LegacyJsonApplication, PackagesApplication
+from dpip.store.content_store import rebuild_archive
+from dpip.store.owner_files import Audience
+from dpip.store.stores import Stores, save_index_url
 
 if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
@@ -269,7 +270,7 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         guarding=guarding,
         koi_node=koi_node,
         peers=PeerNetwork(graph, graph.own_url, signatures.headers),
-        traffic=Traffic.decode(SyncQueue(stored.catalog).get_mark(TRAFFIC_MARK) or ""),
+        traffic=Traffic.decode(stored.catalog.get_mark(TRAFFIC_MARK) or ""),
         routing=ipfs_content.routing(
             settings, access.reader_blocks, access.public_blocks, network.heads.is_followed
         ),

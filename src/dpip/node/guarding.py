@@ -15,25 +15,24 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import msgspec
+from prometheus_client.core import GaugeMetricFamily
 
-from dpip.errors import DpipError, UsageError
+from dpip.cache_directory import state
+from dpip.errors import DpipError
 from dpip.guard.advisories import NoOsvData
 from dpip.guard.alarms import ALARMS, POPULAR, by_age
 from dpip.guard.catalogs import Guards
+from dpip.guard.feeds import local_place
 from dpip.guard.news import VerdictNews
 from dpip.guard.policy import ClientActivity, Guard, GuardPolicy, listed_files
 from dpip.guard.rules import NoticeKind, Subject, version_of
 from dpip.guard.serving import BlockedContent, GuardedPages
 from dpip.guard.watch import Holding, Watch
+from dpip.ipc.process import start_time
 from dpip.ipfs.connections import ConnectionPool, HttpRequest
 from dpip.ipfs.errors import IpfsError
-from dpip.node.http.mounts import send_text
-from dpip.node.process import start_time
 from dpip.peers.news.trust import key_hash
-from dpip.resolve.fetch.cache_directory import state
 from dpip.simple.model import is_valid_name
-from dpip.simple.repository import FileNotFound
-from dpip.simple.server.asgi import BadRequest
 from koinode import KoiError
 
 if TYPE_CHECKING:
@@ -42,16 +41,14 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from dpip.guard.rules import Notice
-    from dpip.mirror.catalog.file_records import FileRecord
-    from dpip.mirror.files.provenance import ProvenanceStore
-    from dpip.node.access.private_packages import PackageAccess
+    from dpip.index.files.provenance import ProvenanceStore
     from dpip.node.index import Index
-    from dpip.node.monitoring.supervisor import Supervisor
-    from dpip.node.stores import Stores
+    from dpip.node.supervisor import Supervisor
     from dpip.peers.discovery.koi import PeerGraph
     from dpip.peers.signatures import RequestSignatures
     from dpip.settings import Settings
-    from dpip.simple.server.asgi import Receive, Scope, Send
+    from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.stores import Stores
     from koinode import NodeInterface
 
 WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
@@ -285,8 +282,6 @@ class Guarding:
 
     def collect(self) -> Iterator[Metric]:
         """Yield the metrics. They have no project names, because everybody can read them."""
-        from prometheus_client.core import GaugeMetricFamily
-
         text = "Blocks by the owner and by trusted nodes."
         yield GaugeMetricFamily("dpip_guard_blocks", text, len(self.policy.blocks))
         text = "Alarms of the last 30 days; see `dpip status`."
@@ -316,8 +311,6 @@ class Guarding:
 
     async def _follow_feeds(self) -> None:
         """Load the feeds as often as pages expire, and when a local one changes."""
-        from dpip.guard.feeds import local_place
-
         settings = self._settings
         places = [local_place(settings.home, feed) for feed in settings.osv_feeds]
         loaded, due = None, 0.0
@@ -354,36 +347,3 @@ class Guarding:
         if child.returncode:
             message = errors.decode(errors="replace").partition("\nhint: ")[0]
             raise NoOsvData(message.removeprefix("error: ")[-500:])
-
-
-class GuardApplication:
-    """`/guard/popular` and `/guard/has/<subject>`: the questions of peers."""
-
-    def __init__(self, guarding: Guarding, access: PackageAccess) -> None:
-        self._guarding = guarding
-        self._access = access
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        del receive
-        question, _, argument = scope["path"].removeprefix("/guard/").partition("/")
-        try:
-            found = await self._answer(scope, question, argument)
-        except UsageError as error:
-            raise BadRequest(error.message) from None
-        if found is None:
-            raise FileNotFound("only trusted nodes can read this")
-        await send_text(send, 200, msgspec.json.encode(found), b"application/json")
-
-    async def _answer(self, scope: Scope, question: str, argument: str) -> Any:
-        guarding, access = self._guarding, self._access
-        if question == "popular":
-            await guarding.review()
-            return await asyncio.to_thread(guarding.watch.most_requested)
-        if question == "has" and access.is_trusted_peer(scope):
-            subject = Subject.parse(argument)
-            is_private = await asyncio.to_thread(guarding.is_private, subject)
-            if is_private and not access.readers.is_allowed_by_credential(scope):
-                return []
-            return await guarding.holdings(subject)
-        return None

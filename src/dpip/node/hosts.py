@@ -21,7 +21,7 @@ from dpip.http.async_transport import AsyncPool, AsyncTransport, accepts_connect
 from dpip.http.connection_settings import Identity
 from dpip.http.credentials import FixedLogin
 from dpip.http.urls import origin
-from dpip.node.tools.relay_protocol import INDEX_AUTHORIZATION
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.simple.client.upstream import ACCEPT, Upstream
 from dpip.simple.repository import NoResponse, NotStored, UpstreamUnavailable
 from dpip.simple.server.asgi import header
@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from dpip.http.connection_settings import ConnectionSettings
-    from dpip.node.tools.relay_protocol import RelayContext
-    from dpip.node.upstream import ConfiguredUpstream
+    from dpip.index.upstream import ConfiguredUpstream
+    from dpip.ipc.relay_protocol import RelayContext
     from dpip.settings import Settings
     from dpip.simple.client.upstream import FileStream, Validators
     from dpip.simple.response import PageResponse

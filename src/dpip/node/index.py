@@ -15,38 +15,38 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from dpip.guard.routing_table import RoutingTable
 from dpip.http.urls import index_root, without_credentials
-from dpip.mirror.catalog.file_records import OWN_INDEX
-from dpip.mirror.files.restricted_files import PrivateFiles
-from dpip.mirror.pages.available import AvailableFiles
-from dpip.mirror.pages.freshness import FreshnessPolicy
-from dpip.mirror.pages.pages import Pages
-from dpip.mirror.pages.private import PrivatePages
-from dpip.mirror.pages.sources import NETWORK, PRIVATE, FilesByProject, PageSources
-from dpip.node.followed_indexes import open_followed_indexes
-from dpip.node.mirroring.filtered_upstream import FilteredUpstream
-from dpip.node.routes import RoutingTable
-from dpip.node.upstream import ConfiguredUpstream
-from dpip.simple.routing import DEFAULT_SOURCE, RoutedPages
+from dpip.index.files.restricted_files import PrivateFiles
+from dpip.index.pages.available import AvailableFiles
+from dpip.index.pages.freshness import FreshnessPolicy
+from dpip.index.pages.pages import Pages
+from dpip.index.pages.sources import FilesByProject, PageSources
+from dpip.index.upstream import ConfiguredUpstream
+from dpip.mirror.filtered_upstream import FilteredUpstream
+from dpip.published.followed import open_followed_indexes
+from dpip.resolve.closure.protocol import Origin
+from dpip.simple.routing import DEFAULT_SOURCE, NETWORK, PRIVATE, RoutedPages
+from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.private_packages import PrivatePages
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
+    from dpip.index.files.files import Files
+    from dpip.index.pages.available import PeerFiles
+    from dpip.index.protocols import FileFetcher, PageFetcher
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.connections import Dial
     from dpip.ipfs.unixfs.files import Extent
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.catalog.file_records import FileRecord
-    from dpip.mirror.files.files import Files
-    from dpip.mirror.pages.available import PeerFiles
-    from dpip.mirror.protocols import FileFetcher, PageFetcher
-    from dpip.node.followed_indexes import FollowedIndexes, Urls
-    from dpip.node.stores import Stores
     from dpip.peers.news.private import PeerPrivatePages
-    from dpip.resolve.closure.protocol import Origin
+    from dpip.published.followed import FollowedIndexes, Urls
     from dpip.settings import Settings
     from dpip.simple.client.upstream import PageExchange
     from dpip.simple.routing import Routes
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.stores import Stores
 
 FIRST_PAUSE = 1.0
 """Seconds between a failure of an index and the next request. Installers retry five times."""
@@ -225,8 +225,6 @@ class Index:
 
         Only readers may know what comes from another index than upstream.
         """
-        from dpip.resolve.closure.protocol import Origin
-
         record = self._stored.catalog.file(key, filename)
         if record is None or not record.url.startswith(("http://", "https://")):
             return None

@@ -11,19 +11,19 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.guard.serving import GuardedFiles, GuardedPages
-from dpip.mirror.catalog.file_records import OWN_INDEX
 from dpip.simple.server.server import SimpleApplication
+from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.guard.catalogs import Guards
     from dpip.guard.policy import Guard
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.files.files import Files
+    from dpip.index.files.files import Files
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.simple.server.asgi import Receive, Scope, Send
+    from dpip.store.catalog.catalog import Catalog
 
 
 @dataclass(frozen=True, slots=True)

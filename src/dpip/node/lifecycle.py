@@ -8,37 +8,36 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from dpip.mirror.catalog.totals import totals
-from dpip.mirror.check.rebuild import compute_missing_cids
-from dpip.mirror.files.content_store import ipfs_errors
-from dpip.mirror.sync.queue import SyncQueue
-from dpip.node import ipfs_content
-from dpip.node.background.republish import RENEWAL_INTERVAL, renew
-from dpip.node.background.store_maintenance import MAINTENANCE_INTERVAL, StoreMaintenance
-from dpip.node.followed_indexes import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.node.http import server
+from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL, StoreMaintenance
 from dpip.node.monitoring.status import CHECK_INTERVAL
+from dpip.published import ipfs_content
+from dpip.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
+from dpip.published.republish import RENEWAL_INTERVAL, renew
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.totals import totals
+from dpip.store.content_store import ipfs_errors
+from dpip.store.rebuild import compute_missing_cids
 
 if TYPE_CHECKING:
-    from dpip.mirror.files.downloads import Downloader
-    from dpip.mirror.files.traffic import Traffic
+    from dpip.index.files.downloads import Downloader
+    from dpip.index.files.traffic import Traffic
     from dpip.node.access.policy import Route
-    from dpip.node.background.kubo import KuboConnection
-    from dpip.node.background.peer_port import PeerPort
     from dpip.node.endpoints.relay import Relay
     from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
-    from dpip.node.ipfs_content import ContentRouting
     from dpip.node.monitoring.status import Readiness
-    from dpip.node.monitoring.supervisor import Supervisor
-    from dpip.node.stores import Stores
+    from dpip.node.peer_port import PeerPort
+    from dpip.node.supervisor import Supervisor
     from dpip.node.web.lazy import LazyWebApplication
     from dpip.peers.koi_node import KoiNode
     from dpip.peers.network import PeerNetwork
     from dpip.peers.transfer.deltas import Recipes
+    from dpip.published.ipfs_content import ContentRouting
+    from dpip.published.kubo import KuboConnection
     from dpip.settings import Settings
+    from dpip.store.stores import Stores
 
 log = logging.getLogger(__name__)
 RELOAD_INTERVAL = 2.0
@@ -203,4 +202,4 @@ class Node:
 
     async def _save_traffic(self) -> None:
         if self.traffic.has_changed:
-            SyncQueue(self.stored.catalog).set_mark(TRAFFIC_MARK, self.traffic.encode())
+            self.stored.catalog.set_mark(TRAFFIC_MARK, self.traffic.encode())

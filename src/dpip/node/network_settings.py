@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING
 from dpip.errors import UsageError
 from dpip.home import Home
 from dpip.ipfs.disk.archive_store import is_sha256
-from dpip.mirror.pages.sources import NETWORK
-from dpip.node import ipfs_content
+from dpip.ipfs.names.keys import parse_name
 from dpip.peers.commands import contact_url
 from dpip.peers.koi_node import PeerConfig
 from dpip.peers.news.index_heads import IndexHeads
 from dpip.peers.news.trust import BlockedNodes, Trust, key_hash
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.published import ipfs_content
+from dpip.published.indexes import ipns_names
+from dpip.simple.routing import DEFAULT_SOURCE, NETWORK
 from koinode import KoiError, KoiNetNode
 from koinode.network.address import endpoint
 from koinode.network.contact import Contact
@@ -24,10 +25,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from dpip.ipfs.cid import CID
-    from dpip.mirror.state import State
     from dpip.node.index import Index
     from dpip.peers.news.private import PeerPrivateNames
     from dpip.settings import Settings
+    from dpip.store.state import State
 
 
 def peer_config(
@@ -102,12 +103,8 @@ def _key(text: str) -> None:
 
 def head_names(settings: Settings) -> Iterator[CID]:
     """Yield the IPNS names of the indexes that a home publishes or follows."""
-    from dpip.ipfs.names.keys import parse_name
-
     names = Home(settings.home).published_names()
     if settings.index:
-        from dpip.mirror.published.indexes import ipns_names
-
         names += ipns_names(settings.index)
     for name in dict.fromkeys(names):
         yield parse_name(name)

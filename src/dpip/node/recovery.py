@@ -11,15 +11,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.home import Home, disk_errors
+from dpip.ipc.process import home_lock
 from dpip.ipfs.database import rename_damaged, salvage
-from dpip.mirror.check.rebuild import relist_uploads
-from dpip.mirror.databases import Databases
-from dpip.mirror.files.content_store import ipfs_errors, opened
-from dpip.mirror.pages.sources import NETWORK, PRIVATE
-from dpip.mirror.state import TABLES, State, StateLost
-from dpip.node.process import home_lock
 from dpip.peers.recovery import recover_peer_names
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, NETWORK, PRIVATE
+from dpip.store.content_store import ipfs_errors, opened
+from dpip.store.databases import Databases
+from dpip.store.rebuild import relist_uploads
+from dpip.store.state import TABLES, State, StateLost
 
 if TYPE_CHECKING:
     from pathlib import Path

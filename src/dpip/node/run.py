@@ -13,9 +13,11 @@ from urllib.parse import urlsplit
 
 from dpip.allocator import use_one_heap
 from dpip.home import Home
-from dpip.node import process
+from dpip.ipc import process
+from dpip.node.compose import build
+from dpip.node.http.server import serve
 from dpip.node.monitoring.logs import logging_to
-from dpip.node.stores import locked_home
+from dpip.store.stores import locked_home
 
 if TYPE_CHECKING:
     from dpip.node.admin.settings import Launch
@@ -57,9 +59,6 @@ def _run_loop(settings: Settings, launch: Launch) -> None:
 
 
 async def _serve(settings: Settings, launch: Launch) -> None:
-    from dpip.node.compose import build
-    from dpip.node.http.server import serve
-
     trim = use_one_heap()
     node = build(settings, launch=launch)
     stop = asyncio.Event()

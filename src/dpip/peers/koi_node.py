@@ -29,13 +29,13 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
     from pathlib import Path
 
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.pages.pages import Pages
+    from dpip.index.pages.pages import Pages
     from dpip.peers.news.database import PeerDatabase
     from dpip.peers.news.index_heads import IndexHeads
     from dpip.peers.news.private import PeerPrivateNames
     from dpip.peers.news.trust import BlockedNodes, Trust
     from dpip.simple.server.asgi import Receive, Scope, Send
+    from dpip.store.catalog.catalog import Catalog
     from koinode import KnowledgeHandler
     from koinode.server import App
 

@@ -20,8 +20,8 @@ from koinode.signing import PrivateKey
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dpip.mirror.state import State
     from dpip.peers.news.database import PeerDatabase
+    from dpip.store.state import State
     from koinode import Cache
 
 log = logging.getLogger(__name__)

@@ -8,10 +8,12 @@ right place. The functions raise InvalidArchive.
 from __future__ import annotations
 
 import os
+import zipfile
 from dataclasses import dataclass
 from email.parser import HeaderParser
 from typing import TYPE_CHECKING
 
+from packaging.metadata import RawMetadata, parse_email
 from packaging.utils import (
     InvalidSdistFilename,
     InvalidWheelFilename,
@@ -22,15 +24,14 @@ from packaging.utils import (
 from packaging.version import InvalidVersion, Version
 
 from dpip.errors import DpipError
-from dpip.ipfs.archive import zips
+from dpip.ipfs.archive import tars, zips
+from dpip.ipfs.archive.inflate import Budget, DecompressedStream
 from dpip.ipfs.errors import InvalidArchive
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
     from pathlib import Path
-
-    from packaging.metadata import RawMetadata
 
     from dpip.ipfs.archive.zips import Steps, T
 
@@ -46,8 +47,6 @@ def parse_metadata(body: bytes) -> RawMetadata:
     Only fields of core metadata reach `parse_email`. It scans all headers once for each name, and
     follows a Content-Type into nested messages until the stack overflows.
     """
-    from packaging.metadata import RawMetadata, parse_email
-
     keys = {key.replace("_", "-") for key in RawMetadata.__annotations__}
     # The keys of some repeated fields are plurals.
     known = keys | {key.removesuffix("s") for key in keys}
@@ -129,11 +128,6 @@ def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str,
     limit = min(MAX_UNPACKED, max(ALWAYS_UNPACKED, path.stat().st_size * MAX_RATIO))
     if is_zip(path):
         return on_disk(path, lambda size: _zip_source(size, names, limit))
-    # Imported here, because most callers read only wheels.
-    import zipfile
-
-    from dpip.ipfs.archive import tars
-    from dpip.ipfs.archive.inflate import Budget, DecompressedStream
 
     if zipfile.is_zipfile(path):  # pip checks this first
         raise InvalidArchive(

@@ -21,6 +21,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import msgspec
+from cryptography import x509
+from cryptography.hazmat import asn1
 from packaging.utils import parse_sdist_filename, parse_wheel_filename
 
 if TYPE_CHECKING:
@@ -219,9 +221,6 @@ def _claims_of(cert: Certificate) -> dict[str, str]:
     The claim for `publisher` depends on the issuer, because another issuer could put the same value
     into another claim. `workflow` is the path in the repository without commit and branch.
     """
-    from cryptography import x509
-    from cryptography.hazmat import asn1
-
     found: dict[str, str] = {}
     for extension in cert.extensions:
         value = extension.value

@@ -17,7 +17,7 @@ from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping
 
     from dpip.simple.model import ProjectEntry
     from dpip.simple.repository import PageSource, StoredPage
@@ -25,6 +25,9 @@ if TYPE_CHECKING:
 
 DEFAULT_SOURCE = "upstream"
 _ANY = "*"
+PRIVATE = "private"
+NETWORK = "network"
+"""The source of the names that are private to peers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,3 +186,27 @@ async def _own(
     async for entry in lister.projects():
         if routes.source_of(entry.key) == source:
             yield entry
+
+
+def normalize_route(pattern: str, source: str) -> tuple[str, str]:
+    """Return a normalized row of the routing table. Raises UsageError."""
+    Routes.from_patterns({pattern: source})
+    if source not in {DEFAULT_SOURCE, PRIVATE} and not source.startswith(("https://", "http://")):
+        raise UsageError(
+            f"invalid source: {source!r}", hint="use upstream, private or an index URL"
+        )
+    if pattern.endswith("*"):
+        stem = normalize(pattern.rstrip("*-_."))
+        return (f"{stem}-*" if stem else "*"), source
+    return normalize(pattern), source
+
+
+def add_peer_routes(table: Mapping[str, str], private_names: Iterable[str]) -> dict[str, str]:
+    """Return a routing table with routes for these names, unless it routes them already."""
+    routes = Routes.from_patterns(table)
+    new = [
+        name
+        for name in private_names
+        if name not in table and routes.source_of(name) == DEFAULT_SOURCE
+    ]
+    return {**table, **dict.fromkeys(new, NETWORK)}

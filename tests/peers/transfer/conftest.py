@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.peers.transfer.local import LocalNetwork, Run
 
-from dpip.mirror.files import file_transfer
+from dpip.index.files import file_transfer
 from dpip.peers import network
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from dpip.cli.commands.packages.pip import mention_lan
 from dpip.errors import UsageError
-from dpip.mirror.files.traffic import MissReason, Traffic
+from dpip.index.files.traffic import MissReason, Traffic
 from dpip.peers.discovery.addresses import PeerAddresses
 from dpip.peers.peer import Peer, PeerLocation
 from dpip.peers.transfer.rules import ancestors, ranked_before

@@ -23,15 +23,15 @@ from tests.peers.transfer.local import (
 from tests.simple.fixture_index import wheel
 
 from dpip.cli.main import main
+from dpip.index.files import file_transfer
 from dpip.ipfs.names.keys import PrivateKey
-from dpip.mirror.files import file_transfer
-from dpip.mirror.published.publish import ProjectChange, Publisher
-from dpip.mirror.published.tree import PublishedFile, put_file
-from dpip.node import ipfs_content
 from dpip.node.access.peer_access import PeerAccess
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.compose import build
 from dpip.peers.client import HELLO
+from dpip.published import ipfs_content
+from dpip.published.publish import ProjectChange, Publisher
+from dpip.published.tree import PublishedFile, put_file
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -132,7 +132,7 @@ def test_a_page_has_a_deadline(run: Run, monkeypatch: pytest.MonkeyPatch) -> Non
         url = await local.node()
         assert DEMO.sha256 in str(await local.get(f"{url}/simple/demo/"))
 
-    monkeypatch.setattr("dpip.mirror.files.hedging.MIN_RATE", 0)
+    monkeypatch.setattr("dpip.index.files.hedging.MIN_RATE", 0)
     monkeypatch.setattr("dpip.peers.transfer.exchange.DOCUMENT_TIMEOUT", 0.01)
     run(scenario)
 
@@ -309,7 +309,7 @@ def test_a_stalling_peer_cannot_hide_a_release(run: Run, monkeypatch: pytest.Mon
         assert newer.sha256.encode() in (await pages.confirmed("demo")).json
         await update
 
-    monkeypatch.setattr("dpip.mirror.pages.pages.CHANGE_TIMEOUT", 100.0)
+    monkeypatch.setattr("dpip.index.pages.pages.CHANGE_TIMEOUT", 100.0)
     run(scenario)
 
 
@@ -350,7 +350,7 @@ def test_a_false_claim_does_not_keep_a_stored_release_from_being_installed(
         assert await local.get(f"{url}/files/{newer.sha256}/{newer.filename}") == 503
         assert newer.sha256 not in str(await local.get(f"{url}/simple/demo/"))
 
-    monkeypatch.setattr("dpip.mirror.pages.available.SHARED_FOR", 0.0)
+    monkeypatch.setattr("dpip.index.pages.available.SHARED_FOR", 0.0)
     run(scenario)
 
 
@@ -410,7 +410,7 @@ def test_a_long_transfer_is_compared_with_upstream(
 
     monkeypatch.setattr("dpip.peers.transfer.follow.PERIOD", 0.005)
     for name in ("MIN_RATE", "USELESS_RATE"):
-        monkeypatch.setattr(f"dpip.mirror.files.hedging.{name}", 0)
+        monkeypatch.setattr(f"dpip.index.files.hedging.{name}", 0)
     run(scenario)
 
 

@@ -21,8 +21,8 @@ from tests.simple.fixture_index import Archive, wheel
 
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
+from dpip.mirror import mirror
 from dpip.mirror.sync.sync import SyncLimits
-from dpip.node.mirroring import mirror
 from dpip.peers.client import HELLO, ContentKey
 from dpip.peers.protocol import ContentKind
 from dpip.peers.transfer.deltas import Recipes

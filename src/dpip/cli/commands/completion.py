@@ -135,7 +135,7 @@ def _from_pip(words: list[str], current: str) -> list[str]:
 
 
 def _installed() -> list[str]:
-    from dpip.node.tools.target_environment import target_python
+    from dpip.client.target_environment import target_python
 
     python = target_python(os.environ)
     found = python.parents[1].glob("lib/python*/site-packages/*.dist-info") if python else ()

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings, toml_files
 from dpip.cli.arguments import add_home, add_json
+from dpip.client import control
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
 from dpip.home import Home, prepare
-from dpip.node import control
-from dpip.node.admin.client import Admin
+from dpip.ipc.admin import Admin
 from dpip.output import OutputFile
 
 if TYPE_CHECKING:

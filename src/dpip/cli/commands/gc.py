@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.cli.output import print_result
+from dpip.ipfs.disk import size_limit
+from dpip.ipfs.disk.archives import PIN
+from dpip.ipfs.disk.collect import GRACE, collect
+from dpip.ipfs.disk.compact import compact
+from dpip.store import disk_reserve
+from dpip.store.catalog.tombstones import Reason
+from dpip.store.content_store import delete_partial_downloads, limit_of, opened
+from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
@@ -15,8 +25,8 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import StoredArchive
     from dpip.ipfs.disk.archives import Archives
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.files.content_store import Limit
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.content_store import Limit
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -46,8 +56,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Delete, keep the size limits, and compact the store; returns the exit code."""
-    from dpip.mirror.files import disk_reserve
-
     home = settings.load().home
     was_full = disk_reserve.release(home)
     try:
@@ -57,17 +65,6 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _collect(args: argparse.Namespace) -> int:
-    from dpip.cli.output import print_result
-    from dpip.ipfs.disk import size_limit
-    from dpip.ipfs.disk.collect import GRACE, collect
-    from dpip.ipfs.disk.compact import compact
-    from dpip.mirror.databases import Databases
-    from dpip.mirror.files.content_store import (
-        delete_partial_downloads,
-        limit_of,
-        opened,
-    )
-
     config = settings.load()
     grace = GRACE if args.grace is None else args.grace
     with Databases(config.home) as databases, opened(config.home) as archives:
@@ -111,8 +108,6 @@ def _collect(args: argparse.Namespace) -> int:
 
 def _fetched(archives: Archives, limit: Limit) -> set[tuple[CID, str]]:
     """Return the automatic pins of all archives except private ones, which have no other source."""
-    from dpip.ipfs.disk.archives import PIN
-
     return {(one.root, PIN) for one in archives.listing() if one.sha256 not in limit.private}
 
 
@@ -128,10 +123,6 @@ def _released(
     catalog: Catalog, archives: Archives, limit: Limit, *, deleted: bool, grace: float
 ) -> set[tuple[CID, str]]:
     """Return the automatic pins of archives that a mirror filters out or upstream deleted."""
-    import time
-
-    from dpip.ipfs.disk.archives import PIN
-    from dpip.mirror.catalog.tombstones import Reason
 
     reasons = {Reason.FILTERED, *([Reason.DELETED, Reason.REPLACED] if deleted else [])}
     hashes = catalog.removed_hashes(reasons, time.time() - grace) - limit.private
@@ -141,8 +132,6 @@ def _released(
 
 def _enforce(archives: Archives, limit: Limit, grace: float) -> int:
     """Delete what exceeds the size limit, except files newer than `grace`; return bytes freed."""
-    from dpip.ipfs.disk import size_limit
-
     return size_limit.enforce(
         archives,
         limit.size,

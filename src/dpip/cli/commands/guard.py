@@ -6,6 +6,7 @@ Rules need no node. A running node has applied them when the command returns.
 from __future__ import annotations
 
 import getpass
+import io
 import os
 import re
 import sys
@@ -15,17 +16,28 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from packaging.version import InvalidVersion, Version
 
-from dpip import settings
+from dpip import output, settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import print_result
+from dpip.client import changes, control
 from dpip.errors import UsageError
+from dpip.guard import feeds
+from dpip.guard.advisories import Advisories, NoOsvData
+from dpip.guard.environments import remember_environments, used_environments
+from dpip.guard.feeds import export
+from dpip.guard.osv import ECOSYSTEM
+from dpip.guard.policy import GuardPolicy, describe
 from dpip.guard.rules import MAX_REASON, Action, Ruling, Subject, issuer_name, moment, printable
 from dpip.guard.store import RulingLog
-from dpip.mirror.databases import Databases
-from dpip.node import control
-from dpip.node.admin import changes
-from dpip.node.admin.client import Admin
+from dpip.http.pip_config import connection_settings
+from dpip.http.transport import Transport
+from dpip.http.urls import without_credentials
+from dpip.ipc.admin import Admin
+from dpip.resolve.bootstrap.places import cache
+from dpip.simple.repository import FileNotFound
+from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
@@ -125,8 +137,6 @@ def _blocks(home: Path) -> list[Ruling]:
 
 def _check_spelling(text: str, subject: Subject) -> None:
     """Raise UsageError for mistakes that would make a rule that matches nothing."""
-    from packaging.version import InvalidVersion, Version
-
     hint = "use NAME, NAME==VERSION with one exact version, or all 64 digits of a SHA-256"
     if re.search(r"-\d.*\.(whl|tar\.\w+|zip)$", text):
         raise UsageError(f"{text} is a file name", hint=hint)
@@ -139,8 +149,6 @@ def _check_spelling(text: str, subject: Subject) -> None:
 
 
 def _rules(args: argparse.Namespace, loaded: settings.Settings) -> Result:
-    from dpip.guard.policy import GuardPolicy, describe
-
     with Databases(loaded.home) as opened, closing(GuardPolicy(loaded, opened.state)) as policy:
         allowed = [each for each in policy.rulings if (each.until or 0) > time.time()]
         found = policy.log.entries() if args.log else [*policy.blocks, *allowed]
@@ -149,9 +157,6 @@ def _rules(args: argparse.Namespace, loaded: settings.Settings) -> Result:
 
 
 def _who_has(args: argparse.Namespace, loaded: settings.Settings) -> Result:
-    from dpip.guard.environments import remember_environments, used_environments
-    from dpip.resolve.bootstrap.places import cache
-
     subject = Subject.parse(args.subject)
     admin = Admin(loaded.home, control.ensure_running(loaded))
     packed = Path(cache()).glob("packs/*")
@@ -171,8 +176,6 @@ def _who_has(args: argparse.Namespace, loaded: settings.Settings) -> Result:
 
 
 def _explain(args: argparse.Namespace, loaded: settings.Settings) -> Result:
-    from dpip.simple.repository import FileNotFound
-
     subject = Subject.parse(args.subject)
     found = Admin(loaded.home, control.ensure_running(loaded)).get("explain", subject=subject)
     groups: dict[tuple[str, str, str], list[str]] = {}
@@ -194,12 +197,6 @@ def _explain(args: argparse.Namespace, loaded: settings.Settings) -> Result:
 
 
 def _update(args: argparse.Namespace, loaded: settings.Settings) -> Result:
-    from dpip.guard import feeds
-    from dpip.guard.advisories import NoOsvData
-    from dpip.http.transport import Transport
-    from dpip.http.urls import without_credentials
-    from dpip.node.tools.pip_config import connection_settings
-
     if not loaded.osv_feeds:
         raise NoOsvData("no feed is configured", hint="run `dpip config set osv_feeds PATH-OR-URL`")
     urls = [feed for feed in loaded.osv_feeds if feeds.local_place(loaded.home, feed) is None]
@@ -227,12 +224,6 @@ def _update(args: argparse.Namespace, loaded: settings.Settings) -> Result:
 
 
 def _export(args: argparse.Namespace, loaded: settings.Settings) -> Result:
-    import io
-
-    from dpip import output
-    from dpip.guard.advisories import Advisories, NoOsvData
-    from dpip.guard.feeds import export
-    from dpip.guard.osv import ECOSYSTEM
 
     target, file = args.directory / "osv-scanner" / ECOSYSTEM / "all.zip", io.BytesIO()
     with closing(Advisories(loaded.home, loaded.osv_feeds)) as advisories:

@@ -19,7 +19,15 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.cli.commands.config import apply, change
 from dpip.home import Home, prepare
+from dpip.mirror.published_index import publish
+from dpip.published import refresh_heads as refresh
+from dpip.published.indexes import Subscription
+from dpip.published.ipfs_content import keys
+from dpip.published.refresh_heads import with_key
+from dpip.store.content_store import ipfs_errors
+from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
@@ -61,10 +69,6 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
-    from dpip.mirror.files.content_store import ipfs_errors
-    from dpip.node.ipfs_content import keys
-    from dpip.node.mirroring.published_index import publish
-
     prepare(config.home)
     with ipfs_errors():
         key = keys(config).find(args.key)
@@ -80,9 +84,6 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
 
 
 def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
-    from dpip.mirror.published.indexes import Subscription
-    from dpip.node.background.refresh_heads import with_key
-
     wanted = with_key(config, Subscription.parse(args.index))
     wanted = replace(wanted, only=wanted.only or args.only)
     if not wanted.name:
@@ -94,8 +95,6 @@ def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list
 
 
 def _drop(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
-    from dpip.mirror.published.indexes import Subscription
-
     gone = Subscription.parse(args.index)
     kept = [str(s) for s in map(Subscription.parse, config.index) if not s.is_same(gone)]
     if len(kept) == len(config.index):
@@ -104,9 +103,6 @@ def _drop(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, lis
 
 
 def _save(config: settings.Settings, followed: list[str]) -> tuple[Any, list[str]]:
-    from dpip.cli.commands.config import apply, change
-    from dpip.mirror.databases import Databases
-
     # An empty list is written, too: without the setting, a default index would come back.
     before = change(config.home, "index", ",".join(followed))
     if tuple(followed) != config.index and Home(config.home).has_state():
@@ -119,8 +115,6 @@ def _save(config: settings.Settings, followed: list[str]) -> tuple[Any, list[str
 
 
 def _refresh(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
-    from dpip.node.background import refresh_heads as refresh
-
     if not args.wait:
         started = refresh.start(config)
         text = "refreshing in the background" if started else "a refresh is already running"
@@ -131,7 +125,6 @@ def _refresh(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
 
 def _list(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
     del args
-    from dpip.node.background import refresh_heads as refresh
 
     rows = refresh.heads(config)
     lines = []

@@ -11,18 +11,27 @@ changes of it also to what is stored. A node on the same home serves the mirror.
 from __future__ import annotations
 
 import sys
+import time
 from dataclasses import asdict
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json, size
+from dpip.cli.commands.config import apply, change
+from dpip.cli.output import Progress, print_result
 from dpip.errors import UsageError
+from dpip.mirror import mirror
+from dpip.mirror.published_index import head_status
+from dpip.mirror.sync import queue
+from dpip.mirror.sync.sync import SyncLimits
+from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
 
     from dpip.mirror.sync.queue import Coverage
-    from dpip.mirror.sync.sync import SyncLimits, SyncRound
+    from dpip.mirror.sync.sync import SyncRound
     from dpip.settings import Settings
 
 SHOWN = 20
@@ -128,9 +137,6 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _init(config: Settings, args: argparse.Namespace) -> int:
-    from dpip.cli.commands.config import apply, change
-    from dpip.node.mirroring import mirror
-
     table: dict[str, Any] = {
         "allow": args.allow,
         "deny": args.deny,
@@ -181,15 +187,10 @@ def _by_field(given: list[str]) -> dict[str, list[str]]:
 
 
 def _absolute(path: str) -> str:
-    from pathlib import Path
-
     return str(Path(path).absolute())
 
 
 def _sync(config: Settings, args: argparse.Namespace) -> int:
-    from dpip.mirror.sync.sync import SyncLimits
-    from dpip.node.mirroring import mirror
-
     limits = SyncLimits(workers=max(1, args.workers), recheck=args.recheck)
     mirror.read(config.home)
     with mirror.sync_lock(config.home):
@@ -201,16 +202,11 @@ def _sync(config: Settings, args: argparse.Namespace) -> int:
 
 
 def _sleep(seconds: float) -> None:
-    import time
-
     sys.stdout.flush()
     time.sleep(seconds)
 
 
 def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -> int:
-
-    from dpip.cli.output import Progress
-    from dpip.node.mirroring import mirror
 
     progress = Progress("syncing")
 
@@ -239,10 +235,6 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
 
 
 def _status(config: Settings, *, as_json: bool) -> int:
-    from dpip.mirror.databases import Databases
-    from dpip.mirror.sync import queue
-    from dpip.node.mirroring import mirror
-
     mirror.read(config.home)
     with Databases(config.home) as databases:
         catalog = databases.catalog
@@ -265,11 +257,8 @@ def _status(config: Settings, *, as_json: bool) -> int:
 
 def _add_head(config: Settings, answer: dict[str, Any], lines: list[str]) -> None:
     """Add the name and the age of the published index, if the mirror publishes itself."""
-    from dpip.node.mirroring import mirror
-
     if not (key := mirror.read(config.home).selection.publish):
         return
-    from dpip.node.mirroring.published_index import head_status
 
     head = answer["published"] = head_status(config, key)
     if head is None:
@@ -301,6 +290,4 @@ def _lines(covered: Coverage) -> list[str]:
 
 
 def _say(answer: dict[str, Any], lines: list[str], *, as_json: bool) -> None:
-    from dpip.cli.output import print_result
-
     print_result(answer, *lines, as_json=as_json)

@@ -85,7 +85,7 @@ def _recover(home: Path, *, as_json: bool) -> int:
 
 
 def _copy(config: settings.Settings, args: argparse.Namespace) -> int:
-    from dpip.mirror.check.backup import backup, restore
+    from dpip.store.backup import backup, restore
 
     if args.action == "backup":
         done = backup(config.home, args.file, packages_only=args.packages_only)
@@ -119,9 +119,9 @@ def _add_settings(command: argparse.ArgumentParser) -> None:
 
 
 def _start(config: settings.Settings, flags: dict[str, object], *, as_json: bool) -> int:
+    from dpip.client import control
     from dpip.errors import AlreadyRunning
-    from dpip.node import control
-    from dpip.node.process import read_record
+    from dpip.ipc.process import read_record
 
     found = read_record(config.home)
     if found is not None:
@@ -132,8 +132,8 @@ def _start(config: settings.Settings, flags: dict[str, object], *, as_json: bool
 
 
 def _restart(config: settings.Settings, *, as_json: bool) -> int:
-    from dpip.node import control
-    from dpip.node.admin.client import Admin
+    from dpip.client import control
+    from dpip.ipc.admin import Admin
 
     if (admin := Admin.find(config.home)) is None:
         return _start(config, {}, as_json=as_json)
@@ -145,7 +145,7 @@ def _restart(config: settings.Settings, *, as_json: bool) -> int:
 
 
 def _stop(config: settings.Settings, as_json: bool) -> int:
-    from dpip.node import control
+    from dpip.client import control
 
     node = control.stop(config.home)
     _print_result(

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import json
 import sys
+import webbrowser
 from typing import TYPE_CHECKING
 
+from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.client import control
+from dpip.ipc.owner import Owner
 
 if TYPE_CHECKING:
     import argparse
@@ -25,11 +29,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Start the node if necessary and open its page; without a browser, print the link."""
-    import webbrowser
-
-    from dpip import settings
-    from dpip.node import control
-    from dpip.node.access.owner import Owner
 
     loaded = settings.load()
     node = control.ensure_running(loaded)

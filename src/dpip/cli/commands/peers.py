@@ -5,6 +5,7 @@ What only reads also works while no node runs; the rest is done by the running n
 
 from __future__ import annotations
 
+import json
 import sys
 import time
 from dataclasses import asdict
@@ -12,16 +13,19 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.cli.output import print_result
+from dpip.client import control
 from dpip.errors import NotRunning
 from dpip.home import Home
-from dpip.node import control
+from dpip.ipc.process import read_record
+from dpip.peers.news.trust import key_hash
 from dpip.peers.peer import PeerStatus
+from dpip.peers.status import KoiState
 
 if TYPE_CHECKING:
     import argparse
     from collections.abc import Callable
 
-    from dpip.peers.status import KoiState
     from dpip.settings import Settings
 
 POLL_INTERVAL = 0.2
@@ -55,9 +59,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
-    from dpip.cli.output import print_result
-    from dpip.peers.status import KoiState
-
     config = settings.load()
     action = args.action or "list"
     if action in _CHANGES:
@@ -78,9 +79,6 @@ _CHANGES = {
 
 
 def _status(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
-    from dpip.cli.output import print_result
-    from dpip.node.process import read_record
-
     found = inspection.status()
     node = read_record(config.home)
     found["peers"] = len(_peers(config, inspection))
@@ -102,16 +100,12 @@ def _status(config: Settings, inspection: KoiState, args: argparse.Namespace) ->
 
 
 def _list(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
-    from dpip.cli.output import print_result
-
     rows = _peers(config, inspection)
     print_result(rows, *(list(map(_peer_line, rows)) or ["No peers"]), as_json=args.json)
 
 
 def _peers(config: Settings, inspection: KoiState) -> list[dict[str, Any]]:
     """Return the nodes of the KOI network, and all others that the running node knows."""
-    from dpip.peers.news.trust import key_hash
-
     try:
         listed = control.health(control.running(config.home).url, config.home).get("peer_list", ())
     except NotRunning:
@@ -156,8 +150,6 @@ def _subscription(incoming: str | None, outgoing: str | None) -> str:
 
 
 def _events(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
-    from dpip.cli.output import print_result
-
     del config
     last = max(0, inspection.status()["last"] - args.n)
     while True:
@@ -174,8 +166,6 @@ def _events(config: Settings, inspection: KoiState, args: argparse.Namespace) ->
 def _rids(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
     del config
     if args.json:
-        from dpip.cli.output import print_result
-
         print_result(list(inspection.rids(args.type)), as_json=True)
         return
     for rid in inspection.rids(args.type):
@@ -183,8 +173,6 @@ def _rids(config: Settings, inspection: KoiState, args: argparse.Namespace) -> N
 
 
 def _get(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
-    import json
-
     del config
     found = inspection.get(args.argument)
     sys.stdout.write(json.dumps(found, indent=None if args.json else 2) + "\n")

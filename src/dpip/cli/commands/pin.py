@@ -8,15 +8,21 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.cli.output import print_result
+from dpip.client import installed_archives
+from dpip.client.installed_archives import matching_archives
 from dpip.errors import UsageError
+from dpip.ipfs.cid import CID
+from dpip.ipfs.disk.pins import Pins
+from dpip.ipfs.errors import InvalidCid
+from dpip.store.content_store import opened
 
 if TYPE_CHECKING:
     import argparse
     from pathlib import Path
 
-    from dpip.ipfs.cid import CID
+    from dpip.client.installed_archives import InstalledArchives
     from dpip.ipfs.disk.archives import Archives
-    from dpip.node.mirroring.installed_archives import InstalledArchives
     from dpip.settings import Settings
 
 DEFAULT_NAME = "mine"
@@ -49,10 +55,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
-    from dpip.cli.output import print_result
-    from dpip.ipfs.disk.pins import Pins
-    from dpip.mirror.files.content_store import opened
-
     loaded, found = settings.load(), None
     home = loaded.home
     with opened(home) as archives:
@@ -85,9 +87,6 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _roots(home: Path, archives: Archives, what: str) -> list[CID]:
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.errors import InvalidCid
-
     if len(what) == 64 and all(letter in "0123456789abcdef" for letter in what):
         archive = archives.add(what) if archives.files.find(what) else archives.find(what)
     else:
@@ -96,7 +95,6 @@ def _roots(home: Path, archives: Archives, what: str) -> list[CID]:
         return [archive.root]
     with suppress(InvalidCid):
         return [CID.parse(what.removeprefix("/ipfs/"))]
-    from dpip.node.mirroring.installed_archives import matching_archives
 
     if roots := matching_archives(home, archives, what):
         return roots
@@ -105,8 +103,6 @@ def _roots(home: Path, archives: Archives, what: str) -> list[CID]:
 
 def _installed(loaded: Settings, archives: Archives) -> InstalledArchives:
     """Find the archives of all installed packages, in the store or in pip's cache."""
-    from dpip.node.mirroring import installed_archives
-
     wanted, cache = installed_archives.installed(), installed_archives.pip_cache()
     installed_archives.learn_pages(loaded, (name for name, _ in wanted))
     found = installed_archives.archives_of(loaded.home, archives, wanted, cache)

@@ -19,14 +19,14 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
-from dpip.mirror.databases import Databases
-from dpip.node.admin import changes
+from dpip.client import changes
+from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
     from pathlib import Path
 
-    from dpip.mirror.pages.private import PrivatePackages
+    from dpip.store.private_packages import PrivatePackages
 
 _TIME = "%Y-%m-%dT%H:%M:%SZ"
 

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.client import changes
 from dpip.http.urls import without_credentials
-from dpip.mirror.databases import Databases
-from dpip.mirror.pages.sources import PRIVATE
-from dpip.node.admin import changes
+from dpip.simple.routing import PRIVATE
+from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home
+from dpip.client import service
 
 if TYPE_CHECKING:
     import argparse
@@ -24,8 +25,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises NoServiceManager."""
-    from dpip.node.tools import service
-
     home = settings.load().home
     if args.action == "install":
         sys.stdout.write(f"installed {service.install(home, os.environ)}\n")

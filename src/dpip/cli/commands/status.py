@@ -25,7 +25,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Print the status; returns 0 if the node answers, ready or not. Raises NotRunning."""
-    from dpip.node import control
+    from dpip.client import control
 
     home = settings.load().home
     node = control.running(home)

@@ -10,13 +10,17 @@ could not be checked.
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.cli.output import Progress, print_result
 from dpip.errors import UsageError
+from dpip.mirror import published_index, verification
+from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
     import argparse
@@ -72,11 +76,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run the checks; returns the exit code."""
-    import asyncio
-
-    from dpip.cli.output import Progress, print_result
-    from dpip.node.mirroring import published_index, verification
-    from dpip.simple.names import normalize
 
     flags = {"home": args.home, "index_url": args.index_url, "offline": args.offline}
     config = settings.load(flags)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 from dpip.ipfs.findings import FileFinding
-from dpip.mirror.catalog.tombstones import QUARANTINED
+from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

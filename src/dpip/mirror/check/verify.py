@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.disk.archives import Archives
     from dpip.ipfs.disk.fsck import Expected
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.databases import Databases
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.databases import Databases
 
 MARK = "verify"
 SAVE_EVERY = 1.0
@@ -91,7 +91,7 @@ class Run:
 
 def forget_run(catalog: Catalog) -> None:
     """Delete the checkpoint, so that the next run starts at the beginning."""
-    SyncQueue(catalog).set_mark(MARK, "").result()
+    catalog.set_mark(MARK, "").result()
 
 
 class Scan:

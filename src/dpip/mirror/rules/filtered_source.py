@@ -17,11 +17,11 @@ from dpip.simple.routing import DEFAULT_SOURCE
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.protocols import PageFetcher
+    from dpip.index.protocols import PageFetcher
     from dpip.mirror.rules.read_metadata import MetadataFilter
     from dpip.mirror.rules.scope import MirrorScope
     from dpip.simple.client.upstream import Fetched
+    from dpip.store.catalog.catalog import Catalog
 
 _MARK = "rules-"
 """Prefix of our validators; an ETag of a server starts with a quotation mark or W/."""

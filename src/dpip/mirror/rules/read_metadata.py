@@ -11,26 +11,26 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from dpip.mirror.catalog.file_records import to_records
-from dpip.mirror.files.archive_metadata import NotAnSdist, NotAWheel
+from dpip.index.files.archive_metadata import NotAnSdist, NotAWheel
 from dpip.mirror.rules.filters import NO_RELEASES
 from dpip.mirror.rules.metadata_rules import field_values
 from dpip.simple.archive_metadata import MAX_METADATA
 from dpip.simple.client.upstream import metadata_url
 from dpip.simple.render import file_key
 from dpip.simple.repository import FileNotFound
+from dpip.store.catalog.file_records import to_records
 
 if TYPE_CHECKING:
     from packaging.version import Version
 
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.catalog.file_records import FileRecord
-    from dpip.mirror.files.files import Files
-    from dpip.mirror.protocols import FileFetcher
+    from dpip.index.files.files import Files
+    from dpip.index.protocols import FileFetcher
     from dpip.mirror.rules.filters import ExcludedReleases, ParsedFile
     from dpip.mirror.rules.metadata_rules import MetadataRules
     from dpip.mirror.rules.scope import MirrorScope
     from dpip.simple.model import File, Project
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
 
 AT_ONCE = 8
 """Concurrent requests for metadata files, for all projects together."""

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TYPE_CHECKING, Protocol
 
 from dpip.errors import DpipError
-from dpip.mirror.rules import reapply
+from dpip.mirror.sync import reapply
 from dpip.mirror.sync.due import SyncItem, compare
 from dpip.mirror.sync.queue import CHUNK, SortedProjectList
 from dpip.simple.model import ProjectEntry
@@ -23,11 +23,11 @@ from dpip.simple.repository import UpstreamInvalid
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.protocols import PageFetcher
+    from dpip.index.protocols import PageFetcher
     from dpip.mirror.rules.scope import MirrorScope
     from dpip.mirror.sync.queue import SyncQueue
     from dpip.simple.client.changelog import ChangelogEvent
+    from dpip.store.catalog.catalog import Catalog
 
 RULES, SERIAL = "rules", "serial"
 """Keys of stored values: fingerprint of the applied rules; newest serial that was processed."""

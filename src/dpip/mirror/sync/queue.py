@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
     from concurrent.futures import Future
 
-    from dpip.mirror.catalog.catalog import Catalog
     from dpip.mirror.sync.due import SyncItem
+    from dpip.store.catalog.catalog import Catalog
 
 
 CHUNK = 1000
@@ -30,6 +30,7 @@ class SyncQueue:
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
+        self.get_mark, self.set_mark = catalog.get_mark, catalog.set_mark
 
     def all(self) -> Iterator[FollowedProject]:
         """Stream all mirrored projects, sorted by name."""
@@ -107,15 +108,6 @@ class SyncQueue:
     def remove(self, name: str) -> Future[None]:
         """Stop mirroring a project."""
         return self._execute("DELETE FROM followed WHERE name=?", name)
-
-    def get_mark(self, key: str) -> str | None:
-        """Return a stored value, such as the serial of the last sync."""
-        rows = self._catalog.read("SELECT value FROM marks WHERE key=?", key)
-        return rows[0][0] if rows else None
-
-    def set_mark(self, key: str, value: str) -> Future[None]:
-        """Store a value."""
-        return self._execute("REPLACE INTO marks VALUES (?,?)", key, value)
 
     def _execute(self, statement: str, *values: object) -> Future[None]:
         def write(connection: sqlite3.Connection) -> None:

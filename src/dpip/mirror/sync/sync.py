@@ -13,10 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.mirror.catalog.catalog import ArchiveRecord, PageRecord
-from dpip.mirror.catalog.tombstones import QUARANTINED
-from dpip.mirror.files.soundness import hash_archive
-from dpip.mirror.pages.storing import store_page
+from dpip.index.pages.storing import store_page
 from dpip.mirror.rules.filtered_source import FilteredPages
 from dpip.mirror.sync.due import PageSummary, RetryDelays, is_absence_confirmed, judge_page
 from dpip.mirror.sync.plan import SyncPlanner
@@ -24,20 +21,23 @@ from dpip.mirror.sync.queue import coverage
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.catalog import ArchiveRecord, PageRecord
+from dpip.store.catalog.tombstones import QUARANTINED
+from dpip.store.soundness import hash_archive
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
+    from dpip.index.files.downloads import Downloader
+    from dpip.index.protocols import FileFetcher, PageFetcher
     from dpip.ipfs.disk.archive_store import ArchiveStore
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.catalog.file_records import FileRecord
-    from dpip.mirror.files.downloads import Downloader
-    from dpip.mirror.protocols import FileFetcher, PageFetcher
     from dpip.mirror.rules.read_metadata import MetadataFilter
     from dpip.mirror.rules.scope import MirrorScope
     from dpip.mirror.sync.due import FollowedProject
     from dpip.mirror.sync.plan import FindChangelog
     from dpip.mirror.sync.queue import Coverage, SyncQueue
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
 
 
 @dataclass(frozen=True, slots=True)

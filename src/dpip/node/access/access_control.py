@@ -20,13 +20,14 @@ mirrors are changed by whoever may write the home's files.
 
 from __future__ import annotations
 
-import ipaddress
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip.errors import DpipError, UsageError
+from dpip.errors import DpipError
+from dpip.http.addresses import is_inside, parse_address, parse_networks
 from dpip.ipfs.gateway.subdomains import Subdomain
 from dpip.simple.server.asgi import header, send_error
+from dpip.simple.server.upload import token_from_header
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -97,12 +98,12 @@ class AccessControl:
             return True
         # No URL names a zone, so "%" is part of a name: browsers send http://127.0.0.1*.example/
         # as 127.0.0.1%2A.example.
-        literal = None if "%" in name else _address(name)
+        literal = None if "%" in name else parse_address(name)
         if literal is not None and literal.is_loopback:
             return True
         # Clients on the network may call this node by any IP address or short name: behind a port
         # mapping or in a container it cannot know its own. A web site can own neither.
-        server = _address((scope.get("server") or ("",))[0])
+        server = parse_address((scope.get("server") or ("",))[0])
         over_network = server is not None and not server.is_loopback
         return over_network and (literal is not None or (name.isascii() and "." not in name))
 
@@ -130,7 +131,7 @@ class Readers:
         signed: Callable[[Scope], bool] = lambda _: False,
     ) -> None:
         """Raises UsageError for an invalid network."""
-        self._networks = _networks(networks)
+        self._networks = parse_networks(networks)
         self._grants = grants
         self._signed = signed
         self._addresses: dict[str, bool] = {}
@@ -158,7 +159,7 @@ class Readers:
         if found is None:
             if len(self._addresses) >= _MAX_ADDRESSES:
                 self._addresses.clear()
-            found = self._addresses[address] = _is_inside(address, self._networks)
+            found = self._addresses[address] = is_inside(address, self._networks)
         return found
 
 
@@ -168,28 +169,7 @@ def offers_token(scope: Scope) -> bool:
 
 
 def _token(scope: Scope) -> str | None:
-    from dpip.simple.server.upload import token_from_header
-
     return token_from_header(header(scope, b"authorization") or "")
-
-
-def is_reader_address(networks: Sequence[str], address: str) -> bool:
-    """Return whether an address is in `private_readers`. Raises UsageError for invalid networks."""
-    return _is_inside("127.0.0.1" if address == "localhost" else address, _networks(networks))
-
-
-def _networks(texts: Sequence[str]) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
-    try:
-        return [ipaddress.ip_network(text.strip()) for text in texts if text]
-    except ValueError as error:
-        raise UsageError(f"setting private_readers: {error}") from None
-
-
-def _is_inside(
-    address: str, networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network]
-) -> bool:
-    parsed = _address(address)
-    return parsed is not None and any(parsed in network for network in networks)
 
 
 def _is_proxied(scope: Scope) -> bool:
@@ -204,11 +184,3 @@ def _hostname(host: str) -> str:
     if host.startswith("["):
         return host[1:].partition("]")[0].lower()
     return host.partition(":")[0].lower()
-
-
-def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    try:
-        parsed = ipaddress.ip_address(text.partition("%")[0])
-    except ValueError:
-        return None
-    return getattr(parsed, "ipv4_mapped", None) or parsed

@@ -8,19 +8,19 @@ import hashlib
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
+from dpip.index.files.archive_metadata import read_wheel_metadata
 from dpip.ipfs.errors import IpfsError
-from dpip.mirror.files.archive_metadata import read_wheel_metadata
-from dpip.mirror.files.content_store import rebuild_archive
 from dpip.peers.transfer.server import Caller
+from dpip.store.content_store import rebuild_archive
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import StoredArchive
-    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.node.index import Index
-    from dpip.node.stores import Stores
+    from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.stores import Stores
 
 
 class PeerAccess:

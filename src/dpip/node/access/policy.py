@@ -13,8 +13,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.guard.serving import GuardedBlockstore, GuardedFiles
-from dpip.node.access.owner import has_token, is_admin
 from dpip.node.access.private_packages import ProjectAccessControl, PublicPages
+from dpip.node.access.sessions import has_token, is_admin
 from dpip.node.http.mounts import LazyApplication
 from dpip.simple.repository import FileNotFound
 
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.guard.serving import GuardedPages
+    from dpip.ipc.owner import Owner
     from dpip.ipfs.blockstore import Blockstore
-    from dpip.node.access.owner import Owner
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application

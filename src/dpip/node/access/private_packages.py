@@ -1,6 +1,6 @@
 """Access control for private packages: pages, files, blocks, and news to peers.
 
-`mirror/files/restricted_files.py` knows which files are private, and `access_control.py` who is a
+`index/files/restricted_files.py` knows which files are private, and `access_control.py` who is a
 reader. A request for a public file costs one lookup in a set; the caller matters only for private
 ones. Blocks are served by two applications: one with all blocks for readers, one without
 private ones for everybody else. A node without private files uses only the first.
@@ -15,12 +15,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
+from dpip.index.files.restricted_files import PublicCopies
 from dpip.ipfs.cid import CID, RAW, inline
 from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidCid
-from dpip.mirror.files.restricted_files import PublicCopies
 from dpip.node.access.access_control import CROSS_SITE, Readers, offers_token
-from dpip.node.access.owner import has_session, has_token
+from dpip.node.access.sessions import has_session, has_token
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.server.asgi import header, send_error, send_whole
 from dpip.simple.server.file_responses import METADATA_SUFFIX
@@ -30,11 +30,10 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
     from dpip.guard.serving import GuardedPages
-    from dpip.mirror.files.restricted_files import PrivateFiles
-    from dpip.node.access.owner import Owner
+    from dpip.index.files.restricted_files import PrivateFiles
+    from dpip.ipc.owner import Owner
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
-    from dpip.node.stores import Stores
     from dpip.peers.news.private import PeerPrivateNames
     from dpip.peers.news.trust import Trust
     from dpip.peers.signatures import RequestSignatures
@@ -43,6 +42,7 @@ if TYPE_CHECKING:
     from dpip.simple.repository import ArrivingFile, FileSource, StoredPage, WholeFile
     from dpip.simple.routing import RoutedPages
     from dpip.simple.server.asgi import Message, Receive, Scope, Send
+    from dpip.store.stores import Stores
 
 
 class PackageAccess:

@@ -6,13 +6,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.node.access.owner import is_owner
+from dpip.node.access.sessions import is_owner
 from dpip.node.guarding import WITHHELD
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from dpip.guard.rules import NoticeKind
-    from dpip.node.access.owner import Owner
+    from dpip.ipc.owner import Owner
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.index import Index
     from dpip.simple.routing import Routes

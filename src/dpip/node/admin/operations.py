@@ -8,21 +8,21 @@ from functools import partial, update_wrapper
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from dpip.client.changes import CHANGES, PAGE_CHANGES
 from dpip.guard.rules import Subject
-from dpip.mirror.pages.sources import PRIVATE
-from dpip.node.admin.changes import CHANGES, PAGE_CHANGES
+from dpip.simple.routing import PRIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.guard.rules import Notice
-    from dpip.mirror.databases import Databases
-    from dpip.mirror.files.provenance import ProvenanceStore
+    from dpip.index.files.provenance import ProvenanceStore
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.admin.application import Operations
     from dpip.node.guarding import Guarding
     from dpip.node.index import Index
     from dpip.peers.koi_node import KoiNode
+    from dpip.store.databases import Databases
 
 
 class StateOperations:

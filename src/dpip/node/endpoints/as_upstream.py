@@ -25,14 +25,14 @@ from urllib.parse import unquote, urlsplit
 
 import msgspec
 
+from dpip.client.project_indexes import INDEX_FOR_LOCKS
 from dpip.errors import DpipError
 from dpip.guard.rules import PackageBlocked
+from dpip.http.pip_config import PipMissing, public_index
 from dpip.http.urls import index_root, location_of
+from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.http.mounts import send_json
-from dpip.node.tools.pip_config import PipMissing, public_index
-from dpip.node.tools.project_indexes import INDEX_FOR_LOCKS
-from dpip.node.tools.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.render import with_links
 from dpip.simple.repository import FileNotFound, ProjectNotFound, StoredPage
@@ -45,14 +45,14 @@ from dpip.simple.server.page_responses import PageResponses
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.catalog.file_records import FileRecord
+    from dpip.http.pip_config import PublicIndex
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
-    from dpip.node.tools.pip_config import PublicIndex
     from dpip.simple.repository import PageSource
     from dpip.simple.server.asgi import Receive, Scope, Send
     from dpip.simple.server.legacy_json import ReadMetadata
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
 
 PREFIX = "/upstream/"
 _THROUGH_PROXY = RELAY.encode()

@@ -10,8 +10,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.http.urls import index_root, without_credentials
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.node.http.mounts import send_json
-from dpip.node.tools.relay_protocol import INDEX_AUTHORIZATION
 from dpip.resolve.closure.protocol import ORIGINS_PATH, Origin
 from dpip.resolve.closure.server import ClosureApplication
 from dpip.simple.names import normalize
@@ -19,10 +19,10 @@ from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server.asgi import BadRequest, header
 
 if TYPE_CHECKING:
-    from dpip.mirror.catalog.catalog import Catalog
     from dpip.node.index import Index
     from dpip.node.indexes import CachedIndexes
     from dpip.simple.server.asgi import Receive, Scope, Send
+    from dpip.store.catalog.catalog import Catalog
 
 
 class ExtraIndexes:

@@ -6,27 +6,26 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.mirror.pages.sources import PRIVATE
-from dpip.mirror.pages.uploads import PrivateUploads
+from dpip.index.pages.uploads import PrivateUploads
 from dpip.node.endpoints.as_upstream import AsUpstream
 from dpip.node.endpoints.stored_files import StoredFiles, counting_hits
 from dpip.resolve.closure.server import ClosureApplication
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 from dpip.simple.server.integrity import IntegrityApplication
 from dpip.simple.server.server import SimpleApplication
 from dpip.simple.server.upload import UploadServer
 
 if TYPE_CHECKING:
     from dpip.guard.policy import Guard
-    from dpip.mirror.files.files import Files
-    from dpip.mirror.files.provenance import ProvenanceStore
-    from dpip.mirror.files.traffic import Traffic
+    from dpip.index.files.files import Files
+    from dpip.index.files.provenance import ProvenanceStore
+    from dpip.index.files.traffic import Traffic
     from dpip.node.access.policy import View
     from dpip.node.endpoints.as_upstream import UpstreamHosts
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
-    from dpip.node.stores import Stores
     from dpip.settings import Settings
+    from dpip.store.stores import Stores
 
 
 @dataclass(frozen=True, slots=True)

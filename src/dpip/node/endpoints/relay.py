@@ -34,9 +34,8 @@ import msgspec
 from dpip.errors import DpipError
 from dpip.guard.rules import PackageBlocked
 from dpip.http.urls import index_root, location_of, origin
-from dpip.mirror.catalog.catalog import PageRecord
-from dpip.mirror.catalog.file_records import OWN_INDEX
-from dpip.mirror.pages.storing import store_page
+from dpip.index.pages.storing import store_page
+from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.node.endpoints.as_upstream import (
     PREFIX,
     SAMPLE,
@@ -47,7 +46,6 @@ from dpip.node.endpoints.as_upstream import (
 from dpip.node.endpoints.relayed_pages import naming_withheld, rewritten, send_response
 from dpip.node.hosts import Hosts, ToolRequest
 from dpip.node.http.mounts import send_json
-from dpip.node.tools.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.simple.client.upstream import TEMPORARY_STATUSES, Validators, decoded
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import is_valid_name
@@ -65,18 +63,20 @@ from dpip.simple.response import PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.asgi import header, send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.store.catalog.catalog import PageRecord
+from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from dpip.guard.catalogs import Guards
-    from dpip.mirror.catalog.file_records import FileRecord
     from dpip.node.endpoints.as_upstream import UpstreamHosts
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.indexes import CachedIndex, CachedIndexes
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Message, Receive, Scope, Send
+    from dpip.store.catalog.file_records import FileRecord
 
 log = logging.getLogger(__name__)
 UNVERIFIED = "#unverified"

@@ -12,8 +12,8 @@ import msgspec
 
 from dpip.guard.policy import listed_files
 from dpip.guard.rules import NoticeKind, version_of
+from dpip.ipc.relay_protocol import WITHHELD_RELEASES
 from dpip.node.guarding import WITHHELD
-from dpip.node.tools.relay_protocol import WITHHELD_RELEASES
 from dpip.simple import html_codec, json_codec
 from dpip.simple.render import render
 from dpip.simple.repository import ProjectNotFound
@@ -26,7 +26,7 @@ from dpip.simple.server.page_responses import STALE
 
 if TYPE_CHECKING:
     from dpip.guard.policy import Guard
-    from dpip.mirror.pages.available import AvailableFiles
+    from dpip.index.pages.available import AvailableFiles
     from dpip.node.hosts import ToolRequest
     from dpip.node.indexes import CachedIndex
     from dpip.simple.model import Project

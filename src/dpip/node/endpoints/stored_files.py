@@ -17,8 +17,8 @@ from dpip.simple.server.page_responses import ONLY_STORED
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from dpip.index.files.traffic import Traffic
     from dpip.ipfs.disk.archives import Archives
-    from dpip.mirror.files.traffic import Traffic
     from dpip.node.http.mounts import Application
     from dpip.simple.repository import FileSource
     from dpip.simple.server.asgi import Message, Receive, Scope, Send

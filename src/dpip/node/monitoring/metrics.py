@@ -14,30 +14,34 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
+from prometheus_client import CollectorRegistry, Gauge, ProcessCollector
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
+from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
+
 from dpip.errors import DpipError
-from dpip.mirror.catalog.totals import totals
-from dpip.mirror.files.traffic import SOURCES, MissReason, Traffic
+from dpip.index.files.traffic import SOURCES, MissReason, Traffic
 from dpip.node.http.mounts import send_text
 from dpip.node.monitoring.logs import logged_faults
 from dpip.node.monitoring.refusals import RecentRequests
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server.asgi import header, send_error
+from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from prometheus_client import Metric
 
-    from dpip.mirror.catalog.catalog import Catalog
-    from dpip.mirror.files.sources import OriginSource
+    from dpip.index.files.sources import OriginSource
     from dpip.node.guarding import Guarding
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
-    from dpip.node.monitoring.supervisor import Supervisor
+    from dpip.node.supervisor import Supervisor
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Message, Receive, Scope, Send
+    from dpip.store.catalog.catalog import Catalog
 
 
 log = logging.getLogger(__name__)
@@ -219,9 +223,6 @@ class Metrics:
         await send_text(send, 200, body, content_type.encode())
 
     def _exposition(self, peers: list[PeerStatus]) -> tuple[bytes, str]:
-        from prometheus_client import CollectorRegistry, Gauge, ProcessCollector
-        from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
-
         registry, stored = CollectorRegistry(), totals(self.catalog)
         ProcessCollector(registry=registry)
         disk = shutil.disk_usage(self.settings.home)
@@ -266,12 +267,6 @@ class Metrics:
 
     def collect(self) -> Iterable[Metric]:
         """Yield the metrics with labels."""
-        from prometheus_client.core import (
-            CounterMetricFamily,
-            GaugeMetricFamily,
-            HistogramMetricFamily,
-        )
-
         requests = HistogramMetricFamily(
             "dpip_request_duration_seconds",
             "Time to answer a request, until its last byte, by the first part of its path.",
@@ -325,8 +320,6 @@ class Metrics:
 
 
 def _savings_metrics(traffic: Traffic) -> Iterable[Metric]:
-    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-
     served = CounterMetricFamily(
         "dpip_served_bytes", "Bytes of files by their source.", labels=["source"]
     )

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from dpip.mirror.files.traffic import Traffic
+    from dpip.index.files.traffic import Traffic
     from dpip.node.index import Index
-    from dpip.node.monitoring.supervisor import Supervisor
+    from dpip.node.supervisor import Supervisor
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Receive, Scope, Send

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.mirror.files.traffic import HOUR, format_size
+from dpip.index.files.traffic import HOUR, format_size
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping

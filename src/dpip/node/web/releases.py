@@ -11,7 +11,7 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 from dpip.errors import DpipError
-from dpip.mirror.files.archive_metadata import read_pkg_info, read_wheel_metadata
+from dpip.index.files.archive_metadata import read_pkg_info, read_wheel_metadata
 from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.json_codec import decode_project
 from dpip.simple.model import version_in
@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 
     from packaging.metadata import RawMetadata
 
-    from dpip.mirror.catalog.catalog import ArchiveRecord
-    from dpip.node.stores import Stores
     from dpip.simple.model import File, Project
+    from dpip.store.catalog.catalog import ArchiveRecord
+    from dpip.store.stores import Stores
 
 MAX_METADATA = 256 * 1024
 MAX_ITEMS = 300

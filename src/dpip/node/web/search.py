@@ -20,8 +20,8 @@ from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
-    from dpip.mirror.catalog.catalog import Catalog
     from dpip.node.web.releases import ReleaseView
+    from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
 IsVisible = Callable[[str, str], bool]

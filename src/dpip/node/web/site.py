@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.mirror.files.traffic import Traffic
+    from dpip.index.files.traffic import Traffic
     from dpip.node.access.visitors import Visitor
     from dpip.node.guarding import Guarding
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
-    from dpip.node.stores import Stores
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Scope
+    from dpip.store.stores import Stores
 
 
 @dataclass(slots=True)

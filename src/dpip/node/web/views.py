@@ -14,7 +14,6 @@ from urllib.parse import urlsplit
 
 from dpip.errors import DpipError
 from dpip.home import Home
-from dpip.mirror.catalog.totals import totals
 from dpip.mirror.sync import queue
 from dpip.node.access.visitors import may_describe
 from dpip.node.guarding import WITHHELD
@@ -25,6 +24,7 @@ from dpip.node.web.releases import ReleaseReader
 from dpip.node.web.search import SearchIndex
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, ProjectNotFound
+from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
     from collections.abc import Callable

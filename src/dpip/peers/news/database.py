@@ -11,7 +11,7 @@ import threading
 from typing import TYPE_CHECKING, Any
 
 from dpip.ipfs.database import DatabaseFormat
-from dpip.mirror.catalog.database import handle_sqlite_error, open_database
+from dpip.store.sqlite import handle_sqlite_error, open_database
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -24,7 +24,7 @@ CREATE TABLE IF NOT EXISTS meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITH
 DROP TABLE IF EXISTS guarded; DROP TABLE IF EXISTS dropped; DROP TABLE IF EXISTS orders;
 """
 FORMAT = DatabaseFormat(2, lambda _, __: _DDL, ("pending", "applied", "meta"))
-"""Version 1 had more tables, which `dpip.mirror.upgrade` has copied before this one is opened."""
+"""Version 1 had more tables, which `dpip.store.upgrade` has copied before this one is opened."""
 _CURSOR = "cursor"
 
 

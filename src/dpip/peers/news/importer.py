@@ -22,11 +22,11 @@ from dpip.simple.routing import DEFAULT_SOURCE
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.mirror.catalog.catalog import Catalog, PageRecord
-    from dpip.mirror.pages.pages import Pages
+    from dpip.index.pages.pages import Pages
     from dpip.peers.news.database import PeerDatabase
     from dpip.peers.news.records import ProjectClaim
     from dpip.simple.model import Project
+    from dpip.store.catalog.catalog import Catalog, PageRecord
     from koinode import Cache, KoiNetNode
 
 log = logging.getLogger(__name__)

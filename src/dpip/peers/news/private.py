@@ -20,7 +20,7 @@ from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from dpip.mirror.state import State
+    from dpip.store.state import State
     from koinode import Cache, KoiNetNode
 
 

@@ -22,20 +22,19 @@ from msgspec import structs
 
 from dpip.http.urls import without_credentials
 from dpip.ipfs.unixfs.importer import FileHasher
-from dpip.mirror.pages.sources import PRIVATE
 from dpip.peers.news import records
 from dpip.peers.news.records import is_newer, news_of, removal_news
 from dpip.peers.news.rids import PypiProject
 from dpip.simple.json_codec import decode_project
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.mirror.catalog.catalog import Catalog, PageRecord
     from dpip.peers.news.database import PeerDatabase
     from dpip.simple.model import Project
     from dpip.simple.repository import StoredPage
+    from dpip.store.catalog.catalog import Catalog, PageRecord
     from koinode import Cache, KnowledgeObject
     from koinode.processor.interface import ProcessorInterface
 

@@ -21,9 +21,9 @@ from koinode.processor.policy import Facts, SourcePolicy
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
 
-    from dpip.mirror.state import State
     from dpip.peers.news.database import PeerDatabase
     from dpip.peers.news.quota import UnlistedNodeQuota
+    from dpip.store.state import State
     from koinode import RID
 
 

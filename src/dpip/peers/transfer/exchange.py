@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Protocol
 
 from dpip.errors import DiskFull, HomeNotWritable
 from dpip.home import disk_errors
+from dpip.index.files.sources import BlobReader
+from dpip.index.files.traffic import MissReason
 from dpip.ipfs.disk.archive_store import is_sha256
-from dpip.mirror.files.sources import BlobReader
-from dpip.mirror.files.traffic import MissReason
 from dpip.peers.client import ContentKey
 from dpip.peers.peer import PeerFailed
 from dpip.peers.protocol import PREFIX_LENGTH, ContentKind, Stage
@@ -30,16 +30,16 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection
     from pathlib import Path
 
+    from dpip.index.files.sources import FileRequest, Sink
+    from dpip.index.files.traffic import Traffic
     from dpip.ipfs.unixfs.files import Extent
-    from dpip.mirror.catalog.file_records import FileRecord
-    from dpip.mirror.files.sources import FileRequest, Sink
-    from dpip.mirror.files.traffic import Traffic
     from dpip.peers.network import PeerNetwork
     from dpip.peers.peer import Peer
     from dpip.peers.transfer.deltas import Recipes
     from dpip.peers.transfer.server import Caller
     from dpip.peers.transfer.verification import DocumentVerifier
     from dpip.simple.client.upstream import PageVersion
+    from dpip.store.catalog.file_records import FileRecord
 
     IsShared = Callable[[Caller], Awaitable[bool]]
 

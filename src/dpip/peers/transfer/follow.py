@@ -6,7 +6,7 @@ has a recipe it tries a delta first (`deltas.py`). No claim of a peer is believe
 - If a peer dies, its followers choose again. The one that is now first leaves the rest to the next
   source, which continues from the byte at which it stands.
 - If little arrives, the node goes to the start of the chain. If that is slow as well, it takes
-  another peer that is further. Without one, `mirror/files/hedging.py` decides.
+  another peer that is further. Without one, `index/files/hedging.py` decides.
 - If the file's CID is known, only verified leaves are written and passed on. A lie costs one leaf.
 - Otherwise a lie shows at the end, and the last peer may only have passed it on. So the node starts
   again, and now reads only from peers that claim to have verified the content. A peer that sends
@@ -26,10 +26,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.home import disk_errors
+from dpip.index.files import hedging
+from dpip.index.files.traffic import MissReason
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import IpfsError
-from dpip.mirror.files import hedging
-from dpip.mirror.files.traffic import MissReason
 from dpip.peers.peer import PeerFailed
 from dpip.peers.protocol import PeerHolding, Stage
 from dpip.peers.transfer import deltas
@@ -40,8 +40,8 @@ from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavai
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Container, Iterable
 
+    from dpip.index.files.sources import Sink
     from dpip.ipfs.unixfs.files import Extent
-    from dpip.mirror.files.sources import Sink
     from dpip.peers.network import PeerNetwork
     from dpip.peers.peer import Peer
     from dpip.peers.transfer.server import SharedContent

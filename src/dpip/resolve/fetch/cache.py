@@ -23,7 +23,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.resolve.fetch.cache_directory import SCHEMA
+from dpip.cache_directory import SCHEMA
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

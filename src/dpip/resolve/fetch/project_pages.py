@@ -16,12 +16,12 @@ from urllib.parse import quote
 
 import msgspec
 
+from dpip.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.http.errors import HttpFailure
 from dpip.http.transport import Request
 from dpip.http.urls import without_credentials
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import CachedPage
-from dpip.resolve.fetch.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.resolve.fetch.page_parser import absolute_url
 from dpip.resolve.search.facts import ProjectPage, UnavailableFact, split_page_key
 from dpip.simple.routing import DEFAULT_SOURCE

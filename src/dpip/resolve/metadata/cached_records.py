@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.cache_directory import state
 from dpip.resolve.fetch.cache import metadata_key
-from dpip.resolve.fetch.cache_directory import state
 from dpip.resolve.metadata import records
 from dpip.resolve.search.facts import UnavailableFact
 

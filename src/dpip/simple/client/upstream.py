@@ -23,6 +23,7 @@ from dpip.errors import DpipError
 from dpip.http.async_transport import AsyncTransport
 from dpip.http.credentials import FixedLogin, basic
 from dpip.http.urls import index_root, without_credentials
+from dpip.simple.client.changelog import Changelog, changelog_url
 from dpip.simple.client.transport import ask, body
 from dpip.simple.repository import (
     AccessDenied,
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
     import aiohttp
 
     from dpip.http.connection_settings import ConnectionSettings
-    from dpip.simple.client.changelog import Changelog
     from dpip.simple.model import Project, ProjectEntry
 
 T = TypeVar("T")
@@ -294,8 +294,6 @@ class Upstream:
 
     def changelog(self) -> Changelog | None:
         """Return a client for the index's changelog, which may not exist."""
-        from dpip.simple.client.changelog import Changelog, changelog_url
-
         url = changelog_url(self._root)
         return Changelog(url, self._transport) if url else None
 

@@ -1,6 +1,6 @@
 """What tools that write lock files get during an outage.
 
-Installers get a page with only the files that can be served (`mirror/pages/available.py`). A tool
+Installers get a page with only the files that can be served (`index/pages/available.py`). A tool
 that locks copies the files of a release from the page, so it would remove those of all other
 platforms from the lock, and replace locked versions that are not stored. It therefore gets all
 files, and releases without an available file are marked as yanked: tools do not choose these, but

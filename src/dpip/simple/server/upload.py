@@ -18,6 +18,9 @@ from email.message import Message
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Protocol
 
+from python_multipart.exceptions import ParseError
+from python_multipart.multipart import MultipartParser
+
 from dpip.errors import DpipError
 from dpip.simple.archive_metadata import Distribution, DistributionInvalid, read_distribution
 from dpip.simple.names import normalize
@@ -85,9 +88,6 @@ async def read_form(
     Raises UploadInvalid if the form is malformed or truncated, and UploadTooLarge if a limit is
     exceeded.
     """
-    from python_multipart.exceptions import ParseError
-    from python_multipart.multipart import MultipartParser
-
     with into.open("wb") as out:
         reader = _Reader(out, max_file_size)
         parser = MultipartParser(boundary_of(content_type), reader.callbacks())  # type: ignore[arg-type]

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.cli.commands.ipfs import add, cars, keys, names, show
+from dpip.store.content_store import with_file_errors
 
 if TYPE_CHECKING:
     import argparse
@@ -22,7 +23,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises DpipError."""
-    from dpip.mirror.files.content_store import with_file_errors
-
     with with_file_errors():
         return int(args.act(args))

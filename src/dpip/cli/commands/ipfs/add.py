@@ -8,12 +8,15 @@ from typing import TYPE_CHECKING
 
 from dpip.cli.commands.ipfs.output import action, boolean, home_settings, print_value
 from dpip.errors import UsageError
+from dpip.ipfs.unixfs.profiles import profile
+from dpip.ipfs.unixfs.tree import Importer
+from dpip.published import ipfs_content
 
 if TYPE_CHECKING:
     import argparse
 
     from dpip.cli.commands.ipfs.output import Actions
-    from dpip.ipfs.unixfs.tree import AddedEntry, Importer
+    from dpip.ipfs.unixfs.tree import AddedEntry
 
 
 def declare(actions: Actions) -> None:
@@ -66,10 +69,6 @@ def declare(actions: Actions) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Add the paths; print a line for each file and directory."""
-    from dpip.ipfs.unixfs.profiles import profile
-    from dpip.ipfs.unixfs.tree import Importer
-    from dpip.node import ipfs_content
-
     chosen = profile(
         args.profile,
         cid_version=args.cid_version,

@@ -15,6 +15,8 @@ from dpip.cli.commands.ipfs.output import (
     print_value,
     resolve_path,
 )
+from dpip.ipfs import car, traverse
+from dpip.published import ipfs_content
 
 if TYPE_CHECKING:
     import argparse
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
 
     from dpip.cli.commands.ipfs.output import Actions
     from dpip.ipfs.cid import CID
-    from dpip.node.ipfs_content import Content
+    from dpip.published.ipfs_content import Content
 
 
 def declare(actions: Actions) -> None:
@@ -50,8 +52,6 @@ def declare(actions: Actions) -> None:
 
 def import_(args: argparse.Namespace) -> int:
     """Store the blocks of CAR files, and pin the roots that the files contain."""
-    from dpip.node import ipfs_content
-
     with ipfs_content.opened(home_settings()) as store:
         for name in args.files:
             if name == "-":
@@ -66,8 +66,6 @@ def import_(args: argparse.Namespace) -> int:
 
 
 def _read(store: Content, source: BinaryIO) -> tuple[tuple[CID, ...], int]:
-    from dpip.ipfs import car
-
     reader = car.read(source)
     count = 0
     batch = []
@@ -89,9 +87,6 @@ def _pin(args: argparse.Namespace, store: Content, roots: tuple[CID, ...]) -> No
 
 def export(args: argparse.Namespace) -> int:
     """Write a CAR file."""
-    from dpip.ipfs import car, traverse
-    from dpip.node import ipfs_content
-
     if args.output is not None:
         output.check(args.output)
     with ipfs_content.opened(home_settings()) as store:

@@ -6,7 +6,11 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip import output
 from dpip.cli.commands.ipfs.output import action, format_value, group, home_settings, print_value
+from dpip.errors import UsageError
+from dpip.ipfs.names.keys import PrivateKey
+from dpip.published import ipfs_content
 
 if TYPE_CHECKING:
     import argparse
@@ -44,8 +48,6 @@ def declare(actions: Actions) -> None:
 
 
 def _keys() -> Keystore:
-    from dpip.node import ipfs_content
-
     return ipfs_content.keys(home_settings())
 
 
@@ -72,8 +74,6 @@ def list_(args: argparse.Namespace) -> int:
 
 def import_(args: argparse.Namespace) -> int:
     """Import a key. Raises InvalidArgument if the name is taken."""
-    from dpip.ipfs.names.keys import PrivateKey
-
     data = args.file.read_bytes()
     if args.format == FORMATS[0]:
         key = PrivateKey.from_protobuf(data)
@@ -86,9 +86,6 @@ def import_(args: argparse.Namespace) -> int:
 
 def export(args: argparse.Namespace) -> int:
     """Export a key in the chosen format."""
-    from dpip import output
-    from dpip.errors import UsageError
-
     if args.format == FORMATS[2] and _password(args) is None:
         raise UsageError("no password for the file", hint=f"set {PASSWORD}")
     raw = args.format == FORMATS[0]

@@ -10,6 +10,11 @@ from typing import TYPE_CHECKING
 
 from dpip.cli.commands.ipfs.output import action, group, home_settings, print_value
 from dpip.errors import UsageError
+from dpip.ipfs.errors import NotFound
+from dpip.ipfs.gateway.request import ContentPath
+from dpip.ipfs.names import ipns
+from dpip.ipfs.names.keys import parse_name
+from dpip.published import ipfs_content
 
 if TYPE_CHECKING:
     import argparse
@@ -59,11 +64,6 @@ def duration(text: str) -> int:
 
 def publish(args: argparse.Namespace) -> int:
     """Sign and store a record with the next sequence number."""
-    from dpip.ipfs.errors import NotFound
-    from dpip.ipfs.gateway.request import ContentPath
-    from dpip.ipfs.names import ipns
-    from dpip.node import ipfs_content
-
     path = str(ContentPath.parse(args.path if args.path[0] == "/" else f"/ipfs/{args.path}"))
     key, records = (
         ipfs_content.keys(home_settings()).find(args.key),
@@ -85,9 +85,6 @@ def publish(args: argparse.Namespace) -> int:
 
 def put(args: argparse.Namespace) -> int:
     """Store a signed record if it is valid and not older than the stored one."""
-    from dpip.ipfs.names.keys import parse_name
-    from dpip.node import ipfs_content
-
     raw = sys.stdin.buffer.read() if args.file == "-" else Path(args.file).read_bytes()
     name = parse_name(args.name)
     record = ipfs_content.records(home_settings()).put(name, raw, time.time_ns())
@@ -98,19 +95,12 @@ def put(args: argparse.Namespace) -> int:
 
 def get(args: argparse.Namespace) -> int:
     """Write the bytes of a record."""
-    from dpip.ipfs.names.keys import parse_name
-    from dpip.node import ipfs_content
-
     sys.stdout.buffer.write(ipfs_content.records(home_settings()).get(parse_name(args.name)).raw)
     return 0
 
 
 def resolve(args: argparse.Namespace) -> int:
     """Show the path that a name points to now."""
-    from dpip.ipfs.names import ipns
-    from dpip.ipfs.names.keys import parse_name
-    from dpip.node import ipfs_content
-
     name = parse_name(args.name)
     record = ipns.verify(ipfs_content.records(home_settings()).get(name).raw, name, time.time_ns())
     print_value(args, {"Path": record.value, "Sequence": record.sequence}, record.value)

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import json
 import sys
+import time
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.errors import UsageError
 from dpip.home import prepare
+from dpip.ipfs.gateway.content import ContentSource, resolve_names
+from dpip.ipfs.gateway.request import ContentPath
+from dpip.ipfs.names.dnslink import DnsLinks
+from dpip.ipfs.unixfs import dag
+from dpip.published import ipfs_content
 
 if TYPE_CHECKING:
     import argparse
@@ -64,13 +70,6 @@ def format_value(args: argparse.Namespace, value: Any, text: str) -> str:
 
 def resolve_path(store: Blockstore, path: str) -> CID:
     """Resolve `<cid>`, `/ipfs/<cid>/…` or `/ipns/<name>/…` to a CID."""
-    import time
-
-    from dpip.ipfs.gateway.content import ContentSource, resolve_names
-    from dpip.ipfs.gateway.request import ContentPath
-    from dpip.ipfs.names.dnslink import DnsLinks
-    from dpip.ipfs.unixfs import dag
-    from dpip.node import ipfs_content
 
     full = path if path.startswith("/") else f"/ipfs/{path}"
     config = home_settings()

@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip import output
 from dpip.cli.arguments import size
 from dpip.cli.commands.ipfs.output import (
     action,
@@ -15,13 +16,21 @@ from dpip.cli.commands.ipfs.output import (
     print_value,
     resolve_path,
 )
+from dpip.ipfs import traverse
+from dpip.ipfs.blockstore import Block
+from dpip.ipfs.cid import CID, CODEC_NAMES
+from dpip.ipfs.cid import verify as check
+from dpip.ipfs.errors import IpfsError
+from dpip.ipfs.unixfs import dag, files, tree
+from dpip.ipfs.unixfs.nodes import Kind
+from dpip.ipfs.unixfs.tree import Importer
+from dpip.published import ipfs_content
 
 if TYPE_CHECKING:
     import argparse
 
     from dpip.cli.commands.ipfs.output import Actions
     from dpip.ipfs.blockstore import Blockstore
-    from dpip.ipfs.cid import CID
 
 
 def declare(actions: Actions) -> None:
@@ -60,9 +69,6 @@ def declare(actions: Actions) -> None:
 
 def cat(args: argparse.Namespace) -> int:
     """Write a file or a part of it to standard output."""
-    from dpip.ipfs.unixfs import files
-    from dpip.node import ipfs_content
-
     with ipfs_content.opened(home_settings()) as store:
         stop = None if args.length is None else args.offset + args.length
         for piece in files.read(store, resolve_path(store, args.path), args.offset, stop):
@@ -72,10 +78,6 @@ def cat(args: argparse.Namespace) -> int:
 
 def get(args: argparse.Namespace) -> int:
     """Write a file or directory to disk, by default into the current directory."""
-    from dpip import output
-    from dpip.ipfs.unixfs import files, tree
-    from dpip.node import ipfs_content
-
     target = args.output or Path(args.path.rstrip("/").rpartition("/")[2])
     with ipfs_content.opened(home_settings()) as store:
         cid = resolve_path(store, args.path)
@@ -90,10 +92,6 @@ def get(args: argparse.Namespace) -> int:
 
 def ls(args: argparse.Namespace) -> int:
     """List a directory: CID, size of everything below, name. Chunks of a file have no name."""
-    from dpip.ipfs.unixfs import dag
-    from dpip.ipfs.unixfs.nodes import Kind
-    from dpip.node import ipfs_content
-
     with ipfs_content.opened(home_settings()) as store:
         entry = dag.load(store, resolve_path(store, args.path))
         pieces = entry.links if entry.kind is Kind.FILE else ()
@@ -105,10 +103,6 @@ def ls(args: argparse.Namespace) -> int:
 
 def stat(args: argparse.Namespace) -> int:
     """Print CID, type, sizes and number of blocks."""
-    from dpip.ipfs import traverse
-    from dpip.ipfs.unixfs import dag
-    from dpip.node import ipfs_content
-
     with ipfs_content.opened(home_settings()) as store:
         cid = resolve_path(store, args.path)
         blocks = sizes = 0
@@ -130,11 +124,6 @@ def stat(args: argparse.Namespace) -> int:
 
 def verify(args: argparse.Namespace) -> int:
     """Verify every block of a CID or of a local file; returns 1 if one is missing or damaged."""
-    from dpip.ipfs import traverse
-    from dpip.ipfs.cid import verify as check
-    from dpip.ipfs.errors import IpfsError
-    from dpip.node import ipfs_content
-
     with ipfs_content.opened(home_settings()) as store:
         cid = _subject(store, args.path)
         count = 0
@@ -154,8 +143,6 @@ def verify(args: argparse.Namespace) -> int:
 
 def _subject(store: Blockstore, path: str) -> CID:
     """Return the CID of a local file or directory if it exists, else of an IPFS path."""
-    from dpip.ipfs.unixfs.tree import Importer
-
     if not Path(path).exists():
         return resolve_path(store, path)
     *_, added = Importer(None).add(Path(path))
@@ -164,10 +151,6 @@ def _subject(store: Blockstore, path: str) -> CID:
 
 def block_get(args: argparse.Namespace) -> int:
     """Write the content of a block to standard output."""
-    from dpip.ipfs.cid import CID
-    from dpip.ipfs.unixfs import dag
-    from dpip.node import ipfs_content
-
     with ipfs_content.opened(home_settings()) as store:
         sys.stdout.buffer.write(dag.get(store, CID.parse(args.cid)))
     return 0
@@ -175,9 +158,6 @@ def block_get(args: argparse.Namespace) -> int:
 
 def block_stat(args: argparse.Namespace) -> int:
     """Print CID and size of a block."""
-    from dpip.ipfs.cid import CID
-    from dpip.node import ipfs_content
-
     with ipfs_content.opened(home_settings()) as store:
         length = store.size(CID.parse(args.cid))
     print_value(args, {"Key": args.cid, "Size": length}, f"Key: {args.cid}\nSize: {length}")
@@ -186,10 +166,6 @@ def block_stat(args: argparse.Namespace) -> int:
 
 def block_put(args: argparse.Namespace) -> int:
     """Store files as single blocks and print their CIDs."""
-    from dpip.ipfs.blockstore import Block
-    from dpip.ipfs.cid import CID, CODEC_NAMES
-    from dpip.node import ipfs_content
-
     codec = {name: code for code, name in CODEC_NAMES.items()}[args.cid_codec]
     with ipfs_content.opened(home_settings()) as store:
         for name in args.files:
@@ -202,9 +178,6 @@ def block_put(args: argparse.Namespace) -> int:
 
 def block_rm(args: argparse.Namespace) -> int:
     """Delete blocks from the store."""
-    from dpip.ipfs.cid import CID
-    from dpip.node import ipfs_content
-
     with ipfs_content.opened(home_settings()) as store:
         store.delete([CID.parse(text) for text in args.cid])
     for text in args.cid:

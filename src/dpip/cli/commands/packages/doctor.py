@@ -11,14 +11,22 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.cli.commands.packages.setup import SetupRecord, require_port
+from dpip.client import control
+from dpip.client.doctor import find_bypasses, names_index
+from dpip.client.prefetch import count_missing
+from dpip.client.project_indexes import uv_documents
+from dpip.client.setup import pip_settings, plain_tools, project_environment
 from dpip.errors import NotRunning, PortTaken
+from dpip.http.pip_config import PYTHON, environment_python
+from dpip.resolve.project.files import ProjectFiles
 
 if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterable, Iterator, Sequence
 
-    from dpip.node.tools.doctor import Finding
-    from dpip.node.tools.plain_tools import PlainTool
+    from dpip.client.doctor import Finding
+    from dpip.client.plain_tools import PlainTool
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -33,13 +41,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Print the findings; returns 1 if something bypasses the node."""
-    from dpip.cli.commands.packages.setup import SetupRecord
-    from dpip.node.prefetch import count_missing
-    from dpip.node.tools.doctor import find_bypasses, names_index
-    from dpip.node.tools.pip_config import PYTHON, environment_python
-    from dpip.node.tools.project_indexes import uv_documents
-    from dpip.node.tools.setup import pip_settings, plain_tools, project_environment
-
     config = settings.load()
     is_active = os.environ.get("VIRTUAL_ENV")
     environment = None if is_active else project_environment(Path.cwd(), os.environ)
@@ -84,8 +85,6 @@ def run(args: argparse.Namespace) -> int:
 
 def _unless_port_taken(tools: list[PlainTool], config: settings.Settings) -> list[PlainTool]:
     """Return the tools, none of which reaches the node if another process has its port."""
-    from dpip.cli.commands.packages.setup import require_port
-
     try:
         require_port(config)
     except PortTaken as error:
@@ -127,8 +126,6 @@ def _offline(missing: dict[str, int]) -> Iterator[str]:
 
 def _node(config: settings.Settings) -> tuple[str | None, str]:
     """Return the URL of the running node, if any, and its upstream."""
-    from dpip.node import control
-
     try:
         node = control.running(config.home)
         return node.url, control.health(node.url, config.home).get("upstream", "")
@@ -138,8 +135,6 @@ def _node(config: settings.Settings) -> tuple[str | None, str]:
 
 def _lines(given: list[Path] | None) -> dict[str, list[str]]:
     """Return the lines of requirements files, including nested ones, by file name."""
-    from dpip.resolve.project.files import ProjectFiles
-
     seen: set[str] = set()
     waiting = list(given or sorted(Path().glob("requirements*.txt")))
     lines: dict[str, list[str]] = {}

@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import output
+from dpip.cache_directory import FILE_NAME, default_directory
 from dpip.cli import resolve_input
 from dpip.cli.commands.packages import resolve
 from dpip.cli.output import Progress
 from dpip.errors import UsageError
 from dpip.resolve.errors import CannotWrite
 from dpip.resolve.fetch.cache import ResolveCache
-from dpip.resolve.fetch.cache_directory import FILE_NAME, default_directory
 from dpip.resolve.markers.environment import admits
 from dpip.resolve.pack import archive
 from dpip.resolve.pack.errors import CannotPack

@@ -19,16 +19,16 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError, PortTaken, UsageError
 from dpip.home import Home
-from dpip.node.tools.safe_path import with_safe_path
+from dpip.safe_path import with_safe_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from dpip.node.process import RunningNode
-    from dpip.node.tools.project_indexes import NamedIndex
-    from dpip.node.tools.proxy import NodeAccess
-    from dpip.node.tools.proxy_report import ProxyReport
-    from dpip.node.tools.tool_settings import ToolSettings
+    from dpip.client.project_indexes import NamedIndex
+    from dpip.client.proxy import NodeAccess
+    from dpip.client.proxy_report import ProxyReport
+    from dpip.client.tool_settings import ToolSettings
+    from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
 
 LOCAL = frozenset(
@@ -48,8 +48,8 @@ class BypassesNode(UsageError):
 
 def run_raw(argv: Sequence[str]) -> int:
     """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
-    from dpip.node.tools.environment import run
-    from dpip.node.tools.target_environment import pip_command
+    from dpip.client.environment import run
+    from dpip.client.target_environment import pip_command
 
     words = [word for word in argv if word != NO_NODE]
     name = _command_name(argv)
@@ -64,7 +64,7 @@ def is_command(argv: Sequence[str]) -> bool:
     """Return whether the environment's pip has the command of these arguments."""
     import subprocess
 
-    from dpip.node.tools.pip_config import PipMissing, environment_python
+    from dpip.http.pip_config import PipMissing, environment_python
 
     name = _command_name(argv)
     if not name or name in LOCAL | REMOTE:
@@ -91,9 +91,9 @@ def run_through_node(command: Sequence[str], fallback: str, *, safe_path: bool =
     node, a line with the reason is printed: pip says "no matching distribution" in any case.
     With `safe_path`, the command is `PYTHON -m …` and imports nothing from the current directory.
     """
-    from dpip.node.tools.environment import run
-    from dpip.node.tools.proxy_report import ProxyReport
-    from dpip.node.tools.tool_settings import without_cert_option
+    from dpip.client.environment import run
+    from dpip.client.proxy_report import ProxyReport
+    from dpip.client.tool_settings import without_cert_option
 
     # pipenv asks through pip, but writes a lock file: the node looks for this mark.
     more = {"PIP_USER_AGENT_USER_DATA": "pipenv"} if Path(command[0]).stem == "pipenv" else {}
@@ -147,8 +147,8 @@ def _is_pip(command: Sequence[str]) -> bool:
 
 def _has_rules(loaded: Settings) -> bool:
     """Return whether tools must not bypass the node of a home."""
-    from dpip.mirror.published.indexes import ONLY
-    from dpip.node.routes import has_rules, is_guarded
+    from dpip.guard.routing_table import has_rules, is_guarded
+    from dpip.published.indexes import ONLY
 
     has_closed_index = any(text.startswith(ONLY) for text in loaded.index)
     return has_closed_index or has_rules(loaded.home) or is_guarded(loaded)
@@ -167,14 +167,14 @@ def environment_through_node(
     yield None; but raise the error if the home has private packages, routes or other rules.
     """
     from dpip import settings
+    from dpip.client import control
+    from dpip.client.environment import as_activated, through_node
+    from dpip.client.project_indexes import extra_indexes, find_links
+    from dpip.client.proxy import NodeAccess
+    from dpip.client.tool_settings import has_own_certificates, tool_settings
     from dpip.http.urls import index_root
-    from dpip.node import control
-    from dpip.node.access.owner import Owner
-    from dpip.node.tools.environment import as_activated, through_node
-    from dpip.node.tools.project_indexes import extra_indexes, find_links
-    from dpip.node.tools.proxy import NodeAccess
-    from dpip.node.tools.relay_protocol import plan_headers
-    from dpip.node.tools.tool_settings import has_own_certificates, tool_settings
+    from dpip.ipc.owner import Owner
+    from dpip.ipc.relay_protocol import plan_headers
 
     loaded = settings.load()
     own = as_activated(command[0], {**os.environ, **(variables or {})})
@@ -243,7 +243,7 @@ def _variables_for_locks(
     command: Sequence[str], node_url: str, upstream: str, environ: Mapping[str, str]
 ) -> dict[str, str]:
     """Return variables that keep the node out of a lock file after `dpip setup`."""
-    from dpip.node.tools.environment import without_setup
+    from dpip.client.environment import without_setup
 
     if Path(command[0]).stem in {"pipenv", "pip-compile"}:
         return without_setup(node_url, upstream, environ)
@@ -266,7 +266,7 @@ def _with_file_hosts(
 
 def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
     """Warn that tools reach these indexes directly, if the home has a cooldown or blocks."""
-    from dpip.node.routes import is_guarded
+    from dpip.guard.routing_table import is_guarded
 
     if is_guarded(loaded):
         cause = (
@@ -282,14 +282,14 @@ def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
 def _look_ahead(command: Sequence[str], node: NodeAccess, indexes: Sequence[str]) -> None:
     # Whatever goes wrong here, the output is that of pip alone.
     with contextlib.suppress(Exception):
-        from dpip.node.tools.look_ahead import look_ahead
+        from dpip.client.look_ahead import look_ahead
 
         look_ahead(command, node, indexes)
 
 
 def _clean_uv_cache(program: str, home: Path) -> None:
-    from dpip.node.routes import routes_at
-    from dpip.node.tools.environment import clean_uv_cache
+    from dpip.client.environment import clean_uv_cache
+    from dpip.guard.routing_table import routes_at
     from dpip.simple.routing import DEFAULT_SOURCE
 
     routes, uv = routes_at(home), Path(program).with_stem("uv")
@@ -302,9 +302,9 @@ def _guarded(command: Sequence[str], loaded: Settings, node: RunningNode) -> Ite
 
     Raises PackageBlocked if the command has installed a blocked release without the node.
     """
+    from dpip.client.command_files import hashes_in_locks
     from dpip.guard import environments
-    from dpip.node.admin.client import Admin
-    from dpip.node.tools.command_files import hashes_in_locks
+    from dpip.ipc.admin import Admin
 
     home, began = loaded.home, time.monotonic()
     since, blocked = time.time(), None

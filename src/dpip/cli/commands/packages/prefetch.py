@@ -10,13 +10,15 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json, python_version
+from dpip.cli.output import Progress, print_result
+from dpip.client import control, prefetch, projects
 from dpip.errors import UsageError
 
 if TYPE_CHECKING:
     import argparse
 
-    from dpip.node.prefetch import PrefetchResult
-    from dpip.node.tools.projects import InstallTask
+    from dpip.client.prefetch import PrefetchResult
+    from dpip.client.projects import InstallTask
     from dpip.settings import Settings
 
 
@@ -65,10 +67,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Fetch what is missing; returns 1 if a project cannot be installed offline."""
-    from dpip.cli.output import print_result
-    from dpip.node import prefetch
-    from dpip.node.tools import projects
-
     loaded = settings.load()
     tasks = projects.read(args.places, args.python, args.platform, installed=args.installed)
     if not tasks:
@@ -126,9 +124,6 @@ def _printable(text: str) -> str:
 
 
 def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace) -> PrefetchResult:
-    from dpip.cli.output import Progress
-    from dpip.node import control, prefetch
-
     node = control.ensure_running(loaded)
     if control.health(node.url).get("offline"):
         raise UsageError(

@@ -15,10 +15,10 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from dpip.cache_directory import is_fresh, state
 from dpip.cli import arguments
 from dpip.errors import UsageError
 from dpip.resolve import dates, saved_answers
-from dpip.resolve.fetch.cache_directory import is_fresh, state
 
 if TYPE_CHECKING:
     import argparse
@@ -151,8 +151,8 @@ def _adders(parser: argparse.ArgumentParser) -> tuple[Callable[..., None], ...]:
 def run(args: argparse.Namespace) -> int:
     """Print the solution; returns 1 with an explanation if there is none."""
     from dpip import output
+    from dpip.cache_directory import FILE_NAME, default_directory
     from dpip.resolve.fetch.cache import ResolveCache
-    from dpip.resolve.fetch.cache_directory import FILE_NAME, default_directory
 
     if args.output:
         output.check(args.output)
@@ -176,7 +176,7 @@ def run(args: argparse.Namespace) -> int:
 
 def _default_python(args: argparse.Namespace) -> str | None:
     """Return the Python version of the user's environment, or None for dpip's own."""
-    from dpip.node.tools.target_environment import target_version
+    from dpip.client.target_environment import target_version
 
     version = target_version(os.environ)
     # A universal lock file must not depend on the patch version of one machine.
@@ -377,7 +377,7 @@ def default_index(args: argparse.Namespace) -> DefaultIndex:
     """Return the index of the command line, else the configured one. Sets `args.offline`."""
     from dpip import settings
     from dpip.cli import resolve_input
-    from dpip.node.tools.pip_config import connection_settings
+    from dpip.http.pip_config import connection_settings
 
     args.offline |= settings.load().offline
     if args.index_url or args.no_index:
@@ -485,8 +485,8 @@ def _emitted(solution: Solution, request: ResolveRequest, args: argparse.Namespa
 def _indexes(words: CommandInputs, args: argparse.Namespace) -> Sequence[str]:
     """Return all indexes that were used. The last is the main one, or the home's node."""
     from dpip import settings
+    from dpip.client import control
     from dpip.http.urls import without_credentials
-    from dpip.node import control
 
     written = words.inputs.written
     urls = [url if url in written else without_credentials(url) for url in words.indexes]

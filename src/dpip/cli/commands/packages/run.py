@@ -31,8 +31,8 @@ examples:
 def run_raw(argv: Sequence[str]) -> int:
     """Run a command; returns its exit code. Raises CommandNotFound."""
     from dpip.cli.commands.packages.pip import NO_NODE, run_through_node
-    from dpip.node.tools.environment import run
-    from dpip.node.tools.target_environment import users_path
+    from dpip.client.environment import run
+    from dpip.client.target_environment import users_path
 
     if argv[:1] in (["-h"], ["--help"]):
         sys.stdout.write(HELP)

@@ -21,10 +21,16 @@ from dpip import output, settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
+from dpip.client import control, service, setup
+from dpip.client.config_lines import restore
+from dpip.client.control import SETUP_HINT
+from dpip.client.setup import index_without_node, read, write
 from dpip.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.home import Home, prepare
-from dpip.http.urls import without_credentials
-from dpip.node.process import read_record, user_environment
+from dpip.http.pip_config import user_environment
+from dpip.http.urls import index_root, without_credentials
+from dpip.ipc.owner import readable_url
+from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
     import argparse
@@ -75,9 +81,6 @@ def run(args: argparse.Namespace) -> int:
 
 def _set_up(args: argparse.Namespace, config: Settings, record: SetupRecord) -> dict[str, Any]:
     """Start the node and change all files; returns what was done, or would be with `--dry-run`."""
-    from dpip.http.urls import index_root
-    from dpip.node.tools import setup
-
     scope, own = args.scope or "user", {}
     if args.url:
         node = args.url.rstrip("/").removesuffix("/simple")
@@ -142,8 +145,6 @@ def _lines(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
 
 def _own_settings(config: Settings, port: int | None) -> dict[str, Any]:
     """Return the settings that the home needs: a port of its own, and the URL of its upstream."""
-    from dpip.node.tools.setup import index_without_node
-
     found = settings.from_file(Home(config.home).config)
     return {
         "port": port or found.get("port") or _free_port(config.home),
@@ -170,8 +171,6 @@ def _is_free(host: str, port: int) -> bool:
 
 def _url(config: Settings, scope: str) -> str:
     """Return the URL by which tools reach the home's node, with a token if reading needs one."""
-    from dpip.node.access.owner import readable_url
-
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(config.host, config.host)
     url = replace(config, host=host).url
     return url if scope == "global" else readable_url(config, url)
@@ -179,8 +178,6 @@ def _url(config: Settings, scope: str) -> str:
 
 def require_port(config: Settings) -> None:
     """Raise PortTaken if another process than the home's node listens on its port."""
-    from dpip.node.control import SETUP_HINT
-
     if not _has_port(config) and not _is_free(config.host, config.port):
         message = f"another process listens on {config.host}:{config.port}"
         raise PortTaken(message, hint=SETUP_HINT)
@@ -194,9 +191,6 @@ def _has_port(config: Settings) -> bool:
 
 def _start(config: Settings, *, as_service: bool) -> str | None:
     """Run the node on its port, if possible at each login; returns the file of the service."""
-    from dpip.node import control
-    from dpip.node.tools import service
-
     if as_service:
         with contextlib.suppress(service.NoServiceManager):
             path = service.install(config.home, os.environ)
@@ -279,10 +273,6 @@ def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
 
 def _undo(home: Path, record: SetupRecord, names: list[str]) -> None:
     """Restore files, and in the end the settings of the home."""
-    from dpip.node.tools import service
-    from dpip.node.tools.config_lines import restore
-    from dpip.node.tools.setup import read, write
-
     with record.saved():
         for name in names:
             path = Path(name)

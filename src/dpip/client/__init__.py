@@ -1,0 +1,1 @@
+"""What runs in a command: the proxy for package tools, setup, doctor and prefetch."""

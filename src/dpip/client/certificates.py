@@ -1,0 +1,167 @@
+"""Certificates of the proxy, and the certificate bundles for the tools that use it.
+
+The certificate is signed by an authority whose key is forgotten at once, and which name constraints
+limit to the hosts of the index. Only tools that dpip runs trust it. So a stolen key lets somebody
+pretend to be an index only to these tools, for a few days, and only with access to the home.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import time
+from contextlib import suppress
+from hashlib import sha256
+from ipaddress import ip_address, ip_network
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.cache_directory import replace
+from dpip.http.connection_settings import system_bundle
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+DAY = 24 * 3600.0
+VALID = 14 * DAY
+"""Seconds for which a certificate is valid. It is used for half of them, so that it outlasts the
+command."""
+_BEGIN = b"-----BEGIN CERTIFICATE-----"
+_END = b"-----END CERTIFICATE-----"
+
+
+def certificate_for(hosts: Collection[str], directory: Path, cache: Path | None = None) -> Path:
+    """Write a certificate for `hosts`, its authority and its key to a file in `directory`.
+
+    Creating one takes longer than a short command, so it is kept in the directory `cache`. Other
+    commands may replace it there at any moment: it is read once, and the caller gets a copy.
+    """
+    name = sha256("\n".join(sorted(hosts)).encode()).hexdigest()[:16]
+    path = directory / f"proxy-{name}.pem"
+    now = time.time()
+    content = _cached(cache / path.name, now) if cache else None
+    if content is None:
+        content = _create(hosts, now)
+        if cache:
+            # A node still serves if the disk of its home is full.
+            with suppress(OSError):
+                _write(cache / path.name, content)
+    _write(path, content)
+    return path
+
+
+def _cached(path: Path, now: float) -> bytes | None:
+    """Return a certificate if it is fresh and complete, and delete the old ones beside it."""
+    try:
+        for other in path.parent.glob("proxy-*.pem"):
+            # The margin is for one that another command has written since `now`.
+            if not now - VALID / 2 < other.stat().st_mtime <= now + DAY / 2:
+                other.unlink(missing_ok=True)
+        content = path.read_bytes()
+    except OSError:
+        return None
+    return content if content.count(_END) == 2 else None
+
+
+def _write(path: Path, content: bytes) -> None:
+    path.parent.mkdir(0o700, parents=True, exist_ok=True)
+    replace(str(path), content, mode=0o600)
+
+
+def trusted(own: str, certificate: Path) -> bytes:
+    """Return the certificates that a tool trusts by itself, and the authority of `certificate`.
+
+    `own` is the file or directory that the user has configured; the default is the system's.
+    """
+    path = Path(own).expanduser()
+    if not own:
+        known = _system()
+    elif path.is_dir():
+        known = b"\n".join(each.read_bytes() for each in sorted(path.glob("*.[0-9pc]*")))
+    else:
+        known = path.read_bytes()
+    return known + b"\n" + _BEGIN + certificate.read_bytes().rpartition(_BEGIN)[2]
+
+
+def _system() -> bytes:
+    """Return the certificates of the system; those of pip where they are in no file."""
+    if found := system_bundle():
+        return Path(found).read_bytes()
+    import ssl
+
+    stored = ssl.create_default_context().get_ca_certs(binary_form=True)
+    if stored:
+        return "\n".join(map(ssl.DER_cert_to_PEM_cert, stored)).encode()
+    pip = importlib.util.find_spec("pip")
+    folders = (pip and pip.submodule_search_locations) or []
+    files = [Path(folder, "_vendor", "certifi", "cacert.pem") for folder in folders]
+    return b"\n".join(file.read_bytes() for file in files if file.is_file())
+
+
+def _create(hosts: Collection[str], now: float) -> bytes:
+    """Return the key, its certificate and that of its authority, as PEM."""
+    # Loading the library takes longer than all the rest.
+    from datetime import UTC, datetime
+
+    from cryptography import x509
+    from cryptography.hazmat.primitives import hashes, serialization
+    from cryptography.hazmat.primitives.asymmetric import ec
+
+    authority, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
+    issuer = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "dpip on this machine")])
+    names: list[x509.GeneralName] = []
+    permitted: list[x509.GeneralName] = []
+    for host in sorted(hosts):
+        try:
+            names.append(x509.IPAddress(ip_address(host)))
+            permitted.append(x509.IPAddress(ip_network(host)))
+        except ValueError:
+            names.append(x509.DNSName(host))
+            permitted.append(x509.DNSName(host))
+
+    def certificate(
+        owner: ec.EllipticCurvePrivateKey, subject: x509.Name, *extensions: x509.ExtensionType
+    ) -> bytes:
+        of_owner, of_authority = owner.public_key(), authority.public_key()
+        builder = x509.CertificateBuilder(
+            issuer,
+            subject,
+            of_owner,
+            x509.random_serial_number(),
+            datetime.fromtimestamp(now - DAY, UTC),
+            datetime.fromtimestamp(now + VALID, UTC),
+        )
+        for extension in extensions:
+            builder = builder.add_extension(extension, critical=True)
+        builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(of_owner), False)
+        builder = builder.add_extension(
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(of_authority), False
+        )
+        return builder.sign(authority, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+
+    return b"".join(
+        [
+            key.private_bytes(
+                serialization.Encoding.PEM,
+                serialization.PrivateFormat.PKCS8,
+                serialization.NoEncryption(),
+            ),
+            certificate(
+                key,
+                x509.Name([]),
+                x509.BasicConstraints(ca=False, path_length=None),
+                x509.SubjectAlternativeName(names),
+                x509.ExtendedKeyUsage([x509.oid.ExtendedKeyUsageOID.SERVER_AUTH]),
+            ),
+            certificate(
+                authority,
+                issuer,
+                x509.BasicConstraints(ca=True, path_length=0),
+                x509.NameConstraints(permitted, None),
+                x509.KeyUsage(
+                    key_cert_sign=True, crl_sign=True, digital_signature=False,
+                    content_commitment=False, key_encipherment=False, data_encipherment=False,
+                    key_agreement=False, encipher_only=False, decipher_only=False,
+                ),
+            ),
+        ]
+    )  # fmt: skip

@@ -1,0 +1,81 @@
+"""Changes of `state.db` by commands. The node makes them if it is running, else the command.
+
+Each is a function of the databases and of arguments that JSON can carry, and returns such a value.
+"""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.guard.rules import Ruling
+from dpip.guard.store import RulingLog
+from dpip.ipc.admin import Admin
+from dpip.simple.routing import DEFAULT_SOURCE, normalize_route
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+
+def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> Any:
+    """Make one of `CHANGES` and return its result. A node has applied it when this returns.
+
+    Raises the errors of the function, of `Admin` and of `Databases`.
+    """
+    if (admin := Admin.find(home)) is not None:
+        return admin.post(function.__name__, **arguments)
+    with Databases(home) as databases:
+        result = function(databases, **arguments)
+    if (admin := Admin.find(home)) is not None:
+        admin.post("reload")  # it has started meanwhile
+    return result
+
+
+def set_route(databases: Databases, pattern: str, source: str) -> None:
+    """Set the source of a project name or `prefix*`. Raises UsageError."""
+    databases.state.set_route(*normalize_route(pattern, source))
+
+
+def remove_route(databases: Databases, pattern: str) -> None:
+    """Remove a route. Raises UsageError."""
+    databases.state.remove_route(normalize_route(pattern, DEFAULT_SOURCE)[0])
+
+
+def add_ruling(databases: Databases, ruling: dict[str, Any]) -> None:
+    """Store a block, its end, or an exception from the cooldown."""
+    RulingLog(databases.state).add(msgspec.convert(ruling, Ruling))
+
+
+def add_token(
+    databases: Databases, name: str, projects: list[str] | None, now: str, expires: str | None
+) -> dict[str, Any]:
+    """Create an upload token; return its fields and its `secret`."""
+    token, secret = databases.private.add_token(name, projects, now, expires)
+    return {**asdict(token), "secret": secret}
+
+
+def remove_token(databases: Databases, token_id: str) -> None:
+    """Revoke an upload token. Raises NoSuchToken."""
+    databases.private.drop_token(token_id)
+
+
+def yank_upload(databases: Databases, filename: str, reason: str | None) -> str:
+    """Yank a file, or undo that if `reason` is None; return its project. Raises NoSuchFile."""
+    return databases.private.yank(filename, reason)
+
+
+def delete_upload(databases: Databases, filename: str) -> str:
+    """Delete an uploaded file; return its project. Raises NoSuchFile."""
+    return databases.private.delete(filename)
+
+
+PAGE_CHANGES: tuple[Callable[..., str], ...] = (yank_upload, delete_upload)
+"""The changes that return the project whose page they have changed."""
+CHANGES: tuple[Callable[..., Any], ...] = (
+    *(set_route, remove_route, add_ruling, add_token, remove_token),
+    *PAGE_CHANGES,
+)

@@ -1,0 +1,382 @@
+"""Start, find and stop the node from another process.
+
+What a command installs must not depend on which command happened to start the node. So a node never
+inherits the settings of package tools, nor the active environment: it reads the user's own files.
+It does inherit `DPIP_*` settings, proxies, certificates and the location of those files, and
+remembers their digests. A command that has others restarts the node, unless another command is
+using it.
+
+A node that the user has started, or that plain pip and uv use after `dpip setup`, is shared and
+keeps its settings. A command that asks for other packages by a `DPIP_*` variable is refused.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from functools import partial
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from dpip.errors import (
+    AlreadyRunning,
+    DiskFull,
+    DpipError,
+    HomeNotWritable,
+    NotRunning,
+    PortTaken,
+    UsageError,
+)
+from dpip.home import Home, prepare
+from dpip.http.pip_config import NETWORK_VARIABLES, user_environment
+from dpip.ipc.admin import Admin
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import STARTED_WITH, RunningNode, read_record, start_time, try_lock
+from dpip.settings import ENVIRONMENT_PREFIX, Settings, names, package_settings, saved
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from pathlib import Path
+
+_KNOWN: dict[str, type[DpipError]] = {
+    kind.slug: kind for kind in (AlreadyRunning, DiskFull, HomeNotWritable, PortTaken, UsageError)
+}
+SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
+START_TIMEOUT = 15.0
+STOP_TIMEOUT = 15.0
+_HARMLESS = frozenset({"home", "host", "port", "name", "log_level"})
+"""Settings that do not change what a command gets from the node."""
+_LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
+"""Variables that say where the user's own configuration files are."""
+
+
+class StartFailed(DpipError):
+    """The node did not start, or did not answer in time."""
+
+    slug = "start-failed"
+    exit_code = 8
+    default_hint = "see node.log in the home, or run `dpip node run` to watch it"
+
+
+class StopFailed(DpipError):
+    """The node did not stop in time."""
+
+    slug = "stop-failed"
+    exit_code = 8
+
+
+class NodeInUse(DpipError):
+    """Another command is using the node, with other environment variables."""
+
+    slug = "node-in-use"
+    exit_code = 5
+    default_hint = "wait until that command has ended, or use another home with DPIP_HOME"
+
+
+class SettingsDiffer(DpipError):
+    """A `DPIP_*` variable of the command differs from the setting of the node."""
+
+    slug = "settings-differ"
+    exit_code = 5
+    default_hint = "change the setting with `dpip config set`, or use another home with DPIP_HOME"
+
+
+class NotRestartable(DpipError):
+    """The node was not started in the background by dpip, so dpip does not restart it."""
+
+    slug = "not-restartable"
+    exit_code = 8
+    default_hint = "restart it there"
+
+
+def running(home: Path) -> RunningNode:
+    """Return the running node of a home. Raises NotRunning."""
+    found = read_record(home)
+    if found is None:
+        raise NotRunning(f"no node runs on {home}")
+    return found
+
+
+def admin(home: Path) -> Admin:
+    """Return the admin API of the running node of a home. Raises NotRunning."""
+    return Admin(home, running(home))
+
+
+def ensure_running(settings: Settings) -> RunningNode:
+    """Return a node that has the settings of this command, starting it if necessary.
+
+    If the configured port is taken, for example by another user's node, a free one is used. But
+    after `dpip setup`, pip and uv would then ask a stranger, so PortTaken is raised. Raises
+    NodeInUse, SettingsDiffer, and the errors of `start` and `stop`.
+    """
+    variables = _inherited(os.environ)
+    with _as_user(settings.home) as has_other_users:
+        found = _answering(settings.home)
+        if found and found.variables is None:
+            _require_same_packages(settings, partial(Admin(settings.home, found).get, "settings"))
+            return found
+        if found and found.variables == variables:
+            return found
+        if needs_port(settings.home):
+            _require_same_packages(settings, lambda: package_settings(saved(settings.home)))
+        if found is None or not has_other_users:
+            if found:
+                stop(settings.home)
+            return _start_on_any_port(settings, variables)
+    differing = sorted({name for name, _ in (found.variables or {}).items() ^ variables.items()})
+    own = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
+    message = f"another command is using the node with another {', '.join(own or differing)}"
+    raise SettingsDiffer(message, hint=NodeInUse.default_hint) if own else NodeInUse(message)
+
+
+def _require_same_packages(settings: Settings, of_node: Callable[[], Mapping[str, str]]) -> None:
+    """Raise SettingsDiffer if a variable selects other packages than the shared node serves."""
+    asked = {
+        name: value
+        for name, value in package_settings(settings).items()
+        if os.environ.get(ENVIRONMENT_PREFIX + name.upper())
+    }
+    if asked and (differing := sorted(asked.items() - of_node().items())):
+        variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name, _ in differing)
+        raise SettingsDiffer(f"the node is shared, and {variables} would change it for everybody")
+
+
+def _inherited(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return digests of the variables that change what a node serves; they may hold secrets."""
+    own = [ENVIRONMENT_PREFIX + name.upper() for name in names() if name not in _HARMLESS]
+    environ = user_environment(environ)
+    return {
+        name: sha256(os.fsencode(environ[name])).hexdigest()
+        for name in (*own, *NETWORK_VARIABLES, *_LOCATIONS)
+        if environ.get(name)
+    }
+
+
+@contextlib.contextmanager
+def _as_user(home: Path) -> Iterator[bool]:
+    """Register this process as a user of the node; yield whether there are others.
+
+    Only one process at a time is inside the block.
+    """
+    folder, own = Home(home).node_users, f"{os.getpid()}.pid"
+    deadline = time.monotonic() + START_TIMEOUT + STOP_TIMEOUT
+    with contextlib.ExitStack() as stack:
+        has_others = True
+        # A node also serves from a home that is full or read-only.
+        with contextlib.suppress(OSError, HomeNotWritable):
+            prepare(home)
+            folder.mkdir(exist_ok=True)
+            while True:
+                try:
+                    stack.callback(try_lock(folder / "users.lock"))
+                    break
+                except TimeoutError:
+                    if time.monotonic() > deadline:
+                        raise
+                    time.sleep(0.01)
+            for path in folder.glob("*.pid"):
+                if path.read_text() != start_time(int(path.stem)):
+                    path.unlink()
+            has_others = any(path.name != own for path in folder.glob("*.pid"))
+            (folder / own).write_text(start_time(os.getpid()) or "")
+        yield has_others
+
+
+def _start_on_any_port(settings: Settings, variables: dict[str, str]) -> RunningNode:
+    environ = {**user_environment(os.environ), STARTED_WITH: json.dumps(variables)}
+    try:
+        return start(settings, environ=environ)
+    except PortTaken:
+        if needs_port(settings.home):
+            raise
+        return start(settings, ["--port", "0"], environ)
+    except AlreadyRunning:
+        # Another process is starting it at this moment.
+        if (found := wait_for(settings.home)) is None:
+            raise
+        return found
+
+
+def needs_port(home: Path) -> bool:
+    """Return whether `dpip setup` has told pip and uv the port of a home."""
+    try:
+        return bool(json.loads(Home(home).setup_record.read_text("utf-8"))["port"])
+    except (OSError, LookupError, TypeError, ValueError):
+        return False
+
+
+def wait_for(home: Path) -> RunningNode | None:
+    """Return the node of a home that another process is starting; None if it does not answer."""
+    deadline = time.monotonic() + START_TIMEOUT
+    while time.monotonic() < deadline:
+        if (found := _answering(home)) is not None:
+            return found
+        time.sleep(0.05)
+    return None
+
+
+def start(
+    settings: Settings, flags: Sequence[str] = (), environ: Mapping[str, str] | None = None
+) -> RunningNode:
+    """Start a node in the background and return once it answers.
+
+    `flags` are additional arguments of `dpip node run`; `environ` is the node's environment.
+    Raises the error that the node reported, or StartFailed.
+    """
+    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json", "--background"]
+    command += ["--home", str(settings.home), *flags]
+    with tempfile.TemporaryFile() as errors:
+        child = subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=errors,
+            start_new_session=True,
+            cwd=settings.home.anchor or None,
+            env=user_environment(os.environ) if environ is None else environ,
+        )
+        assert child.stdout is not None
+        with child.stdout:
+            ready = _line(child, START_TIMEOUT)
+        if not ready.startswith("ready "):
+            _give_up(child)
+            errors.seek(0)
+            error = _failure(errors.read().decode("utf-8", "replace"))
+            if isinstance(error, PortTaken) and needs_port(settings.home):
+                error.hint = SETUP_HINT
+            raise error
+        # Popen would warn about a child that outlives this process.
+        child.returncode = 0
+    return RunningNode(child.pid, start_time(child.pid) or "", ready.split()[1])
+
+
+def as_arguments(flags: Mapping[str, object]) -> list[str]:
+    """Return the options that were given as arguments for `dpip node run`."""
+    arguments: list[str] = []
+    for name, value in flags.items():
+        flag = "--" + name.replace("_", "-")
+        if name == "home" or value is None:
+            continue
+        if value is True:
+            arguments.append(flag)
+        elif isinstance(value, list):
+            arguments += [word for one in value for word in (flag, str(one))]
+        else:
+            arguments += [flag, str(value)]
+    return arguments
+
+
+def relaunch(home: Path, admin: Admin) -> Callable[[], RunningNode]:
+    """Return a function that starts a node as this one was started, for after it has stopped.
+
+    Raises NotRestartable, and UsageError if the settings are invalid.
+    """
+    if (launch := admin.get("launch")) is None:
+        raise NotRestartable(
+            f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
+        )
+    # Commands that are running know the node by its port.
+    port = {"port": urlsplit(admin.node.url).port} if launch["any_port"] else {}
+    flags = as_arguments(launch["flags"] | port)
+    return partial(start, Settings(home=home), flags, launch["environ"])
+
+
+def stop(home: Path) -> RunningNode:
+    """Stop the node of a home and wait until it has ended. Raises NotRunning and StopFailed."""
+    found = running(home)
+    os.kill(found.pid, signal.SIGTERM)
+    deadline = time.monotonic() + STOP_TIMEOUT
+    while start_time(found.pid) == found.started:
+        if time.monotonic() > deadline:
+            raise StopFailed(
+                f"process {found.pid} did not stop in time", hint="it may still be sending files"
+            )
+        time.sleep(0.02)
+    return found
+
+
+def health(url: str, home: Path | None = None) -> dict[str, Any]:
+    """Return the JSON of `/healthz`, as the owner sees it if `home` is given. Raises NotRunning."""
+    return _get(url, "/healthz", 2.0, _as_owner(home) if home else None)
+
+
+def readiness(home: Path, url: str, timeout: float = 20.0) -> dict[str, Any]:
+    """Return the JSON of `/readyz` as the owner sees it: `status`, and any `problems`."""
+    found = _get(url, "/readyz", timeout, _as_owner(home))
+    # A node of an earlier version has no such page.
+    return found if "status" in found else {}
+
+
+def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:
+    """Return the JSON of `/upstream/`: for which indexes the node answers."""
+    found = _get(url, "/upstream/", 30.0, {**_as_owner(home), **(headers or {})})
+    if "urls" not in found:
+        hint = "if it is of an earlier version, run `dpip node stop`"
+        raise NotRunning(f"the node does not know its index: {found.get('message')}", hint=hint)
+    return found
+
+
+def _as_owner(home: Path) -> dict[str, str]:
+    return {"Authorization": f"Bearer {Owner(home).token()}"}
+
+
+def _get(
+    url: str, path: str, timeout: float, headers: Mapping[str, str] | None = None
+) -> dict[str, Any]:
+    parts = urlsplit(url)
+    connection = http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout)
+    try:
+        connection.request("GET", path, headers=dict(headers or {}))
+        found = json.loads(connection.getresponse().read())
+    except (OSError, ValueError, http.client.HTTPException) as error:
+        raise NotRunning(f"{url} does not answer: {error}") from None
+    finally:
+        connection.close()
+    return dict(found)
+
+
+def _answering(home: Path) -> RunningNode | None:
+    found = read_record(home)
+    try:
+        return found if found and health(found.url) else None
+    except NotRunning:
+        return None
+
+
+def _line(child: subprocess.Popen[bytes], timeout: float) -> str:
+    """Return the first line of a child's output; empty if it ends or does not write in time."""
+    import selectors
+
+    assert child.stdout is not None
+    with selectors.DefaultSelector() as selector:
+        selector.register(child.stdout, selectors.EVENT_READ)
+        if not selector.select(timeout):
+            return ""
+    return child.stdout.readline().decode("utf-8", "replace").strip()
+
+
+def _give_up(child: subprocess.Popen[bytes]) -> None:
+    try:
+        child.wait(1.0)
+    except subprocess.TimeoutExpired:
+        child.kill()
+        child.wait()
+
+
+def _failure(output: str) -> DpipError:
+    """Return the error that the child reported as JSON in its last line."""
+    lines = output.strip().splitlines()
+    try:
+        found = json.loads(lines[-1])
+        kind = _KNOWN.get(found["error"], StartFailed)
+        return kind(found["message"], hint=found["hint"])
+    except (IndexError, KeyError, TypeError, ValueError):
+        return StartFailed(lines[-1] if lines else "the node did not answer in time")

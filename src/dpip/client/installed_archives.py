@@ -1,0 +1,256 @@
+"""Archives of the packages that an environment has installed, from the store or pip's cache.
+
+An installed package does not record its file, unless it was installed by URL. So all stored files
+of its release are used. If there are none, pip's cache is searched: it names files by a hash of
+their URL, so each file whose size is in the index is hashed and compared with the index.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import os
+import time
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+from packaging.requirements import InvalidRequirement, Requirement
+from packaging.utils import canonicalize_name
+from packaging.version import InvalidVersion, Version
+
+from dpip.client.target_environment import pip_command
+from dpip.errors import DpipError
+from dpip.home import disk_errors
+from dpip.http.pip_config import PipMissing, environment_python, run_pip
+from dpip.index.pages.freshness import FreshnessPolicy
+from dpip.index.pages.pages import Pages
+from dpip.index.upstream import ConfiguredUpstream
+from dpip.mirror.filtered_upstream import FilteredUpstream
+from dpip.simple.filenames import release_of
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.catalog import ArchiveRecord, Catalog
+from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.content_store import ipfs_errors
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Container, Iterable, Iterator
+
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.disk.archive_store import ArchiveStore
+    from dpip.ipfs.disk.archives import Archives as Contents
+    from dpip.resolve.search.facts import CandidateFile
+    from dpip.settings import Settings
+    from dpip.simple.filenames import Release
+    from dpip.store.catalog.file_records import FileRecord
+
+    ListedFile = FileRecord | CandidateFile
+
+ORIGIN = "pip-cache"
+BODIES = "http-v2/**/*.body"
+"""Cached downloads of pip 23.3 and later."""
+OLDER, MARK = "http/?/**/*", b"cc=4,"
+"""Cache entries of earlier versions, which contain the download."""
+
+
+@dataclass(frozen=True, slots=True)
+class InstalledArchives:
+    """Roots of the archives, file names taken from pip's cache, and releases without an archive."""
+
+    roots: list[CID] = field(default_factory=list)
+    taken: list[str] = field(default_factory=list)
+    missing: list[str] = field(default_factory=list)
+
+
+def installed() -> dict[Release, str | None]:
+    """Return the installed releases, with the SHA-256 of their file if it is known.
+
+    Raises PipMissing, also for pip before 22.2.
+    """
+    python, _, _, *words = pip_command("inspect", ["inspect"], os.environ)
+    report = json.loads(run_pip(Path(python), *words))
+    found: dict[Release, str | None] = {}
+    for row in report["installed"]:
+        about = row["metadata"]
+        origin = row.get("direct_url", {}).get("archive_info", {}).get("hashes", {})
+        try:
+            release = canonicalize_name(about["name"]), Version(about["version"])
+        except InvalidVersion:
+            continue
+        found[release] = origin.get("sha256")
+    return found
+
+
+def pip_cache() -> Path | None:
+    """Return the directory of pip's cache; None if it is disabled."""
+    try:
+        return Path(run_pip(environment_python(), "cache", "dir").strip())
+    except PipMissing:
+        return None
+
+
+def learn_pages(settings: Settings, names: Iterable[str]) -> None:
+    """Fetch the missing pages of projects whose source is upstream. Errors are ignored."""
+    if not settings.offline:
+        asyncio.run(_learn_pages(settings, names))
+
+
+async def _learn_pages(settings: Settings, names: Iterable[str]) -> None:
+    upstream = ConfiguredUpstream(settings)
+    async with contextlib.aclosing(upstream):
+        with Databases(settings.home) as databases:
+            catalog, routes = databases.catalog, databases.routes()
+            source = FilteredUpstream(upstream, settings.home, catalog)
+            pages = Pages(
+                upstream=source,
+                catalog=catalog,
+                index_url=lambda: upstream.root,
+                policy=FreshnessPolicy(),
+                now=time.time,
+            )
+
+            async def learn(name: str) -> None:
+                if routes.source_of(name) == DEFAULT_SOURCE and catalog.page_record(name) is None:
+                    with contextlib.suppress(DpipError):
+                        await pages.page(name)
+
+            await asyncio.gather(*map(learn, set(names)))
+
+
+def archives_of(
+    home: Path, contents: Contents, wanted: dict[Release, str | None], cache: Path | None
+) -> InstalledArchives:
+    """Find the archives of releases, and import those that only pip's cache has."""
+    found = InstalledArchives()
+    with Databases(home) as databases:
+        catalog = databases.catalog
+        listed = {release: _listed(catalog, release) for release in wanted}
+        missing = [
+            file
+            for release, files in listed.items()
+            if not any(_is_here(contents, file) for file in files)
+            for file in files
+            # Only the node marks the files that are for the owner alone.
+            if file.index_url == OWN_INDEX
+        ]
+        if cache is not None and missing:
+            found.taken.extend(import_cached(cache, missing, contents.files, catalog))
+        known = _by_release(contents)
+        for release, sha256 in wanted.items():
+            roots = _roots(contents, listed[release], sha256) | known.get(release, {})
+            found.roots.extend(roots.values())
+            if not roots:
+                found.missing.append(f"{release[0]} {release[1]}")
+    return found
+
+
+def matching_archives(home: Path, contents: Contents, text: str) -> list[CID]:
+    """Return the roots of the stored archives that a file name or a requirement matches."""
+    with Databases(home) as databases:
+        catalog = databases.catalog
+        if release := release_of(text):
+            files = catalog.files_of_all_indexes(release[0])
+            named = [file for file in files if file.filename == text]
+            return list(_roots(contents, named, None).values())
+        try:
+            wanted = Requirement(text)
+        except InvalidRequirement:
+            return []
+        name = canonicalize_name(wanted.name)
+
+        def matches(filename: str) -> bool:
+            found = release_of(filename)
+            return (
+                found is not None
+                and found[0] == name
+                and wanted.specifier.contains(found[1], prereleases=True)
+            )
+
+        listed = [file for file in catalog.files_of_all_indexes(name) if matches(file.filename)]
+    known = {each.sha256: each.root for each in contents.listing() if matches(each.filename)}
+    return list((known | _roots(contents, listed, None)).values())
+
+
+def _listed(catalog: Catalog, release: Release) -> list[FileRecord]:
+    """Return the files of a release that have a SHA-256 in any index."""
+    files = catalog.files_of_all_indexes(release[0])
+    return [file for file in files if file.sha256 and release_of(file.filename) == release]
+
+
+def _is_here(contents: Contents, file: FileRecord) -> bool:
+    sha256 = file.sha256 or ""
+    return bool(contents.files.find(sha256, file.filename) or contents.find(sha256))
+
+
+def _by_release(contents: Contents) -> dict[Release, dict[str, CID]]:
+    """Return the roots of all stored archives."""
+    found: dict[Release, dict[str, CID]] = {}
+    for archive in contents.listing():
+        release = release_of(archive.filename)
+        if release is not None:
+            found.setdefault(release, {})[archive.sha256] = archive.root
+    return found
+
+
+def _roots(contents: Contents, files: list[FileRecord], sha256: str | None) -> dict[str, CID]:
+    """Return the roots of complete files, adding new ones to the content store."""
+    found = {}
+    if sha256 is not None and (archive := contents.find(sha256)) is not None:
+        found[sha256] = archive.root
+    for file in files:
+        whole = contents.files.find(file.sha256 or "", file.filename)
+        if whole is not None:
+            with ipfs_errors():
+                archive = contents.add(whole.sha256)
+            found[archive.sha256] = archive.root
+    return found
+
+
+def import_cached(
+    cache: Path, files: Collection[ListedFile], archives: ArchiveStore, catalog: Catalog
+) -> Iterator[str]:
+    """Import files from pip's cache; yield their names."""
+    wanted = {file.sha256: file for file in files}
+    sizes = {file.size for file in files}
+    for body in _bodies(cache, None if None in sizes else sizes):
+        file = wanted.pop(hashlib.sha256(body).hexdigest(), None)
+        if file is not None:
+            _take(body, file, archives, catalog)
+            yield file.filename
+
+
+def _bodies(cache: Path, sizes: Container[int | None] | None) -> Iterator[bytes]:
+    """Yield the readable files in pip's cache that have one of the sizes."""
+    for pattern, content in ((BODIES, lambda data: data), (OLDER, _older)):
+        for path in cache.glob(pattern):
+            try:
+                if pattern == BODIES and sizes and path.stat().st_size not in sizes:
+                    continue
+                data = content(path.read_bytes()) if path.is_file() else None
+            except OSError:
+                continue
+            if data is not None and (sizes is None or len(data) in sizes):
+                yield data
+
+
+def _older(entry: bytes) -> bytes | None:
+    """Return the download in a cache entry of pip before 23.3."""
+    try:
+        body = msgspec.msgpack.decode(entry.removeprefix(MARK))["response"]["body"]
+    except (msgspec.MsgspecError, KeyError, TypeError):
+        return None
+    return body if isinstance(body, bytes) else None
+
+
+def _take(body: bytes, file: ListedFile, archives: ArchiveStore, catalog: Catalog) -> None:
+    sha256 = file.sha256 or ""
+    part = archives.scratch / f"{sha256}-{ORIGIN}.part"
+    with disk_errors(part):
+        part.write_bytes(body)
+        whole = archives.put(part, sha256, file.filename)
+    record = ArchiveRecord(sha256, file.filename, whole.size, None, ORIGIN, time.time())
+    catalog.put_archive(record).result()

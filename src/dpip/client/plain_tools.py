@@ -1,0 +1,96 @@
+"""Whether pip, uv and poetry use the node when they are run without dpip. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from dpip.client.project_indexes import rows, table
+from dpip.http.connection_settings import from_environment
+from dpip.http.urls import origin, without_credentials
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from dpip.http.pip_config import PipSettings
+
+SETUP = "run `dpip setup`"
+
+
+@dataclass(frozen=True, slots=True)
+class PlainTool:
+    """Whether a tool uses the node without dpip; if not, `reason` says why, and what to do."""
+
+    tool: str
+    uses_node: bool
+    reason: str = ""
+
+
+def plain_pip(pip: PipSettings, node_url: str) -> PlainTool:
+    """Return whether pip uses the node."""
+    index = pip.get("index-url")
+    if pip.get("no-index"):
+        return PlainTool("pip", uses_node=False, reason="its setting no-index forbids all indexes")
+    if index is None:
+        return PlainTool("pip", uses_node=False, reason=f"it is not set up: {SETUP}")
+    if not _is_at(node_url, index):
+        where = "`pip config debug` says where"
+        reason = f"it uses {without_credentials(index)} ({where}): {SETUP}"
+        return PlainTool("pip", uses_node=False, reason=reason)
+    more = " ".join(map(without_credentials, (pip.get("extra-index-url") or "").split()))
+    reason = f"it also uses {more}: see `dpip route`" if more else ""
+    return PlainTool("pip", uses_node=not more, reason=reason)
+
+
+def plain_uv(
+    documents: Sequence[Mapping[str, Any]], environ: Mapping[str, str], node_url: str
+) -> PlainTool:
+    """Return whether uv uses the node.
+
+    `documents` are its configuration files, those first that have priority.
+    """
+    if environ.get("UV_NO_CONFIG"):
+        return PlainTool("uv", uses_node=False, reason="UV_NO_CONFIG turns its configuration off")
+    proxied = {
+        str(row.get("proxy-for")).rstrip("/")
+        for document in documents
+        for row in rows(document, "proxy-index")
+        if _is_at(node_url, str(row.get("url")))
+    }
+    named = [environ.get("UV_DEFAULT_INDEX"), environ.get("UV_INDEX_URL")]
+    for document in documents:
+        named += [row.get("url") for row in rows(document, "index") if row.get("default")]
+        named.append(document.get("index-url"))
+    default = next((str(url) for url in named if url), None)
+    if default is None or default.rstrip("/") in proxied:
+        reason = "" if proxied else f"it is not set up: {SETUP}, or use `dpip run -- uv`"
+        return PlainTool("uv", uses_node=bool(proxied), reason=reason)
+    if _is_at(node_url, default):
+        reason = "its lock files will name the node: use `dpip run -- uv` instead"
+        return PlainTool("uv", uses_node=True, reason=reason)
+    reason = f"it uses {without_credentials(default)}: use `dpip run -- uv`"
+    return PlainTool("uv", uses_node=False, reason=reason)
+
+
+def plain_poetry(document: Mapping[str, Any], node_url: str, *, has_plugin: bool) -> PlainTool:
+    """Return whether poetry uses the node; `document` is its configuration file."""
+    url = str(table(document, "plugins", "pypi_mirror").get("url"))
+    uses_node = has_plugin and _is_at(node_url, url)
+    return PlainTool("poetry", uses_node, "" if uses_node else "use `dpip run -- poetry`")
+
+
+def proxy_problem(environ: Mapping[str, str], node_url: str, pip: PipSettings | None = None) -> str:
+    """Return why a tool would ask a proxy for a node on this machine, and the remedy; else ""."""
+    _, host, _ = origin(node_url)
+    if host not in {"localhost", "::1"} and not host.startswith("127."):
+        return ""
+    if pip is not None and pip.get("proxy"):
+        return "its setting proxy applies to the node, too: use the variable HTTPS_PROXY instead"
+    shared = from_environment({**environ, "PIP_PROXY": ""})
+    if shared.http_proxy and not shared.bypasses_proxy(node_url):
+        return f"requests to the node would go to your proxy: add {host} to NO_PROXY"
+    return ""
+
+
+def _is_at(node_url: str, url: str) -> bool:
+    return without_credentials(url).startswith(f"{node_url}/")

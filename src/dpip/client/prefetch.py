@@ -1,0 +1,567 @@
+"""Fetches what projects need to be installed offline, and checks whether everything is stored.
+
+`Planner` chooses the files that pip, uv, poetry and pdm would install. With a node it reads the
+pages of the index; without one it sees only what the home has, as an offline node does. The node
+downloads the files, so that its peers, routes and rules apply as always.
+
+Each extra index has a store of its own. An index is named by its URL, upstream by `UPSTREAM`; a
+file tells its index by the path at which the node serves that index.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import lru_cache, partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from dpip.cache_directory import default_directory
+from dpip.client import control
+from dpip.client.project_indexes import MAX_INDEXES
+from dpip.client.projects import build_requires, read
+from dpip.errors import DpipError
+from dpip.home import Home
+from dpip.http.connection_settings import ConnectionSettings
+from dpip.http.credentials import basic
+from dpip.http.errors import HttpFailure
+from dpip.http.transport import Request, Transport
+from dpip.http.urls import index_root, without_credentials
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, extra_path
+from dpip.resolve.fetch import page_parser
+from dpip.resolve.fetch.cache import ResolveCache
+from dpip.resolve.fetcher import in_parallel
+from dpip.resolve.formats.pyproject import PROJECT_FILE
+from dpip.resolve.metadata import core_metadata, records
+from dpip.resolve.metadata.local_archives import wheel_metadata
+from dpip.resolve.metadata.sdist import UnbuiltSdistReader
+from dpip.resolve.resolver import IndexConfig, Resolver, run_session
+from dpip.resolve.search.candidates import Candidates
+from dpip.resolve.search.facts import (
+    CandidateFile,
+    FactRequest,
+    ProjectPage,
+    Requirement,
+    UnavailableFact,
+    split_page_key,
+)
+from dpip.resolve.search.request import ResolveRequest, UserRequirement
+from dpip.resolve.search.result import Solution
+from dpip.simple.archive_metadata import read_source
+from dpip.store.content_store import ipfs_errors, opened
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+
+    from dpip.client.projects import InstallTask, Needs
+    from dpip.http.transport import Response
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.resolve.fetch.page_parser import ParsedPage
+    from dpip.resolve.formats.read_locks import LockedPackage
+    from dpip.resolve.markers.environment import Target
+    from dpip.resolve.search.facts import Dependencies, PackageSource
+    from dpip.store.catalog.catalog import Catalog
+
+    ShowProgress = Callable[[int, int], Any]
+
+MAX_FOLDERS = 2000
+"""Number of folders in which a summary looks for projects."""
+MAX_PAGES = 300
+"""Number of parsed pages that are kept in memory."""
+MAX_ERROR = 2**16
+"""Maximum size of an error response in bytes."""
+MAX_TRANSFERS = 8
+ATTEMPTS = 3
+"""Number of requests for a file whose transfer breaks off. The node resumes its own download."""
+UPSTREAM = ""
+_EXTRA_PATH = re.compile(r"/extra/([0-9a-f]+)/simple")
+
+
+def _path_of(index: str) -> str:
+    """Return the path at which a node serves an index."""
+    return "/simple/" if index == UPSTREAM else f"{extra_path(index)}/simple/"
+
+
+def _index_in(text: str) -> str:
+    """Return the index whose path on a node is in a text."""
+    found = _EXTRA_PATH.search(text)
+    return bytes.fromhex(found[1]).decode() if found else UPSTREAM
+
+
+class StoredIndex:
+    """What a home has of one index."""
+
+    def __init__(self, index: str, catalog: Catalog, archives: Archives) -> None:
+        self._base = f"http://node.invalid{_path_of(index)}"
+        self._catalog = catalog
+        self._archives = archives
+        self._page = lru_cache(MAX_PAGES)(self._read_page)
+        self._projects: dict[str, ProjectPage | UnavailableFact] = {}
+
+    def has(self, file: CandidateFile) -> bool:
+        """Return whether a file is stored."""
+        return bool(self._catalog.stored_keys([_key(file.url)]))
+
+    def has_page(self, name: str) -> bool:
+        """Return whether the page of a project is stored."""
+        return self._page(name) is not None
+
+    def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
+        """Import the files that pip's cache has; return their names."""
+        # Imported here, because it loads most of a node.
+        from dpip.client.installed_archives import import_cached, pip_cache
+
+        folder = pip_cache()
+        if folder is None:
+            return []
+        return list(import_cached(folder, files, self._archives.files, self._catalog))
+
+    def listed(self, name: str) -> ProjectPage | UnavailableFact:
+        """Return a project with all files on its stored page."""
+        page = self._page(name)
+        return page_parser.project(page) if page else _not_stored(name)
+
+    def project(self, name: str) -> ProjectPage | UnavailableFact:
+        """Return a project with the files that are stored."""
+        if name not in self._projects:
+            page = self._page(name)
+            rows = {_key(row.url): row for row in page_parser.rows(page)} if page else {}
+            stored = self._catalog.stored_keys(rows)
+            found = page_parser.group(
+                (rows[key] for key in rows if key in stored), name, self._base, self._base
+            )
+            self._projects[name] = page_parser.project(found) if stored else _not_stored(name)
+        return self._projects[name]
+
+    def _read_page(self, name: str) -> ParsedPage | None:
+        stored = self._catalog.page(name)
+        if stored is None:
+            return None
+        return page_parser.parse(stored.json, "application/json", name, self._base, self._base)
+
+    def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
+        """Return the dependencies of a stored file, without building it."""
+        try:
+            return records.from_metadata(
+                core_metadata.parse(self._metadata(file), file.filename), file.filename
+            )
+        except DpipError as error:
+            return UnavailableFact("broken", error.message)
+
+    def _metadata(self, file: CandidateFile) -> bytes:
+        stored = self._catalog.metadata(_key(file.url)) if file.kind == "wheel" else None
+        if stored is not None:
+            return stored
+        with self._opened(file) as path:
+            if file.kind == "wheel":
+                return wheel_metadata(path, file.filename)
+            return UnbuiltSdistReader().metadata(path, file.filename)
+
+    def build_requires(self, file: CandidateFile) -> tuple[UserRequirement, ...]:
+        """Return what the build of a stored source archive requires. Raises DpipError."""
+        with self._opened(file) as path:
+            found = read_source(path, (PROJECT_FILE,)).get(PROJECT_FILE, b"")
+        return build_requires(found.decode("utf-8", "replace"), file.filename)
+
+    @contextmanager
+    def _opened(self, file: CandidateFile) -> Iterator[Path]:
+        record = self._catalog.file(_key(file.url), file.filename)
+        sha256 = (record and record.sha256) or ""
+        with ipfs_errors():
+            whole = self._archives.files.find(sha256, file.filename)
+            with (whole or self._archives.open(sha256)).as_file() as path:
+                yield path
+
+
+@dataclass(frozen=True, slots=True)
+class StoredPackages:
+    """The packages in a home, as an offline node offers them: `Facts` for the solver.
+
+    A project comes from its source, or else from the first index in `order` that has it.
+    """
+
+    indexes: dict[str, StoredIndex]
+    order: tuple[str, ...] = (UPSTREAM,)
+
+    def only(self, indexes: Iterable[str]) -> StoredPackages:
+        """Return the packages of some indexes, in this order."""
+        return StoredPackages(self.indexes, tuple(indexes))
+
+    def for_file(self, file: CandidateFile) -> StoredIndex:
+        """Return the index that lists a file."""
+        return self.indexes[_index_in(file.index)]
+
+    def for_project(self, name: str) -> StoredIndex:
+        """Return the first index that has a project, else the last one."""
+        *first, last = (self.indexes[index] for index in self.order)
+        return next((index for index in first if index.has_page(name)), last)
+
+    def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
+        """Return the files that are not stored."""
+        return [file for file in files if not self.for_file(file).has(file)]
+
+    def project(self, key: str) -> ProjectPage | UnavailableFact:
+        """Return a project with the files that are stored."""
+        name, source = split_page_key(key)
+        return (self.indexes[_index_in(source)] if source else self.for_project(name)).project(name)
+
+    def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
+        """Return the dependencies of a stored file, without building it."""
+        return self.for_file(file).dependencies(file)
+
+    def direct(self, url: str) -> UnavailableFact:
+        """Return that a URL is not available: nodes keep only files of indexes."""
+        return UnavailableFact("offline", f"{without_credentials(url)} is not from an index")
+
+
+@contextmanager
+def _stored_packages(home: Path, extra: Iterable[str]) -> Iterator[StoredPackages]:
+    """Open the stores of upstream and extra indexes. Raises HomeNotWritable and StoreDamaged."""
+    with opened(home) as archives, Databases(home) as databases:
+        catalog = databases.catalog
+        views = {UPSTREAM: catalog} | {url: catalog.for_index(url) for url in extra}
+        yield StoredPackages({url: StoredIndex(url, view, archives) for url, view in views.items()})
+
+
+def _key(url: str) -> str:
+    """Return the key of a file in its URL on a node."""
+    return url.rsplit("/", 2)[-2]
+
+
+def _not_stored(name: str) -> UnavailableFact:
+    return UnavailableFact("offline", f"{name} is not stored")
+
+
+@dataclass(slots=True)
+class Plan:
+    """The files that an install needs, and what is known to be missing."""
+
+    files: set[CandidateFile] = field(default_factory=set)
+    problems: list[str] = field(default_factory=list)
+
+
+class Planner:
+    """Chooses files: from the pages of a node if there is one, else from what is stored."""
+
+    def __init__(self, stored: StoredPackages, node: PrefetchClient | None = None) -> None:
+        self._stored = stored
+        self._node = node
+        self._solved: dict[Any, Solution | str] = {}
+
+    def plan(self, task: InstallTask) -> Plan:
+        """Return the files for a project, with those of builds if source archives are stored."""
+        needs, plan = task.needs, Plan(problems=[*task.needs.problems])
+        for package, page in self._pages(needs.locked, needs):
+            found = page if isinstance(page, str) else _choose(package, page, task.target)
+            if isinstance(found, str):
+                plan.problems.append(f"{package.name} {package.version}".strip() + f": {found}")
+            else:
+                plan.files.add(found)
+        waiting, built = needs.requests, set[CandidateFile]()
+        while True:
+            for alternatives in waiting:
+                self._add_solution(alternatives, self._indexes(needs), plan)
+            sources = {file for file in plan.files - built if file.kind == "sdist"}
+            sources.difference_update(self._stored.missing(sources))
+            if not sources:
+                return plan
+            built |= sources
+            waiting = [self._build(file, task.target, plan) for file in _by_name(sources)]
+
+    def other_wheels(self, needs: Needs) -> Iterator[CandidateFile]:
+        """Yield a wheel of each release that is locked for other environments only.
+
+        It is the first upload, whose metadata poetry gets (`simple/server/legacy_json.py`).
+        """
+        for package, page in self._pages(needs.others, needs):
+            if not isinstance(page, str) and package.version in page.versions:
+                files = page.files[page.versions.index(package.version)]
+                if wheels := [file for file in files if file.kind == "wheel"]:
+                    yield min(wheels, key=lambda file: file.upload_time or 0)
+
+    def _indexes(self, needs: Needs, locked_to: str = "") -> tuple[str, ...]:
+        """Return the indexes to ask, in order. Any that has no store stands for upstream."""
+        known = self._stored.indexes
+        if root := index_root(locked_to):
+            return (root if root in known else UPSTREAM,)
+        return (*(url for url in needs.indexes if url in known), UPSTREAM)
+
+    def _pages(
+        self, packages: Sequence[LockedPackage], needs: Needs
+    ) -> Iterator[tuple[LockedPackage, ProjectPage | str]]:
+        """Yield locked packages with their pages, or why there is none."""
+        indexes = {each: self._indexes(needs, each.index) for each in packages if not each.url}
+        if self._node is not None:
+            for package, each in indexes.items():
+                self._node.resolver(each).facts.prefetch([package.name])
+        for package in packages:
+            if package.url:
+                page: ProjectPage | UnavailableFact = self._stored.direct(package.url)
+            elif self._node is not None:
+                page = self._node.page(package.name, indexes[package])
+            else:
+                index = self._stored.only(indexes[package]).for_project(package.name)
+                page = index.listed(package.name)
+            yield package, page.detail if isinstance(page, UnavailableFact) else page
+
+    def _build(self, file: CandidateFile, target: Target, plan: Plan) -> tuple[ResolveRequest]:
+        """Return what the build of a stored source archive requires; errors go into `plan`."""
+        try:
+            requires = self._stored.for_file(file).build_requires(file)
+        except DpipError as error:
+            plan.problems.append(error.message)
+            requires = ()
+        return (ResolveRequest(requires, target),)
+
+    def _add_solution(
+        self, alternatives: Sequence[ResolveRequest], indexes: tuple[str, ...], plan: Plan
+    ) -> None:
+        """Add the files for requirements: for all together, else for each part."""
+        found = [self._solve(alternatives[0], indexes)]
+        if isinstance(found[0], str) and len(alternatives) > 1:
+            found = [self._solve(request, indexes) for request in alternatives[1:]]
+        for solution in found:
+            if not isinstance(solution, str):
+                plan.files |= {pin.file for pin in solution.pins}
+            elif solution not in plan.problems:
+                plan.problems.append(solution)
+
+    def _through_node(self, source: PackageSource) -> PackageSource:
+        """Return a source with the URL at which the node serves its index."""
+        root = index_root(source.index) or UPSTREAM
+        path = _path_of(root if root in self._stored.indexes else UPSTREAM)
+        return replace(source, index=self._node.url + path if self._node else path)
+
+    def _solve(self, request: ResolveRequest, indexes: tuple[str, ...]) -> Solution | str:
+        """Return the solution, or why there is none. Results are cached."""
+        # Tasks for the same environment share their target.
+        key = repr(replace(request, target=None)), indexes, id(request.target)
+        request = replace(request, sources=tuple(map(self._through_node, request.sources)))
+        if key not in self._solved:
+            try:
+                if self._node is None:
+                    stored = self._stored.only(indexes)
+                    found = run_session(request, stored, _no_fetch, with_hints=False)
+                else:
+                    found = self._node.resolver(indexes).solve(request, with_hints=False)
+                solved = found if isinstance(found, Solution) else found.explanation.lines[-1]
+            except DpipError as error:
+                solved = _explained(error)
+            self._solved[key] = solved
+        return self._solved[key]
+
+
+def _choose(package: LockedPackage, page: ProjectPage, target: Target) -> CandidateFile | str:
+    """Return the file that an installer chooses for a locked package, or why there is none."""
+    given = UserRequirement(
+        Requirement(package.name, f"=={package.version}"), hashes=package.hashes
+    )
+    listed = Candidates(ResolveRequest((given,), target), target, page, (given,))
+    for number in listed.universe.members(listed.matching(given.requirement)):
+        for file in listed.installable(number):
+            return file
+    where = f"; the lock file names {index}" if (index := index_root(package.index)) else ""
+    return f"the index has no such file for Python {target.python}{where}"
+
+
+def _explained(error: DpipError) -> str:
+    """Return an error in one line, with an extra index in place of its path on the node."""
+    if isinstance(error, HttpFailure) and (index := _index_in(str(error.context["url"]))):
+        return f"{index} does not answer, or needs credentials in .netrc"
+    return " ".join(error.message.split())
+
+
+def _by_name(files: Iterable[CandidateFile]) -> list[CandidateFile]:
+    return sorted(files, key=lambda file: file.filename)
+
+
+def _no_fetch(_needed: FactRequest) -> None:
+    raise AssertionError("stored packages are always known")
+
+
+class PrefetchClient:
+    """Requests to the home's node, as its owner.
+
+    `reading` and `loading` show progress: they get the total and the finished part, of requests and
+    of bytes.
+    """
+
+    def __init__(self, home: Path, url: str, reading: ShowProgress, loading: ShowProgress) -> None:
+        self.home = home
+        self.url = url
+        self._as_owner = url.replace("://", f"://__token__:{Owner(home).token()}@")
+        self._reading = reading
+        self._loading = loading
+        self._transport = Transport([self._as_owner], ConnectionSettings())
+        self._resolvers: dict[tuple[str, ...], Resolver] = {}
+
+    def close(self) -> None:
+        """Close all connections."""
+        for resolver in self._resolvers.values():
+            resolver.close()
+        self._transport.close()
+
+    def resolver(self, indexes: tuple[str, ...]) -> Resolver:
+        """Return a resolver that reads indexes through the node, and builds nothing."""
+        if indexes not in self._resolvers:
+            urls = tuple(self._as_owner + _path_of(index) for index in indexes)
+            config = IndexConfig(
+                urls, refresh=True, connection=ConnectionSettings(), may_build=False
+            )
+            # A cache of its own would hide from the node which pages are needed.
+            self._resolvers[indexes] = Resolver(
+                config, ResolveCache(None), Path(default_directory()), time.time(), self._reading
+            )
+        return self._resolvers[indexes]
+
+    def page(self, name: str, indexes: tuple[str, ...]) -> ProjectPage | UnavailableFact:
+        """Return a project from the first index that has it."""
+        facts = self.resolver(indexes).facts
+        try:
+            while (page := facts.project(name)) is None:
+                facts.fetch(FactRequest(projects=(name,)))
+        except DpipError as error:
+            return UnavailableFact("broken", _explained(error))
+        return page
+
+    def log_in(self, index: str, login: tuple[str, str]) -> None:
+        """Give the node a user name and a password for an extra index."""
+        url = self.url + _path_of(index).replace("/simple/", "/login")
+        self._try(Request(url, {INDEX_AUTHORIZATION: basic(*login)}))
+
+    def store_metadata(self, wheels: Iterable[CandidateFile]) -> None:
+        """Let the node store the metadata of wheels, as far as it can."""
+        requests = (Request(f"{file.url}.metadata") for file in wheels)
+        in_parallel([partial(self._try, request) for request in requests], MAX_TRANSFERS)
+
+    def _try(self, request: Request) -> None:
+        """Send a request for its effect. If that is missing, a later step reports it."""
+        with suppress(DpipError), self._transport.send(request) as response:
+            response.read(MAX_ERROR)
+
+    def download(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, str]:
+        """Let the node download files; return the errors."""
+        total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
+
+        def fetch(file: CandidateFile) -> str:
+            error = ""
+            for _ in range(ATTEMPTS):
+                done[file] = 0
+                try:
+                    with self._transport.send(Request(file.url)) as response:
+                        if response.status != 200:
+                            return _reason(response)
+                        for chunk in response.chunks():
+                            done[file] += len(chunk)
+                            self._loading(total, sum(done.values()))
+                except DpipError as broken:
+                    error = broken.message
+                else:
+                    return ""
+            return error
+
+        errors = in_parallel([partial(fetch, file) for file in files], MAX_TRANSFERS)
+        return {file: why for file, why in zip(files, errors, strict=True) if why}
+
+
+def _reason(response: Response) -> str:
+    """Return the message of an error response."""
+    try:
+        return str(json.loads(response.read(MAX_ERROR))["message"])
+    except (ValueError, LookupError, TypeError, DpipError):
+        return f"the node responded with status {response.status}"
+
+
+@dataclass(slots=True)
+class PrefetchResult:
+    """What `prefetch` did. `problems` has a list for each task."""
+
+    files: list[CandidateFile] = field(default_factory=list)
+    """Downloaded, or with `dry_run` still to be downloaded."""
+    imported: list[str] = field(default_factory=list)
+    """Names of files that pip's cache had."""
+    problems: list[list[str]] = field(default_factory=list)
+
+
+def prefetch(
+    tasks: Sequence[InstallTask], node: PrefetchClient, *, with_extra: bool, dry_run: bool = False
+) -> PrefetchResult:
+    """Fetch the missing files of projects. What fails is reported, and does not stop the rest.
+
+    Without `with_extra`, everything is looked up on upstream.
+    """
+    upstream = [*control.indexes(node.home, node.url)["urls"], f"{node.url}/simple/"]
+    extra = _extra_indexes(tasks, lambda url: with_extra and url not in map(index_root, upstream))
+    logins = {url: login for task in tasks for url, login in task.needs.logins.items()}
+    for url in logins.keys() & extra:
+        node.log_in(url, logins[url])
+    result, failed = PrefetchResult(), dict[CandidateFile, str]()
+    with _stored_packages(node.home, extra) as stored:
+        planner = Planner(stored, node)
+        # What a build needs is known only when its source archive is here.
+        while True:
+            plans = [planner.plan(task) for task in tasks]
+            files = {file.url: file for plan in plans for file in plan.files if file not in failed}
+            missing = stored.missing(_by_name(files.values()))
+            if dry_run or not missing:
+                break
+            of_upstream = [file for file in missing if _index_in(file.index) == UPSTREAM]
+            result.imported += stored.indexes[UPSTREAM].import_cached(of_upstream)
+            missing = stored.missing(missing)
+            errors = node.download(missing)
+            failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
+            result.files += [file for file in missing if file not in failed]
+        if dry_run:
+            result.files = missing
+        else:
+            # `uv add` and `poetry add` resolve for all environments.
+            node.store_metadata(
+                {file for task in tasks for file in planner.other_wheels(task.needs)}
+            )
+    for plan in plans:
+        lacking = _by_name(plan.files & failed.keys())
+        result.problems.append(plan.problems + [f"{f.filename}: {failed[f]}" for f in lacking])
+    return result
+
+
+def check(tasks: Sequence[InstallTask], home: Path) -> list[list[str]]:
+    """Return for each project what it lacks to be installed offline."""
+    if not Home(home).has_state():
+        return [["nothing is stored yet"] for _ in tasks]
+    with Databases(home) as databases:
+        extra = _extra_indexes(tasks, databases.catalog.indexes().__contains__)
+    with _stored_packages(home, extra) as stored:
+        return [
+            plan.problems
+            + [f"{file.filename} is not stored" for file in stored.missing(_by_name(plan.files))]
+            for plan in map(Planner(stored).plan, tasks)
+        ]
+
+
+def _extra_indexes(tasks: Sequence[InstallTask], is_extra: Callable[[str], bool]) -> list[str]:
+    """Return the extra indexes among all that projects name."""
+    urls = {url for task in tasks for url in (*task.needs.indexes, *task.needs.source_indexes)}
+    urls |= {each.index for task in tasks for each in (*task.needs.locked, *task.needs.others)}
+    return sorted({root for url in urls if (root := index_root(url)) and is_extra(root)})[
+        :MAX_INDEXES
+    ]
+
+
+def count_missing(folder: Path, home: Path) -> dict[str, int]:
+    """Return for each project below a folder how much it lacks to be installed offline.
+
+    Empty if that cannot be found out: in too many folders, or in a home that cannot be opened.
+    """
+    try:
+        tasks = read([folder], max_folders=MAX_FOLDERS)
+        missing = check(tasks, home)
+    except DpipError:
+        return {}
+    return {str(task.project): len(lacks) for task, lacks in zip(tasks, missing, strict=True)}

@@ -1,0 +1,219 @@
+"""The indexes that package tools are configured with: in files, variables and arguments."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import platformdirs
+
+from dpip.client.command_files import option_values, project_folder, read_files
+from dpip.errors import UsageError
+from dpip.http.pip_config import settings_on
+from dpip.http.urls import index_root
+from dpip.resolve.formats.lock_summary import indexes_in
+from dpip.resolve.formats.toml_document import script_metadata
+from dpip.resolve.project.files import ProjectFiles
+from dpip.resolve.project.indexes import TABLES, declared_indexes, login_of
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping, Sequence
+
+    from dpip.resolve.formats.toml_document import TomlDocument
+
+MAX_INDEXES = 32
+INDEX_FOR_LOCKS = "/upstream/lock/simple/"
+"""Path of a node's index whose links are those of upstream, for plain `pip lock`."""
+_VARIABLES = (
+    *("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "PDM_PYPI_URL", "PIPENV_PYPI_MIRROR"),
+    *("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX"),
+)
+_PIP_OPTIONS = ("index-url", "extra-index-url")
+_URL = re.compile(r"https?://[^\s\"']+", re.IGNORECASE)
+_OPTION = re.compile(r"(?<!\S)(--(?:extra-i|default-index|index)[\w-]*|-[UIqv]*i)[=\s]*(\S+)")
+
+
+@dataclass(frozen=True, slots=True)
+class NamedIndex:
+    """An index that is configured for a tool."""
+
+    url: str
+    tool: str = ""
+    """Empty if it is not known."""
+    for_all_names: bool = False
+    """False if the user has chosen it for certain packages, or for one command."""
+    file_origin: str = ""
+    """Where a lock file says that its files are, such as "https://files.example"."""
+    name: str = field(default="", compare=False)
+
+
+def extra_indexes(
+    command: Sequence[str], folder: Path, environ: Mapping[str, str], known: Collection[str]
+) -> list[NamedIndex]:
+    """Return the indexes that a command may use in a folder, except the `known` ones.
+
+    Finding too many does no harm: an index is asked only when the tool asks it.
+    """
+    found: dict[NamedIndex, None] = {}
+    roots = set(map(index_root, known))
+    for index in _configured(command, folder, environ):
+        if (root := index_root(index.url)) and root not in roots:
+            found[replace(index, url=root, file_origin=index_root(index.file_origin) or "")] = None
+    return list(found)[:MAX_INDEXES]
+
+
+def find_links(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> list[str]:
+    """Return the URLs of the pages with links that a command may use besides its indexes."""
+    texts = [environ.get(name, "") for name in ("PIP_FIND_LINKS", "UV_FIND_LINKS")]
+    texts += [*option_values(command, "-f", "--find-links")]
+    texts += read_files(command, folder, environ).find_links
+    sections: list[Mapping[str, Any]] = [*settings_on(["find-links"], environ).values.values()]
+    for document in uv_documents(folder, environ).values():
+        sections += [document, table(document, "pip")]
+    texts += [str(section.get("find-links")) for section in sections]
+    return [url for url in _URL.findall(" ".join(texts)) if index_root(url)]
+
+
+def pdm_sources(folder: Path, environ: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+    """Yield the tables of indexes in pdm's own configuration."""
+    user = environ.get("PDM_CONFIG_FILE") or platformdirs.user_config_path("pdm") / "config.toml"
+    for path in (Path(user), folder / "pdm.toml"):
+        default = table(read_toml(path), "pypi")
+        yield from (each for each in (default, *default.values()) if isinstance(each, dict))
+
+
+def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
+    """Yield the indexes in variables and in the configuration of pip and uv, with credentials."""
+    texts = [environ.get(name, "") for name in _VARIABLES]
+    sections: list[Mapping[str, Any]] = [*settings_on(_PIP_OPTIONS, environ).values.values()]
+    for document in uv_documents(folder, environ).values():
+        for row in rows(document, "index"):
+            url, name = str(row.get("url")), str(row.get("name", ""))
+            yield NamedIndex(url, for_all_names=not row.get("explicit"), name=name)
+        sections += [document, table(document, "pip")]
+    texts += [str(section.get(key)) for section in sections for key in _PIP_OPTIONS]
+    for url in _URL.findall(" ".join(texts)):
+        if not url.endswith(INDEX_FOR_LOCKS):
+            yield NamedIndex(url, for_all_names=True)
+
+
+def logins_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, tuple[str, str]]:
+    """Return by index the user name and password that uv or poetry would use in a folder."""
+    named = f"{environ.get('UV_INDEX', '')} {environ.get('UV_DEFAULT_INDEX', '')}"
+    indexes = (*user_indexes(folder, environ), *project_indexes(folder))
+    urls = {index.name: index.url for index in indexes} | dict(re.findall(r"(\S+?)=(\S+)", named))
+    logins = {}
+    for name, url in urls.items():
+        if (login := login_of(name, environ)) and (root := index_root(url)):
+            logins[root] = login
+    return logins
+
+
+def _configured(
+    command: Sequence[str], folder: Path, environ: Mapping[str, str]
+) -> Iterator[NamedIndex]:
+    yield from user_indexes(folder, environ)
+    project = project_folder(command, folder)
+    yield from project_indexes(project)
+    for source in pdm_sources(project, environ):
+        yield NamedIndex(str(source.get("url")), "pdm", not source.get("include_packages"))
+    for option, value in _OPTION.findall(" ".join(command)):
+        for url in _URL.findall(value):
+            yield NamedIndex(url, for_all_names=option == "--index" or "extra" in option)
+    files = read_files(command, folder, environ)
+    yield from (NamedIndex(url, for_all_names=True) for url in files.index_urls)
+    for path in files.scripts:
+        with suppress(UsageError):
+            yield from _in_script(script_metadata(ProjectFiles().text(path), path.name))
+    locks = (parent / "uv.lock" for parent in (project, *project.parents))
+    if lock := next(filter(os.path.isfile, locks), None):
+        with suppress(UsageError):
+            files.locks.append(ProjectFiles().text(lock))
+    for text in files.locks:
+        yield from (NamedIndex(url, file_origin=origin) for url, origin in indexes_in(text))
+
+
+def _in_script(document: TomlDocument) -> Iterator[NamedIndex]:
+    yield from _declared(document, "pyproject.toml")
+    settings = " ".join(str(document.find("tool", "uv", key)) for key in _PIP_OPTIONS)
+    yield from (NamedIndex(url, "uv", for_all_names=True) for url in _URL.findall(settings))
+
+
+def _declared(document: TomlDocument, kind: str) -> Iterator[NamedIndex]:
+    for index in declared_indexes(document, kind):
+        is_for_some = index.is_explicit or index.row.get("include_packages")
+        if index.url:
+            yield NamedIndex(index.url, index.tool, for_all_names=not is_for_some, name=index.name)
+
+
+def project_indexes(folder: Path) -> Iterator[NamedIndex]:
+    """Yield the indexes for a folder, from the nearest project above it and from its workspace."""
+    files, is_member = ProjectFiles(), False
+    for parent in (folder, *folder.parents):
+        found: list[NamedIndex] = []
+        is_root = False
+        for name in TABLES:
+            # The tools report invalid files themselves.
+            with suppress(UsageError):
+                document = files.document(parent / name)
+                is_root |= document.find("tool", "uv", "workspace") is not None
+                found += _declared(document, name)
+        if is_root or not is_member:
+            yield from found
+        if is_root:
+            return
+        is_member = is_member or bool(found) or parent / "pyproject.toml" in files.texts
+
+
+def uv_file(scope: str, folder: Path, environ: Mapping[str, str]) -> Path:
+    """Return the configuration file of uv for a scope."""
+    if scope == "project":
+        return folder / "uv.toml"
+    if scope == "user":
+        return Path(environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "uv" / "uv.toml"
+    shared = (environ.get("XDG_CONFIG_DIRS") or "/etc/xdg").split(os.pathsep)
+    found = [Path(name, "uv", "uv.toml") for name in (*shared, "/etc") if name]
+    return next((path for path in found if path.is_file()), found[-1])
+
+
+def uv_documents(folder: Path, environ: Mapping[str, str]) -> dict[Path, dict[str, Any]]:
+    """Return the configuration files of uv for a folder, those first that have priority."""
+    if named := environ.get("UV_CONFIG_FILE"):
+        return {Path(named): read_toml(Path(named))}
+    found: dict[Path, dict[str, Any]] = {}
+    for parent in (folder, *folder.parents):
+        project = parent / "pyproject.toml"
+        found |= {parent / "uv.toml": read_toml(parent / "uv.toml")}
+        found |= {project: table(read_toml(project), "tool", "uv")}
+        if any(found.values()):
+            break
+    for scope in ("user", "global"):
+        path = uv_file(scope, folder, environ)
+        found[path] = read_toml(path)
+    return found
+
+
+def read_toml(path: Path) -> dict[str, Any]:
+    """Return the contents of a TOML file; empty if it cannot be read."""
+    try:
+        return ProjectFiles().document(path).data
+    except UsageError:
+        # The tools report invalid files themselves.
+        return {}
+
+
+def table(found: Any, *keys: str) -> dict[str, Any]:
+    """Return a table inside a TOML document; empty if it is missing or something else."""
+    for key in keys:
+        found = found.get(key) if isinstance(found, dict) else None
+    return found if isinstance(found, dict) else {}
+
+
+def rows(document: Mapping[str, Any], *keys: str) -> list[dict[str, Any]]:
+    """Return an array of tables inside a TOML document; empty if it is missing."""
+    found = table(document, *keys[:-1]).get(keys[-1])
+    return [row for row in found if isinstance(row, dict)] if isinstance(found, list) else []

@@ -1,0 +1,442 @@
+"""The proxy through which package tools reach their indexes while dpip runs them.
+
+A tool keeps its own index, so its lock file names that index and not a node. Only the connections
+to the hosts of the index end here:
+
+    CONNECT to such a host     TLS ends here, and each request goes to the node, which relays it
+                               (`node/endpoints/relay.py`)
+    CONNECT to another host    the bytes are copied; TLS stays between the tool and the host
+    http://… as the target     the same two ways, without TLS
+
+Where the node answers 421, the request is not for an index, and the host itself gets it.
+Connections to hosts use the proxy and the certificates that the user has configured. The proxy
+listens on loopback and wants a password, because other users of the machine can reach it, too.
+
+A tool may have TLS settings that dpip has not found. If it does not trust the proxy, or the proxy
+does not trust the host, the tool's next connections to that host are tunnels, so that it decides
+for itself. In a home with rules they are not: nothing could be guarded in there.
+
+Each connection has a thread that waits in system calls, so that a large file costs little Python.
+Bodies of responses are not parsed: a client sends nothing before it has the whole response, so data
+from the client means that the response is complete.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hmac
+import http.client
+import json
+import secrets
+import selectors
+import socket
+import ssl
+import threading
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
+from urllib.parse import unquote, urlsplit
+
+import h11
+
+from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
+from dpip.client.proxy_report import ProxyReport
+from dpip.errors import DpipError
+from dpip.http.credentials import basic
+from dpip.http.urls import origin
+from dpip.ipc.relay_protocol import (
+    INDEX_AUTHORIZATION,
+    PASS_THROUGH,
+    RELAY,
+    WITHHELD_RELEASES,
+    RelayContext,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+    from pathlib import Path
+
+    from dpip.client.tool_settings import ToolSettings
+    from dpip.http.connection_settings import ConnectionSettings
+
+Origin = tuple[str, str, int]
+USER = "dpip"
+MAX_CONNECTIONS = 512
+HEAD_TIMEOUT = 10.0
+"""Seconds for a client to send its first request, with the password."""
+CONNECT_TIMEOUT = 30.0
+ACCEPT_PAUSE = 0.05
+"""Seconds after a connection could not be accepted, as for lack of file descriptors."""
+PIECE = 2**18
+"""Bytes that are copied at once."""
+_FAILURES = (OSError, DpipError, http.client.HTTPException)
+_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+
+
+class NodeAccess(NamedTuple):
+    """A node, and the token with which it serves private packages."""
+
+    url: str
+    token: str
+    started: float | None = None
+    """When a single install began. Pages that upstream has confirmed since then are current."""
+
+
+class ProxiedIndexes(NamedTuple):
+    """The extra indexes whose pages or files are on one host."""
+
+    urls: list[str]
+    for_all_names: list[str]
+    """Those that tools may ask for any name."""
+
+
+class Proxy:
+    """A proxy that runs until the end of its `with` block.
+
+    The node answers for `indexes`, which are origins such as "https://index.example", and `extra`;
+    `certificate` is a file with a certificate for them and its key. `has_rules` says that tools
+    must not reach these hosts without the node.
+    """
+
+    def __init__(
+        self,
+        node: NodeAccess,
+        indexes: Collection[str],
+        certificate: Path,
+        settings: ToolSettings,
+        extra: Mapping[Origin, ProxiedIndexes] | None = None,
+        *,
+        report: ProxyReport | None = None,
+        has_rules: bool = False,
+    ) -> None:
+        self.node = node
+        self.extra = extra or {}
+        self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
+        self.settings = settings
+        self.report = report or ProxyReport()
+        self._has_rules = self.report.has_rules = has_rules
+        self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self._context.load_cert_chain(certificate)
+        self._password = secrets.token_urlsafe(24)
+        self._free = threading.BoundedSemaphore(MAX_CONNECTIONS)
+        self._closed = threading.Event()
+        self._listener = socket.create_server(("127.0.0.1", 0), backlog=128)
+
+    @property
+    def url(self) -> str:
+        """The URL of this proxy, with its password."""
+        return f"http://{USER}:{self._password}@127.0.0.1:{self._listener.getsockname()[1]}"
+
+    def __enter__(self) -> Self:
+        """Start to accept connections."""
+        threading.Thread(target=self._accept, daemon=True).start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Accept no more connections."""
+        self._closed.set()
+        with contextlib.suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)  # ends `accept` in the other thread
+        self._listener.close()
+
+    def leave_to_tools(self, place: Origin) -> bool:
+        """Make the next connections to a host tunnels; return whether that is allowed."""
+        if not self._has_rules:
+            self.indexes.discard(place)
+        return not self._has_rules
+
+    def _accept(self) -> None:
+        while self._free.acquire() and not self._closed.is_set():
+            try:
+                with contextlib.ExitStack() as unserved:
+                    client = unserved.enter_context(self._listener.accept()[0])
+                    threading.Thread(target=self._serve, args=(client,), daemon=True).start()
+                    unserved.pop_all()
+            except (OSError, RuntimeError):
+                self._free.release()
+                self._closed.wait(ACCEPT_PAUSE)
+
+    def _serve(self, client: socket.socket) -> None:
+        try:
+            with client, contextlib.suppress(OSError, ValueError, h11.ProtocolError):
+                client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                if request := ProxiedRequest.read(client, HEAD_TIMEOUT):
+                    self._serve_first(client, request)
+        finally:
+            self._free.release()
+
+    def _serve_first(self, client: socket.socket, request: ProxiedRequest) -> None:
+        expected = basic(USER, self._password).encode()
+        if not hmac.compare_digest(request.header(b"proxy-authorization"), expected):
+            challenge = 'Proxy-Authenticate: Basic realm="dpip"'
+            client.sendall(own_response(407, "the proxy of dpip wants a password", challenge))
+        elif request.method != "CONNECT":
+            _Requests(self, client, None).serve(request)
+        elif (place := origin(f"https://{request.target}")) in self.indexes and not _is_git(
+            request
+        ):
+            self._serve_index(client, place)
+        else:
+            self._serve_tunnel(client, place, request)
+
+    def _serve_index(self, client: socket.socket, place: Origin) -> None:
+        client.sendall(CONNECTED)
+        with self._context.wrap_socket(client, True, do_handshake_on_connect=False) as secure:
+            try:
+                secure.do_handshake()
+            except ssl.SSLError as error:
+                if "ALERT" in str(error.reason):
+                    self.leave_to_tools(place)
+                raise
+            _Requests(self, secure, place).serve(ProxiedRequest.read(secure))
+
+    def _serve_tunnel(self, client: socket.socket, place: Origin, request: ProxiedRequest) -> None:
+        try:
+            host = _through_tunnel(self.settings.common, place)
+        except _FAILURES as error:
+            client.sendall(own_response(502, f"cannot connect to {place[1]}: {error}"))
+            return
+        with host:
+            if not _is_git(request):
+                self.report.unseen.add(place[1])
+            client.sendall(CONNECTED)
+            # A thread for each direction, because both sides may send at the same time.
+            threading.Thread(target=_copy, args=(host, client), daemon=True).start()
+            _copy(client, host)
+
+
+class _Requests:
+    """The requests of one client, one after the other.
+
+    `place` is the origin that the client is connected to; None if each request names its own.
+    """
+
+    def __init__(self, proxy: Proxy, client: socket.socket, place: Origin | None) -> None:
+        self._proxy = proxy
+        self._client = client
+        self._place = place
+        self._server: socket.socket | None = None
+        self._server_key: tuple[Origin, ConnectionSettings] | None = None
+        """Where `_server` leads, and how; None is the node."""
+
+    def serve(self, request: ProxiedRequest | None) -> None:
+        """Answer requests until the client or a server ends the connection."""
+        try:
+            while request and self._answer(request):
+                request = ProxiedRequest.read(self._client)
+        except _FAILURES as error:
+            self._client.sendall(own_response(502, f"no response: {error}"))
+        finally:
+            self._close()
+
+    def _answer(self, request: ProxiedRequest) -> bool:
+        """Answer one request; return whether another one may follow."""
+        proxy = self._proxy
+        place, path = (self._place, request.target) if self._place else _split(request.target)
+        settings = proxy.settings.of(request.header(b"user-agent").decode("latin-1"))
+        is_index = place in proxy.indexes
+        if is_index and request.only_reads:
+            response = self._ask(None, _for_node(proxy, place, path, request, settings))
+            if response.status != PASS_THROUGH:
+                _note(proxy.report, place, response)
+                return self._relay(request, response.data)
+            self._close()
+        sent = _for_host(place, path, request, settings)
+        try:
+            response = self._ask((place, settings), sent, only_reads=request.only_reads)
+        except ssl.SSLCertVerificationError:
+            if not proxy.leave_to_tools(place):
+                raise
+            self._client.sendall(
+                own_response(307, "connect again", f"Location: {_url(place)}{path}")
+            )
+            return False
+        if request.method == "GET" and response.status in {200, 206} and not _is_git(request):
+            (proxy.report.passed_through if is_index else proxy.report.unseen).add(place[1])
+        return self._relay(request, response.data)
+
+    def _ask(
+        self,
+        key: tuple[Origin, ConnectionSettings] | None,
+        request: bytes,
+        *,
+        only_reads: bool = True,
+    ) -> ResponseStart:
+        """Send a request. If it `only_reads`, wait for the beginning of the response."""
+        if self._server is not None and self._server_key == key and only_reads:
+            # The server may have closed an idle connection.
+            with contextlib.suppress(OSError):
+                self._server.sendall(request)
+                if (response := ResponseStart.read(self._receive)).data:
+                    return response
+        self._close()
+        self._server = _connect(*key) if key else _open(origin(self._proxy.node.url))
+        self._server_key = key
+        self._server.sendall(request)
+        return ResponseStart.read(self._receive) if only_reads else ResponseStart(0, {}, b"")
+
+    def _receive(self) -> bytes:
+        assert self._server is not None, "a request was sent"
+        return self._server.recv(PIECE)
+
+    def _relay(self, request: ProxiedRequest, piece: bytes) -> bool:
+        """Pass on the rest of a request, and the response that begins with `piece`.
+
+        Returns whether another request may follow.
+        """
+        assert self._server is not None, "a request was sent"
+        client, server = self._client, self._server
+        # An error must not add anything to a response that has begun.
+        with contextlib.suppress(OSError):
+            if not piece and request.only_reads:
+                return False
+            client.sendall(piece)
+            while True:
+                if server in _wait(client, server):
+                    received = server.recv(PIECE) if request.is_complete else _available(server)
+                    if received == b"":
+                        return False
+                    client.sendall(received or b"")
+                elif request.is_complete:
+                    return True
+                elif sent := client.recv(PIECE):
+                    request.note_body(sent)
+                    server.sendall(sent)
+                else:
+                    return False
+        return False
+
+    def _close(self) -> None:
+        if self._server is not None:
+            self._server.close()
+            self._server = None
+
+
+def _is_git(request: ProxiedRequest) -> bool:
+    """Some hosts have an index and repositories. git trusts other certificates than the tools."""
+    return request.header(b"user-agent").startswith(b"git/")
+
+
+def _split(target: str) -> tuple[Origin, str]:
+    """Return the origin and the path of a request's target."""
+    url = urlsplit(target)
+    if url.scheme != "http" or not url.hostname:
+        raise ValueError("a proxy is asked with whole http URLs")
+    return origin(target), url._replace(scheme="", netloc="").geturl() or "/"
+
+
+def _note(report: ProxyReport, place: Origin, response: ResponseStart) -> None:
+    """Add what the node says in a response."""
+    if b"x-dpip-stale" in response.headers:
+        report.stale.add(place[1])
+    releases = response.headers.get(WITHHELD_RELEASES.encode(), b"").decode("latin-1")
+    report.withheld.update(map(unquote, releases.split()))
+
+
+def _for_node(
+    proxy: Proxy, place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
+) -> bytes:
+    """Return a request for an index, or for the node itself, as the node gets it."""
+    node = proxy.node
+    # The node has another name and other passwords than the index.
+    added = {"host": urlsplit(node.url).netloc, "authorization": f"Bearer {node.token}"}
+    if place != origin(node.url):
+        path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
+        urls, for_all_names = proxy.extra.get(place, ((), ()))
+        explicit = tuple(url for url in urls if url not in for_all_names)
+        context = RelayContext(
+            place[0], settings, tuple(urls), explicit, node.started, proxy.settings.timeout
+        )
+        added[RELAY] = json.dumps(context)
+        if login := request.header(b"authorization"):
+            added[INDEX_AUTHORIZATION] = login.decode("latin-1")
+    return request.encode(
+        path,
+        lambda name: name in {b"host", b"authorization"} or name.startswith((b"proxy-", b"dpip-")),
+        _encoded(added),
+    )
+
+
+def _for_host(
+    place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
+) -> bytes:
+    """Return a request as its host gets it, or the user's proxy if there is one."""
+    proxy, added = settings.proxy_for(_url(place)) if place[0] == "http" else ("", {})
+    target = _url(place) + path if proxy else path
+    return request.encode(target, lambda name: name.startswith(b"proxy-"), _encoded(added))
+
+
+def _encoded(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
+    return [(name.encode(), value.encode("latin-1")) for name, value in headers.items()]
+
+
+def _connect(place: Origin, settings: ConnectionSettings) -> socket.socket:
+    if place[0] == "https":
+        return _through_tunnel(settings, place, secure=True)
+    proxy, _ = settings.proxy_for(_url(place))
+    return _open(origin(proxy) if proxy else place)
+
+
+def _url(place: Origin) -> str:
+    """Return the URL of an origin, without a path."""
+    scheme, host, port = place
+    name = f"[{host}]" if ":" in host else host
+    return f"{scheme}://{name}" + ("" if origin(f"{scheme}://{name}") == place else f":{port}")
+
+
+def _open(place: Origin) -> socket.socket:
+    found = socket.create_connection(place[1:], timeout=CONNECT_TIMEOUT)
+    found.settimeout(None)
+    found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return found
+
+
+def _through_tunnel(
+    settings: ConnectionSettings, place: Origin, *, secure: bool = False
+) -> socket.socket:
+    """Connect to a host, by way of the user's proxy if there is one; `secure` adds TLS."""
+    proxy, headers = settings.proxy_for(_url(place))
+    if proxy:
+        way = http.client.HTTPConnection(*origin(proxy)[1:], timeout=CONNECT_TIMEOUT)
+        way.set_tunnel(place[1], place[2], headers)
+        try:
+            way.connect()
+        except _FAILURES:
+            way.close()
+            raise
+        found: socket.socket = way.sock
+        found.settimeout(None)
+    else:
+        found = _open(place)
+    if not secure:
+        return found
+    return settings.tls_context(_url(place)).wrap_socket(found, server_hostname=place[1])
+
+
+def _wait(*sockets: socket.socket) -> list[Any]:
+    """Wait until one of the sockets has data, and return those that have."""
+    ready = [each for each in sockets if isinstance(each, ssl.SSLSocket) and each.pending()]
+    if ready:
+        return ready
+    with _Selector() as selector:
+        for each in sockets:
+            selector.register(each, selectors.EVENT_READ)
+        return [key.fileobj for key, _ in selector.select()]
+
+
+def _available(server: socket.socket) -> bytes | None:
+    """Receive without waiting; None if TLS has only had a message of its own, such as a ticket."""
+    server.setblocking(False)
+    try:
+        return server.recv(PIECE)
+    except (ssl.SSLWantReadError, BlockingIOError):
+        return None
+    finally:
+        server.setblocking(True)
+
+
+def _copy(source: socket.socket, target: socket.socket) -> None:
+    """Copy one direction of a connection until it ends."""
+    with contextlib.suppress(OSError):
+        while piece := source.recv(PIECE):
+            target.sendall(piece)
+    with contextlib.suppress(OSError):
+        target.shutdown(socket.SHUT_WR)

@@ -1,0 +1,300 @@
+"""The configuration with which plain pip, uv and poetry use a node.
+
+pip gets another index URL. Lock files must not name a node: `pip lock` gets an index of its own for
+that, uv has proxy indexes, poetry a plugin. `config_lines.py` edits the files and restores them.
+"""
+
+from __future__ import annotations
+
+import configparser
+import os
+import re
+import shutil
+import subprocess
+import tomllib
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from dpip import output
+from dpip.client.config_lines import add, add_line, add_more, is_changed, restore
+from dpip.client.plain_tools import PlainTool, plain_pip, plain_poetry, plain_uv, proxy_problem
+from dpip.client.project_indexes import INDEX_FOR_LOCKS, read_toml, table, uv_documents, uv_file
+from dpip.client.target_environment import is_ours
+from dpip.errors import UsageError
+from dpip.http.pip_config import (
+    PYTHON,
+    PipSettings,
+    ask_pip,
+    environment_python,
+    pip_of,
+    public_index,
+    run_pip,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+FIRST_UV = (0, 13, 13)
+"""The first uv with proxy indexes."""
+SITE_FILE = "pip.ini" if os.name == "nt" else "pip.conf"
+"""pip's configuration in an environment."""
+_PROJECT_KEYS = frozenset(
+    {"build-backend", "build-constraint-dependencies", "conflicts", "constraint-dependencies"}
+    | {"default-groups", "dependency-groups", "dev-dependencies", "environments", "managed"}
+    | {"exclude-dependencies", "override-dependencies", "package", "required-environments"}
+    | {"sources", "workspace"}
+)
+"""Keys below `tool.uv` that describe a project. uv ignores all others beside a `uv.toml`."""
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigChange:
+    """The new text of a file for a tool. Without a path, the tool is not set up: `reason`."""
+
+    tool: str
+    path: Path | None = None
+    text: str = ""
+    reason: str = ""
+
+
+def changes(
+    scope: str, folder: Path, environ: Mapping[str, str], url: str
+) -> Iterator[ConfigChange]:
+    """Yield what has to change for a user, the project in `folder`, or all users ("global").
+
+    `url` is that of the node. Raises UsageError if tools would send its requests to a proxy.
+    """
+    if problem := proxy_problem(environ, url):
+        raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
+    found = [_for_pip(scope, folder, environ, url), *_for_uv(scope, folder, environ, url)]
+    if scope == "user":
+        found += _for_poetry(environ, url)
+    for each in found:
+        if each.path is not None and each.path.exists() and not each.path.is_file():
+            yield ConfigChange(each.tool, reason=f"{each.path} is not a regular file")
+        else:
+            yield each
+
+
+def _for_pip(scope: str, folder: Path, environ: Mapping[str, str], url: str) -> ConfigChange:
+    if scope == "project":
+        environment = project_environment(folder, environ)
+        if environment is None:
+            return ConfigChange("pip", reason="there is no .venv with pip here")
+        path = environment / SITE_FILE
+    else:
+        environment, path = None, pip_files(environment_python(environ))[scope][-1]
+    before, parser = restore(read(path)), configparser.RawConfigParser()
+    try:
+        parser.read_string(before)
+    except configparser.Error as error:
+        return ConfigChange("pip", reason=f"{path} is invalid: {str(error).splitlines()[0]}")
+    if problem := proxy_problem(environ, url, pip_settings(environment, environ)):
+        return ConfigChange("pip", reason=problem)
+    values = {"index-url": f"{url}/simple/"}
+    if url.startswith("http:"):
+        # Otherwise pip refuses other machines, and caches nothing.
+        trusted = parser.get("global", "trusted-host", fallback="").split()
+        values["trusted-host"] = " ".join(dict.fromkeys([*trusted, urlsplit(url).hostname or ""]))
+    text = add_more(add(before, "global", values), "lock", {"index-url": url + INDEX_FOR_LOCKS})
+    return ConfigChange("pip", path, text)
+
+
+def index_without_node(environ: Mapping[str, str]) -> str:
+    """Return the index that the user's pip uses, or used before a node was set up.
+
+    The configuration may still name the node of a home that was deleted.
+    """
+    python = environment_python(environ)
+    found = ask_pip(python, environ).get("index-url")
+    for path in reversed([path for paths in pip_files(python).values() for path in paths]):
+        if found and is_changed(text := read(path)) and found in text:
+            parser = configparser.RawConfigParser()
+            parser.read_string(restore(text))
+            found = parser.get("global", "index-url", fallback=None)
+    return found or public_index().url
+
+
+def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
+    """Return the environment of a project, if it has pip: `.venv`, else the active one."""
+    own = folder / ".venv"
+    for found in filter(None, (str(own) if is_ours(own) else None, environ.get("VIRTUAL_ENV"))):
+        python = Path(found, *PYTHON)
+        if python.exists() and pip_of(python):
+            return Path(found)
+    return None
+
+
+def pip_settings(environment: Path | None, environ: Mapping[str, str]) -> PipSettings:
+    """Return the settings of an environment's pip; with None, those of the user's pip.
+
+    The environment may have come with a repository. So it is not started, and no pip gets to see
+    its configuration, which can name a Python to run.
+    """
+    found = ask_pip(environment_python(environ), environ)
+    named = environ.get("PIP_CONFIG_FILE")
+    if environment is None or named == os.devnull:
+        return found
+    values = {section: dict(each) for section, each in found.values.items()}
+    for path in (environment / SITE_FILE, *([Path(named)] if named else ())):
+        parser = configparser.RawConfigParser()
+        with suppress(OSError, configparser.Error):
+            parser.read_string(read(path))
+        for section in parser.sections():
+            for key, value in parser.items(section):
+                values.setdefault(section, {})[key.replace("_", "-").removeprefix("--")] = value
+    return PipSettings(values)
+
+
+def pip_files(python: Path) -> dict[str, list[Path]]:
+    """Return the possible configuration files of pip by kind; pip edits the last of each."""
+    found: dict[str, list[Path]] = {}
+    kind = ""
+    for line in run_pip(python, "config", "debug").splitlines():
+        if not line.startswith(" "):
+            kind = line.rstrip(":")
+        elif (path := line.rpartition(", exists: ")[0].strip()) and not line.startswith("   "):
+            found.setdefault(kind, []).append(Path(path))
+    return found
+
+
+def _for_uv(
+    scope: str, folder: Path, environ: Mapping[str, str], url: str
+) -> Iterator[ConfigChange]:
+    if (version := uv_version(environ)) is not None and version < FIRST_UV:
+        shown = ".".join(map(str, FIRST_UV))
+        yield ConfigChange("uv", reason=f"use `dpip run -- uv`, or install uv {shown} or later")
+        return
+    path = uv_file(scope, folder, environ)
+    if scope == "project":
+        settings = table(read_toml(folder / "pyproject.toml"), "tool", "uv").keys() - _PROJECT_KEYS
+        if settings or (path.exists() and restore(read(path))):
+            reason = "this project has settings for uv; use `dpip setup --user` or `dpip run -- uv`"
+            yield ConfigChange("uv", reason=reason)
+            return
+    text = add(read(path), "", uv_values(url, scope))
+    try:
+        tomllib.loads(text)
+    except ValueError:
+        yield ConfigChange("uv", reason=f"{path} names indexes itself; use `dpip run -- uv`")
+        return
+    yield ConfigChange("uv", path, text)
+    if scope == "project":
+        # The file names a node of this machine, so it must not be committed.
+        yield from _ignored_by_git(path)
+
+
+def uv_values(url: str, scope: str) -> dict[str, str]:
+    """Return the settings with which uv uses a node in place of the public index."""
+    public = public_index()
+    index = public.url.rstrip("/")
+    page = urlsplit(index)
+    proxy = {
+        # uv joins the files of all scopes, and wants different names.
+        "name": f"dpip-{scope}",
+        "url": f"{url}/upstream/{page.netloc}{page.path}/",
+        "proxy-for": index,
+        "artifact-base-url": f"{url}/upstream/{public.files}/packages/",
+    }
+    # Where a project has another default index, uv would refuse a proxy for an unknown one.
+    known = f'[{{name = "dpip-public", url = "{index}", explicit = true}}]'
+    values = ", ".join(f'{key} = "{value}"' for key, value in proxy.items())
+    return {
+        "preview-features": '["proxy-index"]',
+        "proxy-index": f"[{{{values}}}]",
+        "index": known,
+    }
+
+
+def uv_version(environ: Mapping[str, str]) -> tuple[int, ...] | None:
+    """Return the version of the installed uv, if there is one."""
+    program = shutil.which("uv", path=environ.get("PATH"))
+    if program is None:
+        return None
+    done = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
+    found = re.search(r"(\d+)\.(\d+)\.(\d+)", done.stdout)
+    return tuple(map(int, found.groups())) if found else None
+
+
+def _ignored_by_git(path: Path) -> Iterator[ConfigChange]:
+    """Yield the change by which git ignores a file in this clone only."""
+    if shutil.which("git") is None:
+        return
+    command = ["git", "-C", str(path.parent), "rev-parse", "--show-prefix", "--git-path"]
+    done = subprocess.run([*command, "info/exclude"], capture_output=True, text=True, check=False)
+    if done.returncode == 0:
+        prefix, place, *_ = done.stdout.split("\n")
+        exclude = Path(os.path.normpath(path.parent / place))
+        yield ConfigChange("git", exclude, add_line(read(exclude), f"/{prefix}{path.name}"))
+
+
+def _for_poetry(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:
+    program = shutil.which("poetry", path=environ.get("PATH"))
+    if program is None:
+        return
+    if not has_mirror_plugin(Path(program)):
+        reason = "use `dpip run -- poetry`, or install poetry-plugin-pypi-mirror"
+        yield ConfigChange("poetry", reason=reason)
+        return
+    path = poetry_file(environ)
+    text = add(read(path), "", {"plugins.pypi_mirror.url": f'"{url}/simple/"'})
+    try:
+        tomllib.loads(text)
+    except ValueError:
+        reason = f"{path} has settings for plugins; use `dpip run -- poetry`"
+        yield ConfigChange("poetry", reason=reason)
+        return
+    yield ConfigChange("poetry", path, text)
+
+
+def poetry_file(environ: Mapping[str, str]) -> Path:
+    """Return the configuration file of poetry."""
+    import platformdirs
+
+    place = platformdirs.user_config_dir("pypoetry", appauthor=False, roaming=True)
+    return Path(environ.get("POETRY_CONFIG_DIR") or place, "config.toml")
+
+
+def has_mirror_plugin(program: Path) -> bool:
+    """Return whether the environment of a poetry has the plugin for mirrors."""
+    root = program.resolve().parent.parent
+    places = ("lib/python*/site-packages", "Lib/site-packages")
+    return any(any(root.glob(f"{place}/poetry_plugin_pypi_mirror*")) for place in places)
+
+
+def plain_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
+    """Yield for each installed tool whether it uses a node in a folder without dpip."""
+    pip = pip_settings(project_environment(folder, environ), environ)
+    for found in (plain_pip(pip, node_url), *_other_tools(folder, environ, node_url)):
+        problem = proxy_problem(environ, node_url, pip if found.tool == "pip" else None)
+        if found.uses_node and problem:
+            yield PlainTool(found.tool, uses_node=False, reason=problem)
+        else:
+            yield found
+
+
+def _other_tools(folder: Path, environ: Mapping[str, str], node_url: str) -> Iterator[PlainTool]:
+    for tool in ("uv", "poetry", "pdm", "pipenv", "hatch"):
+        program = shutil.which(tool, path=environ.get("PATH"))
+        if program is None:
+            continue
+        if tool == "uv":
+            yield plain_uv([*uv_documents(folder, environ).values()], environ, node_url)
+        elif tool == "poetry":
+            has_plugin = has_mirror_plugin(Path(program))
+            yield plain_poetry(read_toml(poetry_file(environ)), node_url, has_plugin=has_plugin)
+        else:
+            yield PlainTool(tool, uses_node=False, reason=f"use `dpip run -- {tool}`")
+
+
+def read(path: Path) -> str:
+    """Return the text of a file, with its line ends; empty if there is none. Raises OSError."""
+    return path.read_bytes().decode("utf-8", "surrogateescape") if path.is_file() else ""
+
+
+def write(path: Path, text: str, *, private: bool = False) -> None:
+    """Write what `read` returns. Raises OutputNotWritable and DiskFull."""
+    output.write(path, text.encode("utf-8", "surrogateescape"), private=private)

@@ -1,0 +1,159 @@
+"""The environment that pip's commands and `dpip resolve` work on.
+
+pip works on the environment in which it is installed. That is wrong for dpip when pipx or uv has
+installed it as a tool: nobody wants packages there. And the user's environment may have no pip, as
+after `uv venv`; dpip's own pip then works on it, with `--python`.
+
+`./.venv` may have come with a repository. Unless the user has activated it, its Python runs only
+for pip's commands, and not even for those if git tracks it. All other commands read its files.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.errors import DpipError
+from dpip.http.pip_config import PYTHON, environment_python, has_pip
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+_NEED_ENVIRONMENT = frozenset(
+    {"check", "freeze", "inspect", "install", "list", "show", "uninstall"}
+)
+_NO_ENVIRONMENT_OPTIONS = frozenset({"-h", "--help", "-t", "--target", "--path"})
+"""Options with which these commands leave the environment alone."""
+_VERSION = re.compile(r"(?m)^(?:version(?:_info)?\s*=\s*|python-)(\d\.\d{1,2}(?:\.\d{1,2})?)\b")
+"""The version of Python in pyvenv.cfg, or in the name of one of conda's records."""
+
+
+class NoEnvironment(DpipError):
+    """No environment is active, and the current folder has no usable .venv."""
+
+    slug = "no-environment"
+    exit_code = 7
+    default_hint = (
+        "create one with `python3 -m venv .venv`, activate one, "
+        "or name one: `dpip --python PATH install …`"
+    )
+
+
+def pip_command(name: str, words: Sequence[str], environ: Mapping[str, str]) -> list[str]:
+    """Return the command line for pip's command `name`; `words` are all of pip's arguments.
+
+    Raises NoEnvironment and PipMissing.
+    """
+    options = {word.partition("=")[0] for word in words}
+    if "--python" in options or environ.get("PIP_PYTHON"):
+        return [str(environment_python(environ)), "-m", "pip", *words]
+    python = target_python(environ)
+    if python is None:
+        if name in _NEED_ENVIRONMENT and options.isdisjoint(_NO_ENVIRONMENT_OPTIONS):
+            raise NoEnvironment("no virtual environment found")
+        python = Path(sys.executable)
+    if not _is_chosen(python, environ) and _is_tracked(Path(".venv")):
+        raise NoEnvironment(
+            ".venv is tracked by git, so it may have come with the repository",
+            hint="activate it if you trust it, or create another one",
+        )
+    if has_pip(python):
+        return [str(python), "-m", "pip", *words]
+    return [str(environment_python({})), "-m", "pip", "--python", str(python), *words]
+
+
+def target_python(environ: Mapping[str, str]) -> Path | None:
+    """Return the Python of the active environment, else of `./.venv`, else dpip's own.
+
+    Returns None instead of that of a tool environment. Raises NoEnvironment for a broken one.
+    """
+    folders = [environ.get("CONDA_PREFIX"), ".venv" if is_ours(Path(".venv")) else None]
+    if environ.get("CONDA_DEFAULT_ENV") == "base":
+        # conda activates it in every shell, so the user has not chosen it.
+        folders.reverse()
+    for folder in filter(None, (environ.get("VIRTUAL_ENV"), *folders)):
+        python = Path(folder, *PYTHON).absolute()
+        if python.is_file():
+            return python
+        if python.is_symlink():
+            raise NoEnvironment(f"the Python of the environment {folder} no longer exists")
+    return None if is_tool_environment(Path(sys.prefix)) else Path(sys.executable)
+
+
+def target_version(environ: Mapping[str, str]) -> str | None:
+    """Return the version of `target_python`, or None for dpip's own. Raises NoEnvironment."""
+    python = target_python(environ)
+    if python is None or python.samefile(sys.executable):
+        return None
+    if not _is_chosen(python, environ):
+        return _recorded_version(python.parents[1])
+    # pyvenv.cfg may be outdated or lack the patch version, and conda does not write one.
+    code = "import sys; print('%d.%d.%d' % sys.version_info[:3])"
+    try:
+        return subprocess.check_output([python, "-ISc", code], text=True, timeout=60).strip()
+    except (OSError, subprocess.SubprocessError):
+        hint = "create the environment again, or use --python-version"
+        raise NoEnvironment(f"cannot run {python}", hint=hint) from None
+
+
+def _is_chosen(python: Path, environ: Mapping[str, str]) -> bool:
+    """Return whether the user has chosen a Python, by activating it or by running dpip with it."""
+    folders = (environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX"))
+    active = [Path(folder, *PYTHON).absolute() for folder in folders if folder]
+    return python in {Path(sys.executable), *active}
+
+
+def _recorded_version(folder: Path) -> str:
+    """Return the version of Python that an environment's files name. Raises NoEnvironment."""
+    names = "\n".join(path.name for path in folder.glob("conda-meta/python-*.json"))
+    with suppress(OSError):
+        if (config := folder / "pyvenv.cfg").is_file():
+            with config.open(encoding="utf-8", errors="replace") as file:
+                names = file.read(2**16)
+    if found := _VERSION.search(names):
+        return found[1]
+    hint = "activate it, or use --python-version"
+    raise NoEnvironment(f"{folder} does not say which version of Python it has", hint=hint)
+
+
+def _is_tracked(path: Path) -> bool:
+    """Return whether git tracks something at or below a path in the current folder."""
+    # Left to itself, git would also take a committed folder for a repository, with its settings.
+    here = Path.cwd()
+    root = next((each for each in (here, *here.parents) if (each / ".git").exists()), None)
+    # Commands that install keep relative entries in PATH.
+    git = shutil.which("git", path=os.pathsep.join(filter(os.path.isabs, os.get_exec_path())))
+    if root is None or git is None or not path.exists():
+        return False
+    command = [git, f"--git-dir={root / '.git'}", f"--work-tree={root}"]
+    command += ["-c", "core.fsmonitor=", "ls-files", "--", f":(icase){path}"]
+    listed = subprocess.run(command, capture_output=True, check=False).stdout
+    return bool(listed)
+
+
+def is_tool_environment(prefix: Path) -> bool:
+    """Return whether pipx, `uv tool` or uvx has made this environment."""
+    receipts = (prefix / "pipx_metadata.json", prefix / "uv-receipt.toml")
+    in_uv_cache = prefix.resolve().parent.name.startswith(("archive-v", "builds-v"))
+    return in_uv_cache or any(path.exists() for path in receipts)
+
+
+def users_path(path: str) -> str:
+    """Return PATH without dpip's tool environment: uvx puts its `python` and `pip` first."""
+    if not is_tool_environment(Path(sys.prefix)):
+        return path
+    own = Path(sys.executable).parent.resolve()
+    return os.pathsep.join(each for each in path.split(os.pathsep) if Path(each).resolve() != own)
+
+
+def is_ours(folder: Path) -> bool:
+    """Return whether a folder exists, and no other user can have planted it, as in /tmp."""
+    if not folder.is_dir():
+        return False
+    return os.name == "nt" or folder.lstat().st_uid in {os.geteuid(), folder.parent.stat().st_uid}

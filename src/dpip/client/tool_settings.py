@@ -1,0 +1,123 @@
+"""How the tools of a command connect to hosts without dpip, so that the node can do the same.
+
+Each tool has settings of its own. That pip trusts a host without a certificate must not make uv
+trust it. So the proxy chooses the settings for each request, by its User-Agent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import urlsplit
+
+import platformdirs
+
+from dpip.client.command_files import option_values, read_files
+from dpip.client.project_indexes import pdm_sources, read_toml, table, uv_documents
+from dpip.http.pip_config import connection_settings, settings_on
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.http.connection_settings import ConnectionSettings
+
+_TIMEOUTS = (
+    *("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT", "UV_HTTP_TIMEOUT"),
+    *("POETRY_REQUESTS_TIMEOUT", "PDM_REQUEST_TIMEOUT"),
+)
+_LOOPBACK = "localhost,127.0.0.1,::1"
+
+
+class ToolSettings(NamedTuple):
+    """The connection settings of all tools, and those of some by the name in their User-Agent.
+
+    `timeout` is the longest time in seconds that the user has told a tool to wait for data.
+    """
+
+    common: ConnectionSettings
+    by_tool: Mapping[str, ConnectionSettings] = {}
+    timeout: float = 0.0
+
+    def of(self, user_agent: str) -> ConnectionSettings:
+        """Return the settings of the tool that has sent a request."""
+        return self.by_tool.get(user_agent.partition("/")[0], self.common)
+
+    @property
+    def unsupported_proxy(self) -> str:
+        """The scheme of a proxy that only the tools can use, such as "socks5h"; else empty."""
+        urls = (self.common.https_proxy, self.common.http_proxy)
+        schemes = (url.partition("://")[0].lower() for url in urls if "://" in url)
+        return next((scheme for scheme in schemes if scheme != "http"), "")
+
+
+def tool_settings(command: Sequence[str], folder: Path, environ: Mapping[str, str]) -> ToolSettings:
+    """Return the settings in a command's options and files, in variables and in configuration."""
+    pip = connection_settings(environ)
+    pip = pip._replace(no_proxy=f"{pip.no_proxy},{_LOOPBACK}")
+    common = pip._replace(client_certificate="", trusted_hosts=())
+    trusted = [*option_values(command, "--trusted-host")]
+    pip = pip.trusting([*trusted, *read_files(command, folder, environ).trusted_hosts])
+    if path := next(option_values(command, "--client-cert"), ""):
+        pip = pip._replace(client_certificate=_path(folder, path))
+    trusted += option_values(command, "--allow-insecure-host")
+    trusted += environ.get("UV_INSECURE_HOST", "").split()
+    for document in uv_documents(folder, environ).values():
+        if isinstance(hosts := document.get("allow-insecure-host"), list):
+            trusted += map(str, hosts)
+    uv = common.trusting(_hosts(trusted))
+    uv = uv._replace(client_certificate=_path(folder, environ.get("SSL_CLIENT_CERT", "")))
+    return ToolSettings(common, {"pip": pip, "uv": uv}, max(_timeouts(command, environ), default=0))
+
+
+def has_own_certificates(command: Sequence[str], environ: Mapping[str, str]) -> bool:
+    """Return whether a tool has certificates with which the node cannot connect in its place."""
+    if any(option_values(command, "--cert")):
+        return True
+    if any(name.startswith("POETRY_CERTIFICATES_") for name in environ):
+        return True
+    tools = {Path(word).stem for word in command[:3]}
+    if "poetry" in tools:
+        folder = environ.get("POETRY_CONFIG_DIR") or platformdirs.user_config_dir(
+            "pypoetry", appauthor=False, roaming=True
+        )
+        return bool(table(read_toml(Path(folder, "auth.toml")), "certificates"))
+    sources = pdm_sources(Path.cwd(), environ) if "pdm" in tools else ()
+    return any({"client_cert", "ca_certs"} & source.keys() for source in sources)
+
+
+def without_cert_option(command: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    """Return pip's command without `--cert`, and the variable that means the same.
+
+    The option would keep pip from trusting the proxy.
+    """
+    words, variables, rest = [], {}, iter(command)
+    for word in rest:
+        name, equals, value = word.partition("=")
+        if name == "--cert" and (value := value if equals else next(rest, "")):
+            variables["PIP_CERT"] = value
+        else:
+            words.append(word)
+    return words, variables
+
+
+def _hosts(texts: Iterable[str]) -> Iterator[str]:
+    """Yield `host` or `host:port` for values that may also be URLs."""
+    for text in texts:
+        with contextlib.suppress(ValueError):
+            # uv limits a URL to its scheme.
+            if not text.startswith("http://"):
+                yield urlsplit(text).netloc if "://" in text else text
+
+
+def _path(folder: Path, path: str) -> str:
+    # The node has another working directory.
+    return path and str(folder / Path(path).expanduser())
+
+
+def _timeouts(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[float]:
+    pip = settings_on(["timeout"], environ)
+    texts = [*map(environ.get, _TIMEOUTS), pip.get("timeout"), pip.get("default-timeout")]
+    texts += [*option_values(command, "--timeout"), *option_values(command, "--default-timeout")]
+    return (float(text) for text in texts if text and re.fullmatch(r"\d{1,9}(\.\d*)?", text))

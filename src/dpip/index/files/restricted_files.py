@@ -1,0 +1,277 @@
+"""Which files and blocks are private: those of projects that do not come from the public index.
+
+A project is private if it was uploaded here, or if the routing table gives it another source than
+the default one. `node/access/private_packages.py` checks who may read them.
+
+The keys of private files are held in memory, so a request for a public file costs one lookup in a
+set. A key in the set is only a candidate, because a public index may have the same file: for
+candidates the catalog decides.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from dpip.index.protocols import fetcher_for
+from dpip.ipfs.cid import DAG_PB, RAW
+from dpip.ipfs.disk.archive_store import is_sha256
+from dpip.ipfs.errors import InvalidBlock, NotFound
+from dpip.ipfs.unixfs.dag import children, get
+from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    import sqlite3
+    from collections.abc import Callable, Iterable
+
+    from dpip.index.protocols import FileFetcher
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.simple.routing import Routes
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.owner_files import OwnerFiles
+
+
+_PUBLIC = "public "
+"""Prefix of the catalog's marks for private files that are also on a public index."""
+_END = "-~"
+"""Appended to a prefix, sorts after every name that starts with the prefix and a hyphen."""
+_SHA256 = bytes.fromhex("1220")
+"""Prefix of a SHA-256 in a multihash: the code of the function, and the length."""
+
+
+class PrivateFiles:
+    """The private files of a home. `is_private` returns whether a project is private.
+
+    `add`, `add_page` and `add_routes` must run in the event loop; the rest is thread-safe.
+    """
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        archives: Archives,
+        is_private: Callable[[str], bool],
+        owner_files: OwnerFiles,
+    ) -> None:
+        self.owner_files = owner_files
+        """They are private too, and not even for readers."""
+        self._catalog = catalog
+        self._archives = archives
+        self._is_private_project = is_private
+        self._keys: set[str] = set()
+        """Keys and SHA-256 hashes of the candidates."""
+        self._roots: dict[bytes, str] = {}
+        """Multihash of each root block of a candidate to its SHA-256."""
+        self._found: set[str] = set()
+        """Candidates whose blocks are in `_roots` and `_parts`."""
+        self._parts: set[int] = set()
+        """Hashes of the multihashes of all blocks of private files."""
+        self._linked: set[int] = set()
+        """The subset of `_parts` that public files contain as well."""
+        self._scanned: tuple[int, int] | None = None
+        """State of the store and of `_keys` at the last `scan_blocks`."""
+        self._table: frozenset[tuple[str, str]] = frozenset()
+        """Routes whose files are in `_keys`, as ranges of names."""
+        self._everything = False
+        """Whether all projects are private, because the default source is not the public index."""
+
+    def __bool__(self) -> bool:
+        """Return whether there may be private files."""
+        return bool(self._keys or self.owner_files) or self._everything
+
+    def add(self, keys: Iterable[str]) -> None:
+        """Add private files by key or SHA-256."""
+        for key in keys:
+            self._keys.add(key)
+            if is_sha256(key):
+                # A small file is a single block.
+                self._roots[_SHA256 + bytes.fromhex(key)] = key
+
+    def add_page(self, files: Iterable[FileRecord]) -> None:
+        """Add the files of a private project's page. Must be called before the page is served."""
+        self.add(key for file in files for key in (file.key, file.sha256) if key)
+
+    def add_routes(self, routes: Routes) -> None:
+        """Add the files of all projects that a routing table makes private.
+
+        Costs one query per new route, independent of the size of the catalog.
+        """
+        self._everything = routes.default != DEFAULT_SOURCE
+        names = {name for name, source in routes.names.items() if source != DEFAULT_SOURCE}
+        stems = {stem for stem, source in routes.prefixes.items() if source != DEFAULT_SOURCE}
+        table = frozenset({*((name, name) for name in names), *((stem, _END) for stem in stems)})
+        for first, last in table - self._table:
+            until = last if last == first else first + _END
+            self.add(self._catalog.file_keys(first, until))
+        self._table = table
+
+    def is_private(self, key: str) -> bool:
+        """Return whether the file with this key or SHA-256 is private."""
+        is_candidate = key in self._keys or self._everything
+        return key in self.owner_files or (is_candidate and not self._is_public(key))
+
+    def is_owner_block(self, cid: CID) -> bool:
+        """Return whether a block is the root of a file that only the owner may read."""
+        if not self.owner_files:
+            return False
+        archive = self._archives.published_as(cid)
+        sha256 = archive.sha256 if archive else self._roots.get(cid.multihash)
+        # A small file is a single block.
+        return (sha256 or cid.multihash.removeprefix(_SHA256).hex()) in self.owner_files
+
+    def is_private_block(self, cid: CID) -> bool:
+        """Return whether a block is known to belong only to private files."""
+        if self.is_owner_block(cid):
+            return True
+        sha256 = self._roots.get(cid.multihash)
+        if sha256 is None and self._everything:
+            archive = self._archives.published_as(cid)
+            sha256 = None if archive is None else archive.sha256
+        if sha256 is not None:
+            return self.is_private(sha256)
+        part = hash(cid.multihash)
+        return part in self._parts and part not in self._linked
+
+    def note_public_links(self, cid: CID, data: bytes) -> None:
+        """Remember the links of a served public block, because the linked blocks are public too.
+
+        Private files may share them. So clients that follow links get these blocks, but clients
+        that guess the CID of a block, to find out what a private file contains, do not.
+        """
+        if self._parts and cid.codec == DAG_PB:
+            with suppress(InvalidBlock):
+                self._linked |= self._parts & {
+                    hash(child.multihash) for child in children(cid, data)
+                }
+
+    @property
+    def version(self) -> int:
+        """A number that grows with every private file or block that becomes known."""
+        return len(self._keys) + len(self.owner_files) + len(self._roots) + len(self._parts)
+
+    @property
+    def is_scanned(self) -> bool:
+        """Whether `scan_blocks` has run."""
+        return self._scanned is not None
+
+    def scan_blocks(self) -> None:
+        """Find the blocks of private files that were added to the block store.
+
+        Costs one query if the store is unchanged. Otherwise one for each private file not found
+        yet, and reading the tree of each new one.
+        """
+        now = (self._archives.newest(), len(self._keys) + len(self.owner_files))
+        if now == self._scanned:
+            return
+        for sha256 in (*self._keys, *self.owner_files):
+            archive = None if sha256 in self._found else self._archives.find(sha256)
+            if archive is None:
+                continue
+            self._found.add(sha256)
+            for root in (archive.root, archive.profile, archive.recipe):
+                if root is not None:
+                    self._roots[root.multihash] = sha256
+            if archive.recipe is not None:
+                self._note_parts(archive.recipe)
+        self._scanned = now
+
+    def _note_parts(self, recipe: CID) -> None:
+        nodes = [recipe]
+        while nodes:
+            cid = nodes.pop()
+            with suppress(NotFound):
+                for child in children(cid, get(self._archives.store, cid)):
+                    part = hash(child.multihash)
+                    if part not in self._parts and child.codec != RAW:
+                        nodes.append(child)
+                    self._parts.add(part)
+
+    def public_listing(self, key: str) -> FileRecord | None:
+        """Return a file as a public page lists it, or None."""
+        files = self._catalog.files_with_key(key)
+        return next((file for file in files if not self._is_private_project(file.project)), None)
+
+    def any_listing(self, key: str) -> FileRecord | None:
+        """Return a file as a page of the node's own index lists it, or None."""
+        return self.public_listing(key) or next(iter(self._catalog.files_with_key(key)), None)
+
+    async def mark_public(self, key: str) -> None:
+        """Remember that a public index has the content of a file."""
+
+        def write(connection: sqlite3.Connection) -> None:
+            connection.execute("REPLACE INTO marks VALUES (?,'')", (_PUBLIC + key,))
+
+        await asyncio.wrap_future(self._catalog.write(write))
+
+    def _is_public(self, key: str) -> bool:
+        public = [
+            not self._is_private_project(project) for project, _ in self._catalog.listings(key)
+        ]
+        if public and all(public) and key not in self._keys:
+            return True
+        mark = "SELECT 1 FROM marks WHERE key=?"
+        return any(public) and bool(self._catalog.read(mark, _PUBLIC + key))
+
+
+# Any index can list any hash, and lock files contain the hashes of private files. So a private file
+# only becomes public if it can be downloaded from the public index that lists it.
+
+
+class PublicCopies:
+    """Checks whether a private file is also on a public index, by downloading it from there.
+
+    Files larger than `max_size` bytes stay private.
+    """
+
+    def __init__(
+        self,
+        private_files: PrivateFiles,
+        upstream: FileFetcher,
+        *,
+        max_size: int,
+        offline: bool = False,
+    ) -> None:
+        self._private_files = private_files
+        self._upstream = upstream
+        self._max_size = max_size
+        self._offline = offline
+        self._downloads: dict[str, asyncio.Task[None]] = {}
+
+    async def is_public(self, key: str) -> bool:
+        """Return whether a private file is also public. Raises the errors of the download."""
+        if not await self._has_copy(key, self._private_files.public_listing(key)):
+            return False
+        await self._private_files.mark_public(key)
+        return True
+
+    async def release(self, key: str) -> bool:
+        """Return whether the node's own index has a file of the owner too, and unmark it if so."""
+        return await self._has_copy(key, self._private_files.any_listing(key))
+
+    async def _has_copy(self, key: str, record: FileRecord | None) -> bool:
+        # Files of a subscribed IPFS index may come from our own blocks, which proves nothing.
+        is_remote = record is not None and record.url.startswith(("https://", "http://"))
+        if record is None or not is_remote or self._offline or not is_sha256(key):
+            return False
+        download = self._downloads.get(key)
+        if download is None:
+            download = self._downloads[key] = asyncio.create_task(self._download(record))
+            download.add_done_callback(lambda _: self._downloads.pop(key))
+        await asyncio.shield(download)
+        return True
+
+    async def _download(self, record: FileRecord) -> None:
+        digest, size = hashlib.sha256(), 0
+        async with fetcher_for(self._upstream, record).open_file(record.url) as stream:
+            async for chunk in stream.chunks:
+                digest.update(chunk)
+                size += len(chunk)
+                if size > self._max_size:
+                    raise UpstreamInvalid(f"{record.filename} is too large")
+        if digest.hexdigest() != record.key:
+            raise UpstreamInvalid(f"{record.filename}: the SHA-256 differs from the index")
+        self._private_files.owner_files.discard(record.key)

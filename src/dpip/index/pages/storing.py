@@ -1,0 +1,59 @@
+"""Store a page from an index in the catalog."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from typing import TYPE_CHECKING
+
+from dpip.simple.model import keep_yanked
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.catalog import PageRecord
+from dpip.store.catalog.tombstones import removal_reasons
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.simple.client.upstream import Fetched
+    from dpip.simple.model import Project
+    from dpip.store.catalog.catalog import Catalog
+
+
+async def store_page(
+    catalog: Catalog,
+    name: str,
+    fetched: Fetched,
+    *,
+    now: float,
+    source: str = DEFAULT_SOURCE,
+    before_storing: Callable[[Project], None] | None = None,
+) -> None:
+    """Store a changed page with its tombstones. Raises the errors of the catalog.
+
+    `source` is the name of its source in the routing table, `now` seconds since the epoch.
+    `before_storing` gets the page as the catalog will return it.
+    """
+    assert fetched.project is not None, "an unchanged page is not stored"
+    project = dataclasses.replace(fetched.project, name=name)
+    before = catalog.page_record(name)
+    if before is not None and before.source == source and before.has_serial(project.last_serial):
+        # The stored yanks may be news from a peer, which a cache in front of the index lacks.
+        stored = await asyncio.to_thread(catalog.project, name)
+        project = project if stored is None else keep_yanked(project, stored)
+    if before_storing is not None:
+        before_storing(catalog.with_known_facts(project))
+    record = PageRecord(
+        name=name,
+        confirmed_at=now,
+        etag=fetched.validators.etag,
+        last_modified=fetched.validators.last_modified,
+        serial=project.last_serial,
+        status=project.status,
+        source=source,
+        origin=fetched.index_url,
+    )
+    # Filters and merges replace the project, and then the response no longer stands for it.
+    response, decoded = fetched.received or (None, None)
+    response = response if project == decoded else None
+    reasons = removal_reasons(project, fetched.left_out)
+    await asyncio.wrap_future(catalog.put_page(record, project, reasons, response))

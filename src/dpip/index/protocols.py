@@ -1,0 +1,78 @@
+"""Interfaces of an upstream index: pages and files. `simple.client.upstream.Upstream` has both."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+    from contextlib import AbstractAsyncContextManager
+
+    from dpip.simple.client.upstream import Fetched, FileStream, Range, Validators
+    from dpip.simple.model import ProjectEntry
+    from dpip.store.catalog.file_records import FileRecord
+
+
+class PageFetcher(Protocol):
+    """An index with conditional requests for pages.
+
+    Raises UpstreamUnavailable for a temporary failure, UpstreamInvalid for a faulty response, and
+    ProjectNotFound. File URLs in pages are absolute.
+    """
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return a page, or that it has not changed since `known`."""
+        ...
+
+    def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the project list."""
+        ...
+
+
+@runtime_checkable
+class PageFilter(Protocol):
+    """A PageFetcher that shows only some files of another one's pages."""
+
+    async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
+        """Return a page without the files that are filtered out. Raises ProjectNotFound."""
+        ...
+
+    def is_current(self, etag: str | None) -> bool:
+        """Return whether a page stored with this validator was filtered by the current rules."""
+        ...
+
+
+class FileFetcher(Protocol):
+    """Files by URL. Errors as in PageFetcher; a missing file raises FileNotFound."""
+
+    def open_file(
+        self, url: str, *, offset: int = 0, known: Validators | None = None
+    ) -> AbstractAsyncContextManager[FileStream]:
+        """Open a file at `offset`, or at 0 if the server does not support ranges."""
+        ...
+
+    async def read(self, url: str, limit: int) -> bytes:
+        """Return a small file as a whole."""
+        ...
+
+    async def read_tail(self, url: str, length: int) -> Range:
+        """Return the last bytes of a file. Raises UpstreamInvalid if ranges are not supported."""
+        ...
+
+    async def read_range(self, url: str, offset: int, length: int) -> Range:
+        """Return a range of a file. Raises UpstreamInvalid if ranges are not supported."""
+        ...
+
+
+@runtime_checkable
+class FetchersByProject(Protocol):
+    """A FileFetcher that uses a different index for each project."""
+
+    def fetcher_for(self, project: str) -> FileFetcher:
+        """Return the fetcher for the files of a project."""
+        ...
+
+
+def fetcher_for(files: FileFetcher, record: FileRecord) -> FileFetcher:
+    """Return the fetcher for a file, its metadata and its provenance."""
+    return files.fetcher_for(record.project) if isinstance(files, FetchersByProject) else files

@@ -1,0 +1,1 @@
+"""How the processes of one home find and trust each other."""

@@ -1,0 +1,119 @@
+"""The client of the admin API, for commands. It is imported before each install.
+
+`GET /admin/NAME?KEY=TEXT` asks, and `POST /admin/NAME` with a JSON object changes something. The
+answer is one JSON value, or with a status other than 200 an error. Long operations answer with
+lines of JSON instead. `operations.py` has the names.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import time
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlencode, urlsplit
+
+from dpip.errors import DpipError, NotRunning
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import is_locked, read_record
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator
+    from pathlib import Path
+
+    from dpip.ipc.process import RunningNode
+
+TIMEOUT = 60.0
+"""Seconds to wait for an answer. `who-has` waits up to 30 for peers."""
+SETTLE_TIMEOUT = 15.0
+"""Seconds to wait for a node that is starting or stopping."""
+
+
+class NodeUnreachable(DpipError):
+    """A node is using the home, but does not answer this command."""
+
+    slug = "node-unreachable"
+    exit_code = 6
+    default_hint = "if it runs in a container or on another machine, run this command there"
+
+
+class Admin:
+    """The admin API of a running node. Requests raise its errors, and NotRunning for no answer."""
+
+    def __init__(self, home: Path, node: RunningNode) -> None:
+        self.node = node
+        self._token = Owner(home).admin_token(node.pid, node.started)
+
+    @classmethod
+    def find(cls, home: Path) -> Admin | None:
+        """Return the API of a home's node, once it has started; None if there is none.
+
+        A node locks its home before it reads anything. So after None, any node will see what was
+        written before. Raises NodeUnreachable.
+        """
+        deadline = time.monotonic() + SETTLE_TIMEOUT
+        while True:
+            if (node := read_record(home)) is not None and _is_listening(node.url):
+                return cls(home, node)
+            if node is None and not is_locked(home):
+                return None
+            if time.monotonic() > deadline:
+                raise NodeUnreachable(f"a node is using {home}, but cannot be reached")
+            time.sleep(0.05)
+
+    def get(self, name: str, /, **arguments: object) -> Any:
+        """Ask a question. Arguments are sent as text."""
+        query = urlencode(arguments, errors="surrogateescape")
+        with self._request("GET", f"{name}?{query}", None, TIMEOUT) as response:
+            return json.load(response)
+
+    def post(self, name: str, /, **arguments: object) -> Any:
+        """Make a change, which is in force when this returns. Arguments are sent as JSON."""
+        with self._request("POST", name, json.dumps(arguments), TIMEOUT) as response:
+            return json.load(response)
+
+    def stream(self, name: str, /, **arguments: object) -> Generator[Any]:
+        """Run a long operation and yield its reports. Closing the iterator cancels it."""
+        with self._request("POST", name, json.dumps(arguments), None) as response:
+            for line in response:
+                if "error" in (report := json.loads(line)):
+                    raise _error(report)
+                yield report
+
+    @contextlib.contextmanager
+    def _request(
+        self, method: str, path: str, body: str | None, timeout: float | None
+    ) -> Iterator[http.client.HTTPResponse]:
+        with contextlib.closing(_connection(self.node.url, timeout)) as connection:
+            try:
+                headers = {"Authorization": f"Bearer {self._token}"}
+                connection.request(method, f"/admin/{path}", body, headers)
+                with connection.getresponse() as response:
+                    if response.status != 200:
+                        raise _error(json.load(response))
+                    yield response
+            except (OSError, ValueError, http.client.HTTPException) as error:
+                raise NotRunning(f"{self.node.url} does not answer: {error}") from None
+
+
+def _connection(url: str, timeout: float | None) -> http.client.HTTPConnection:
+    parts = urlsplit(url)
+    return http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout)
+
+
+def _is_listening(url: str) -> bool:
+    with contextlib.suppress(OSError), contextlib.closing(_connection(url, 2.0)) as connection:
+        connection.connect()
+        return True
+    return False
+
+
+def _error(answer: dict[str, Any]) -> DpipError:
+    """Return the error that the node has reported, with its slug and exit code."""
+    if "exit_code" not in answer:
+        hint = "if it is of another version, run `dpip node stop`"
+        return NotRunning(f"the node cannot answer: {answer.get('message')}", hint=hint)
+    error = DpipError(answer["message"], hint=answer["hint"], **answer["context"])
+    vars(error).update(slug=answer["error"], exit_code=answer["exit_code"], side=answer["side"])
+    return error

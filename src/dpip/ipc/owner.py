@@ -1,0 +1,142 @@
+"""The owner's key, and the credentials for reading private packages that are derived from it.
+
+Whoever can read `owner.key` in the home is the owner. The key itself is never sent; its HMACs are:
+
+- a token, with which dpip and the package tools that it starts read from the home's own node;
+- a ticket, which `dpip open` puts into a link to the node's page, and which works once;
+- a session, the cookie that a client gets for a ticket.
+
+They allow reading only, because they leak more easily than a key: browsers send a cookie to every
+port of a host, and other users can see a link in the browser's command line.
+
+The admin API, which changes things, takes a fourth one. It goes from a command straight to the
+node, never to a tool or a browser, and is valid for that one process of the node.
+"""
+
+from __future__ import annotations
+
+import hmac
+import logging
+import os
+import secrets
+import time
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from dpip.home import Home
+from dpip.http.addresses import is_reader_address
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from dpip.settings import Settings
+
+
+log = logging.getLogger(__name__)
+LINK_TIME = 60.0
+"""Seconds until a ticket expires."""
+SESSION_TIME = 12 * 3600.0
+"""Seconds until a session expires."""
+_KEY_SIZE = 32
+
+
+class Owner:
+    """Makes and checks the credentials of the owner of a home."""
+
+    def __init__(self, home: Path, clock: Callable[[], float] = time.time) -> None:
+        """Read the home's key, or create one."""
+        try:
+            self._key = _read_or_make(Home(home).owner_key)
+        except OSError as error:
+            # On a full or read-only disk the node works, but other processes do not have this key.
+            log.warning("cannot create the owner's key in %s: %s", home, error.strerror or error)
+            self._key = secrets.token_bytes(_KEY_SIZE)
+        self._clock = clock
+        self._started = clock()
+        self._used: set[str] = set()
+
+    def token(self) -> str:
+        """Return the token, which is always the same."""
+        return "dpip-read-" + self._sign("token")
+
+    def is_token(self, secret: str) -> bool:
+        """Return whether a secret is that token."""
+        return hmac.compare_digest(secret.encode(), self.token().encode())
+
+    def admin_token(self, pid: int, started: str) -> str:
+        """Return the token for the admin API of the node with this process ID and start time."""
+        return "dpip-admin-" + self._sign(f"admin.{pid}.{started}")
+
+    def ticket(self) -> str:
+        """Return a new ticket."""
+        return self._issue("link", LINK_TIME)
+
+    def redeem(self, ticket: str) -> str | None:
+        """Return a new session for a ticket; None if that is invalid, expired or was used."""
+        # Which tickets were used is forgotten at a restart, so older ones are refused.
+        issued = self._expiry("link", ticket) - LINK_TIME
+        if issued < self._started - 1 or ticket in self._used:
+            return None
+        self._used.add(ticket)
+        return self._issue("session", SESSION_TIME)
+
+    def is_session(self, cookie: str) -> bool:
+        """Return whether a cookie is a session that has not expired."""
+        return self._expiry("session", cookie) > 0
+
+    def _issue(self, purpose: str, seconds: float) -> str:
+        """Return `EXPIRY.NONCE.SIGNATURE`."""
+        stem = f"{self._clock() + seconds:.0f}.{secrets.token_hex(8)}"
+        return f"{stem}.{self._sign(f'{purpose}.{stem}')}"
+
+    def _expiry(self, purpose: str, text: str) -> float:
+        """Return when something issued expires, in seconds since 1970; 0 if it is not valid."""
+        stem, _, signature = text.rpartition(".")
+        expected = self._sign(f"{purpose}.{stem}")
+        if not hmac.compare_digest(signature.encode(), expected.encode()):
+            return 0.0
+        expiry = float(stem.partition(".")[0])
+        return expiry if expiry > self._clock() else 0.0
+
+    def _sign(self, text: str) -> str:
+        return hmac.digest(self._key, text.encode(), "sha256").hex()
+
+
+def _read_or_make(path: Path) -> bytes:
+    """Read or create a key file. If several processes create it at once, the first wins."""
+    for _ in range(3):
+        try:
+            found = path.read_bytes()
+            if len(found) == _KEY_SIZE:
+                return found
+            # Incomplete after a crash. A new key only ends sessions.
+            path.unlink(missing_ok=True)
+        except FileNotFoundError:
+            pass
+        made, temporary = (
+            secrets.token_bytes(_KEY_SIZE),
+            path.with_suffix("." + secrets.token_hex(8)),
+        )
+        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        try:
+            with os.fdopen(descriptor, "wb") as file:
+                file.write(made)
+                file.flush()
+                os.fsync(file.fileno())
+            os.link(temporary, path)
+        except FileExistsError:
+            continue
+        finally:
+            temporary.unlink()
+        return made
+    raise FileExistsError(f"cannot read {path}")
+
+
+def readable_url(settings: Settings, url: str) -> str:
+    """Return the URL of the home's node, with a token if reading requires one."""
+    parts = urlsplit(url)
+    if is_reader_address(settings.private_readers, parts.hostname or ""):
+        return url
+    token = Owner(settings.home).token()
+    return parts._replace(netloc=f"__token__:{token}@{parts.netloc}").geturl()

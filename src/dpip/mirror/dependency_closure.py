@@ -1,0 +1,131 @@
+"""Dependencies of a mirror's projects, found by resolving them.
+
+The projects of a mirror need not be compatible with each other, so each one is resolved on its own,
+for every Python and platform. If the mirror keeps the newest N releases, each of them is resolved.
+"""
+
+from __future__ import annotations
+
+import time
+from itertools import product
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.cache_directory import FILE_NAME
+from dpip.errors import UsageError
+from dpip.guard.routing_table import routes_at
+from dpip.home import Home
+from dpip.http.pip_config import upstream_of
+from dpip.resolve.fetch.cache import ResolveCache
+from dpip.resolve.formats import requirements_txt
+from dpip.resolve.formats.requirements_txt import Inputs
+from dpip.resolve.markers.environment import ALIASES, target
+from dpip.resolve.project.reader import to_request
+from dpip.resolve.resolver import IndexConfig, Resolver
+from dpip.resolve.search.facts import Requirement
+from dpip.resolve.search.request import UserRequirement
+from dpip.resolve.search.result import Impossible
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence, Set
+
+    from dpip.mirror.rules.scope import ClosureResult, FindClosure
+    from dpip.resolve.markers.environment import Target
+    from dpip.resolve.search.result import Pin
+    from dpip.settings import Settings
+
+
+def closure_finder(settings: Settings, installs: Sequence[Inputs] = ()) -> FindClosure:
+    """Return a function that resolves on the upstream of a home, with a cache in the home.
+
+    Projects with other sources are never requested from upstream, not even by a build.
+    `installs` are the requirements that are installed together.
+    """
+
+    def find(
+        roots: Sequence[str], pythons: Sequence[str], platforms: Sequence[str], releases: int
+    ) -> ClosureResult:
+        upstream = upstream_of(settings)
+        directory = Home(settings.home).resolver_cache
+        directory.mkdir(parents=True, exist_ok=True)
+        routes = routes_at(settings.home)
+        places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
+        engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
+        try:
+            return _find(engine, roots, installs, list(_targets(pythons, platforms)), releases)
+        finally:
+            engine.close()
+
+    return find
+
+
+def _find(
+    engine: Resolver,
+    roots: Sequence[str],
+    installs: Sequence[Inputs],
+    targets: Sequence[tuple[str, Target]],
+    releases: int,
+) -> ClosureResult:
+    chosen: dict[str, set[str]] = {}
+    problems: list[str] = []
+    # Together and under their constraints, they may need older releases than each one alone.
+    for inputs, (_, environment) in product(installs, targets):
+        outcome = engine.solve(to_request(inputs, environment), with_hints=False)
+        for pin in () if isinstance(outcome, Impossible) else outcome.pins:
+            chosen.setdefault(pin.name, set()).add(pin.file.filename)
+    # Upstream may have a stranger's package under the name of a local project.
+    excluded = {name for inputs in installs for name in inputs.excluded}
+    for root in roots:
+        given = requirements_txt.parse_requirement(
+            root, working_directory=str(Path.cwd()), origin="mirror"
+        )
+        for name, environment in targets:
+            if not environment.matches(given.requirement.marker):
+                continue
+            found = 0
+            for pins in _answers(engine, given, environment, releases, excluded):
+                found += 1
+                for pin in pins:
+                    chosen.setdefault(pin.name, set()).add(pin.file.filename)
+            if not found:
+                problems.append(f"no solution for {root} on {name}")
+    return {name: frozenset(files) for name, files in chosen.items()}, problems
+
+
+def _answers(
+    engine: Resolver, root: UserRequirement, environment: Target, releases: int, excluded: Set[str]
+) -> Iterator[tuple[Pin, ...]]:
+    """Yield the dependencies of a project's newest releases."""
+    wanted = root
+    for _ in range(releases):
+        alone = Inputs([wanted], excluded=sorted(excluded - {root.requirement.name}))
+        outcome = engine.solve(to_request(alone, environment))
+        if isinstance(outcome, Impossible):
+            return
+        yield tuple(pin for pin in outcome.pins if not pin.url)
+        [version] = [pin.version for pin in outcome.pins if pin.name == root.requirement.name]
+        wanted = UserRequirement(_below(wanted.requirement, version), "mirror")
+
+
+def _below(requirement: Requirement, version: str) -> Requirement:
+    bounds = [each for each in requirement.specifier.split(",") if each]
+    return Requirement(requirement.name, ",".join([*bounds, f"<{version}"]), requirement.extras)
+
+
+def _targets(pythons: Sequence[str], platforms: Sequence[str]) -> Iterator[tuple[str, Target]]:
+    """Yield every environment with its name; by default, the current one."""
+    for python in pythons or (None,):
+        for platform in platforms or (None,):
+            name = " on ".join(filter(None, [f"Python {python}" if python else "", platform or ""]))
+            yield name or "this Python", _target(python, platform)
+
+
+def _target(python: str | None, platform: str | None) -> Target:
+    if platform is None or platform in ALIASES:
+        return target(python, platform)
+    if set(platform) & set("*?["):
+        raise UsageError(
+            f"mirror: with-dependencies cannot resolve for the pattern {platform!r}",
+            hint="use linux, macos, windows, or a wheel tag",
+        )
+    return target(python, None, [platform])

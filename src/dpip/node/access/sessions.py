@@ -1,0 +1,123 @@
+"""Recognising the owner in a request: by a token, or by the session that `dpip open` starts."""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import os
+import sys
+from ipaddress import IPv6Address, ip_address
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip.ipc.owner import SESSION_TIME
+from dpip.ipc.process import this_process
+from dpip.simple.server.asgi import header, send_whole
+from dpip.simple.server.upload import token_from_header
+
+if TYPE_CHECKING:
+    from dpip.ipc.owner import Owner
+    from dpip.simple.server.asgi import Receive, Scope, Send
+
+_TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
+
+
+class OpenPage:
+    """`GET /open?TICKET`: start a session and redirect to the node's web page."""
+
+    def __init__(self, owner: Owner) -> None:
+        self._owner = owner
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        del receive
+        # Another user may see the link in the browser's command line, and open it first.
+        user = await asyncio.to_thread(user_of, scope)
+        is_ours = user in {None, 0} or user == os.getuid()
+        ticket = scope["query_string"].decode("latin-1")
+        cookie = self._owner.redeem(ticket) if is_ours else None
+        headers = [(b"content-length", b"0"), (b"cache-control", b"no-store")]
+        headers.append((b"referrer-policy", b"no-referrer"))
+        if cookie is None:
+            text = b"This link has expired or was already used. Run `dpip open` again.\n"
+            headers[0] = (b"content-length", b"%d" % len(text))
+            headers.append((b"content-type", b"text/plain; charset=utf-8"))
+            await send_whole(send, 403, headers, text)
+            return
+        name = cookie_name(scope)
+        value = f"{name}={cookie}; Path=/; HttpOnly; SameSite=Strict; Max-Age={SESSION_TIME:.0f}"
+        headers += [(b"set-cookie", value.encode()), (b"location", b"/")]
+        await send_whole(send, 303, headers)
+
+
+def cookie_name(scope: Scope) -> str:
+    """Return the cookie's name, with the port: browsers share cookies between ports."""
+    server = scope.get("server") or ("", 0)
+    return f"dpip-{server[1]}"
+
+
+def has_session(owner: Owner, scope: Scope) -> bool:
+    """Return whether a request has the cookie of a session that has not expired."""
+    name = cookie_name(scope).encode()
+    for key, value in scope["headers"]:
+        if key == b"cookie":
+            for part in value.split(b";"):
+                given, _, cookie = part.strip().partition(b"=")
+                if given == name and owner.is_session(cookie.decode("latin-1")):
+                    return True
+    return False
+
+
+def is_owner(owner: Owner, scope: Scope) -> bool:
+    """Return whether a request has the owner's token or session."""
+    return has_token(owner, scope) or has_session(owner, scope)
+
+
+def has_token(owner: Owner, scope: Scope) -> bool:
+    """Return whether a request has the owner's token. A browser's cookie reaches all ports."""
+    secret = token_from_header(header(scope, b"authorization") or "")
+    return secret is not None and owner.is_token(secret)
+
+
+def is_admin(owner: Owner, scope: Scope) -> bool:
+    """Return whether a request has the admin token for this process."""
+    expected = f"Bearer {owner.admin_token(*this_process())}"
+    return hmac.compare_digest((header(scope, b"authorization") or "").encode(), expected.encode())
+
+
+def user_of(scope: Scope) -> int | None:
+    """Return the ID of the user who sent a request; None for other machines and systems."""
+    # The tables have a row for each socket, with its own address in column 1, the remote address
+    # in 2 and the user in 7. This looks for the client's socket.
+    ends: list[Any] = [scope.get("client"), scope.get("server")]
+    if None in ends:
+        return None
+    for table in _TABLES:
+        try:
+            wanted = [_format_address(*end[:2], wide=table.name == "tcp6") for end in ends]
+            rows = table.read_text().splitlines()
+        except (OSError, ValueError):
+            continue
+        for row in rows:
+            fields = row.split()
+            if fields[1:3] == wanted:
+                return int(fields[7])
+    return None
+
+
+def _format_address(host: str, port: int, *, wide: bool) -> str:
+    """Format an address as in the tables: hexadecimal, in 32-bit words of native byte order.
+
+    The IPv6 table (`wide`) has IPv4 connections of IPv6 sockets too. Raises ValueError for an IPv6
+    address in the IPv4 table.
+    """
+    address = ip_address(host.partition("%")[0])
+    if isinstance(address, IPv6Address):
+        address = address.ipv4_mapped or address
+    if wide and address.version == 4:
+        address = IPv6Address(f"::ffff:{address}")
+    if not wide and address.version == 6:
+        raise ValueError(host)
+    packed = address.packed
+    words = (packed[at : at + 4] for at in range(0, len(packed), 4))
+    return "".join(f"{int.from_bytes(word, sys.byteorder):08X}" for word in words) + f":{port:04X}"

@@ -1,0 +1,90 @@
+"""A sync of the mirror inside the running node, with the node's downloader and so its peers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, Any
+
+from dpip.mirror import mirror
+from dpip.mirror.sync.queue import SyncQueue
+from dpip.mirror.sync.sync import SyncLimits
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from dpip.index.files.downloads import Downloader
+    from dpip.index.files.files import Files
+    from dpip.index.files.traffic import Traffic
+    from dpip.node.index import Index
+    from dpip.settings import Settings
+    from dpip.store.stores import Stores
+
+REPORT_INTERVAL = 0.2
+
+
+class NodeSync:
+    """The operations of the admin API for `dpip mirror sync`."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        stored: Stores,
+        index: Index,
+        *,
+        downloader: Downloader,
+        files: Files,
+        traffic: Traffic,
+    ) -> None:
+        self._settings = settings
+        self._stored = stored
+        self._index = index
+        self._downloader = downloader
+        self._files = files
+        self._traffic = traffic
+
+    async def upstream(self) -> dict[str, Any]:
+        """Return the node's settings `offline` and `index_url`."""
+        return {"offline": self._settings.offline, "index_url": self._settings.index_url}
+
+    async def sync(self, workers: int, max_wait: float, recheck: float) -> AsyncIterator[Any]:
+        """Sync once. Yields the `round` so far; the last report has `done`.
+
+        The command holds the lock of the sync, and has stored the dependencies of the projects.
+        """
+        catalog, traffic = self._stored.catalog, self._traffic
+        configured = await asyncio.to_thread(mirror.read, self._settings.home)
+        work = mirror.build_sync(
+            mirror.scope_of(configured, SyncQueue(catalog)),
+            upstream=self._index.upstream,
+            pages=self._index.unfiltered(),
+            catalog=catalog,
+            archives=self._stored.contents.files,
+            downloader=self._downloader,
+            files=self._files,
+            owner_files=self._stored.owner_files,
+            is_own=lambda name: not self._index.is_private(name),
+            limits=SyncLimits(workers, max_wait, recheck),
+        )
+
+        async def run() -> None:
+            # Unlike `Sync.run`, this does not wait for an idle downloader: clients use it too.
+            await work.plan()
+            await work.work()
+
+        files, saved = traffic.total["peer_files"], traffic.saved_by_deltas
+        running = asyncio.create_task(run())
+        try:
+            while not running.done():
+                yield {"round": work.round, "done": False}
+                await asyncio.wait([running], timeout=REPORT_INTERVAL)
+        finally:
+            running.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await running
+        # What clients got from peers meanwhile is counted too.
+        work.round.from_peers = min(work.round.files, traffic.total["peer_files"] - files)
+        work.round.bytes_saved = max(0, min(work.round.bytes, traffic.saved_by_deltas - saved))
+        self._index.sources.pages[DEFAULT_SOURCE].clear_cache()
+        yield {"round": work.round, "done": True}

@@ -1,1 +1,0 @@
-"""Background tasks of a node: store maintenance, IPNS records, the IPFS daemon."""

@@ -1,0 +1,1 @@
+"""Maintenance of the store, in a process of its own."""

@@ -1,1 +1,0 @@
-"""Mirrors (`dpip mirror`) and the check of a home (`dpip verify`)."""

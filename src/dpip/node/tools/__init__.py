@@ -1,1 +1,0 @@
-"""Package tools around a node: their configuration, and what they have installed."""

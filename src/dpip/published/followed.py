@@ -1,0 +1,226 @@
+"""The published indexes that a node uses before upstream."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dpip.errors import DpipError
+from dpip.index.pages.sources import FilesByScheme
+from dpip.ipfs.errors import IpfsError
+from dpip.ipfs.gateway.client import GatewayBlockstore, GatewayClient
+from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.traverse import changed_entries
+from dpip.ipfs.wrappers import CachedBlockstore, FailoverBlockstore, SingleFlight
+from dpip.peers.peer_blocks import PeerBlockstore
+from dpip.published import merged
+from dpip.published.indexes import ONLY, Subscription
+from dpip.published.ipfs_content import records
+from dpip.published.refresh_heads import linked_root, refresh
+from dpip.published.subscribed import SCHEME, OrderedIndexes, PublishedIndex, SubscribedIndex
+from dpip.simple.repository import ProjectNotFound
+from dpip.store.content_store import ipfs_errors
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from pathlib import Path
+
+    from dpip.index.pages.pages import Pages
+    from dpip.index.protocols import FileFetcher, PageFetcher
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.connections import Dial
+    from dpip.ipfs.unixfs.files import Extent
+    from dpip.published.merged import MergedFiles
+    from dpip.settings import Settings
+    from dpip.store.catalog.catalog import Catalog
+
+    Urls = Callable[[Sequence[str]], Sequence[str]]
+
+log = logging.getLogger(__name__)
+REFRESH_INTERVAL = 60.0
+"""Seconds between searches for new heads."""
+HEAD_INTERVAL = 0.25
+"""Seconds between checks for heads that a refresh or a peer has stored."""
+CACHE = 16 * 2**20
+"""Bytes of remote directory and page blocks that are cached in memory."""
+
+
+@dataclass(frozen=True, slots=True)
+class FollowedIndexes:
+    """The followed indexes in order of priority, and the sources of their blocks."""
+
+    settings: Settings
+    indexes: tuple[PublishedIndex, ...]
+    blocks: Blockstore
+    gateways: GatewayBlockstore | None = None
+    peer_blocks: PeerBlockstore | None = None
+    roots: dict[str, CID] = field(default_factory=dict)
+    """The last known root of each index, by its name."""
+    publishers: list[MergedFiles] = field(default_factory=list)
+    """The files of the indexes that `before` has merged with upstream."""
+
+    def closed_since(self) -> float:
+        """Return since when all closed indexes have been in force in this home; 0 without any.
+
+        An older page may be upstream's page of one of their projects.
+        """
+        if not self.indexes:
+            return 0.0
+
+        followed = map(Subscription.parse, self.settings.index)
+        return max(
+            _first_use(one.marker(self.settings.home)) if one.only else 0.0 for one in followed
+        )
+
+    def wrap(
+        self, pages: PageFetcher, files: FileFetcher, catalog: Catalog
+    ) -> tuple[PageFetcher, FileFetcher]:
+        """Return upstream's pages and files with the followed indexes in front of them."""
+        if not self.indexes:
+            return pages, files
+
+        self.publishers.clear()
+        files = FilesByScheme(files, SCHEME, self.indexes[0])
+        for text, index in zip(self.settings.index[::-1], self.indexes[::-1], strict=True):
+            subscription = Subscription.parse(text)
+            if subscription.only:
+                pages = OrderedIndexes([index, pages])
+                continue
+            saved = merged.SavedListings(subscription.folder(self.settings.home))
+            timeout = merged.PublisherTimeout()
+            pages = merged.MergedPages(index, pages, saved, catalog, timeout)
+            files = merged.MergedFiles(index, files, saved, timeout)
+            self.publishers.append(files)
+        return pages, files
+
+    async def has_closed(self, name: str) -> bool:
+        """Return whether a closed index has a project. Raises UpstreamUnavailable."""
+        for text, index in zip(self.settings.index, self.indexes, strict=True):
+            if text.startswith(ONLY):
+                with contextlib.suppress(ProjectNotFound):
+                    await index.fetch(name)
+                    return True
+        return False
+
+    async def leaves(self, url: str) -> list[Extent]:
+        """Return the leaves of the CID of the file at a URL; none unless an index lists it."""
+        for publisher in reversed(self.publishers):
+            if copy := await asyncio.to_thread(publisher.published_url, url):
+                return await self.indexes[0].leaves(copy)
+        is_published = self.indexes and url.startswith("ipfs://")
+        return await self.indexes[0].leaves(url) if is_published else []
+
+    def start_search(self) -> None:
+        """Search for heads in the background; pages of an index without one wait for that."""
+        if self.indexes and not self.settings.offline:
+            search = asyncio.create_task(self.refresh())
+            for index in self.indexes:
+                index.first_search = search
+
+    async def refresh(self) -> None:
+        """Search for new heads once."""
+        await asyncio.to_thread(refresh, self.settings)
+        for index in self.indexes:
+            # Peers announce a head only once, perhaps before this node followed the index.
+            if self.peer_blocks and isinstance(index, SubscribedIndex) and index.head() is None:
+                await asyncio.to_thread(index.refresh, self.peer_blocks)
+
+    async def compare(self, pages: Pages) -> None:
+        """Expire the pages that a new head has changed since the last call."""
+        for index in self.indexes:
+            new, old = await asyncio.to_thread(_root, index), self.roots.get(index.label)
+            if new is None:
+                continue
+            if index.was_missed:
+                index.was_missed = False
+                pages.expire_all()
+            elif old is not None and old != new:
+                await self._expire_changed(old, new, pages)
+            self.roots[index.label] = new
+
+    async def _expire_changed(self, old: CID, new: CID, pages: Pages) -> None:
+        def changed() -> set[str]:
+            return set(changed_entries(self.blocks, old, new))
+
+        try:
+            names = await asyncio.to_thread(changed)
+        except IpfsError as error:
+            # Pages are still checked when they become stale.
+            log.warning("comparing heads: %s", error)
+            return
+        for name in names:
+            pages.expire(name)
+
+    async def aclose(self) -> None:
+        """Cancel open requests and close connections."""
+        for index in self.indexes:
+            await index.aclose()
+        for remote in (self.gateways, self.peer_blocks):
+            if remote is not None:
+                await asyncio.to_thread(remote.close)
+
+
+def open_followed_indexes(
+    settings: Settings,
+    blocks: Blockstore,
+    urls: Urls,
+    remote_blocks: Blockstore | None = None,
+    *,
+    dial: Dial | None = None,
+) -> FollowedIndexes:
+    """Open the indexes in the settings. Raises UsageError for an invalid one.
+
+    Missing blocks come from the gateways of the indexes, then from peers (`urls` returns them for
+    the names of the indexes, `dial` connects to them), then from `remote_blocks`.
+    """
+    if not settings.index:
+        # Saves most nodes the imports below.
+        return FollowedIndexes(settings, (), blocks)
+
+    subscriptions = [Subscription.parse(text) for text in settings.index]
+    addresses = dict.fromkeys(url for one in subscriptions for url in one.urls)
+    gateways = peer_blocks = None
+    if not settings.offline:
+        if addresses:
+            gateways = GatewayBlockstore([GatewayClient(url) for url in addresses])
+        names = [one.name for one in subscriptions if one.name]
+        peer_blocks = PeerBlockstore(lambda: urls(names), dial)
+        stores = [blocks, gateways, peer_blocks, remote_blocks]
+        found = [store for store in stores if store is not None]
+        blocks = CachedBlockstore(SingleFlight(FailoverBlockstore(found)), CACHE)
+    heads = records(settings)
+    with ipfs_errors(), contextlib.ExitStack() as undo:
+        if gateways is not None:
+            undo.callback(gateways.close)
+        indexes = tuple(
+            SubscribedIndex(parse_name(one.name), blocks, heads)
+            if one.name
+            else PublishedIndex(one.domain, blocks, partial(linked_root, settings, one))
+            for one in subscriptions
+        )
+        undo.pop_all()
+    return FollowedIndexes(settings, indexes, blocks, gateways, peer_blocks)
+
+
+def _first_use(marker: Path) -> float:
+    with contextlib.suppress(OSError, ValueError):
+        return min(float(marker.read_text("ascii")), time.time())
+    now = time.time()
+    with contextlib.suppress(OSError):
+        marker.parent.mkdir(parents=True, exist_ok=True)
+        marker.write_text(str(now), "ascii")
+    return now
+
+
+def _root(index: PublishedIndex) -> CID | None:
+    """Return the root of the newest known head."""
+    try:
+        return index.root()
+    except DpipError:
+        return None

@@ -1,0 +1,235 @@
+"""Publish this home's index under IPNS names, and parse subscriptions to other indexes.
+
+    indexes/<k51…>.sqlite3      state of a published index
+    indexes/followed/<name>/    last known pages and DNSLink of a followed index
+    ipns/, keys/                IPNS records and private keys, see `ipfs/names/`
+
+`publish_changes` reads the catalog's changes since the last publication, writes the tree, signs and
+pins the new root, and then stores the record where gateways find it. Partial results of a long
+publication are pinned as well.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from filelock import FileLock, Timeout
+
+from dpip.errors import AlreadyRunning, UsageError
+from dpip.home import Home
+from dpip.ipfs.disk.pins import Pins
+from dpip.ipfs.errors import IpfsError, NotFound
+from dpip.ipfs.names.dnslink import is_domain
+from dpip.ipfs.names.keys import parse_name
+from dpip.published.publish import Publisher, project_changes
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterable, Iterator
+    from pathlib import Path
+
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs.names import ipns
+    from dpip.ipfs.names.keys import PrivateKey
+    from dpip.ipfs.names.records import RecordStore
+    from dpip.published.publish import ProjectChange, PublishedHead
+    from dpip.store.catalog.catalog import Catalog
+
+ONLY = "only:"
+CHANGES_AT_ONCE = 500
+"""Number of changes read from the catalog per query."""
+
+
+@dataclass(frozen=True, slots=True)
+class Subscription:
+    """A followed index: its IPNS name, its domain or both, and gateways that have it.
+
+    Written as `k51…`, `example.org` or `example.org=k51…`, optionally followed by
+    `@http://host:4747+http://other`. DNS is used only if there is no IPNS name. The prefix `only:`
+    makes the index the only source of its projects.
+    """
+
+    name: str
+    gateways: tuple[str, ...] = ()
+    domain: str = ""
+    only: bool = False
+
+    @classmethod
+    def parse(cls, text: str) -> Subscription:
+        """Parse the written form. Raises UsageError."""
+        text = text.strip()
+        given, _, gateways = text.removeprefix(ONLY).removeprefix("/ipns/").partition("@")
+        domain, _, name = given.partition("=")
+        if not is_domain(domain):
+            domain, name = "", given
+        try:
+            if name or not domain:
+                name = parse_name(name).encode("k")
+        except IpfsError:
+            raise UsageError(
+                f"invalid index: {text[:200]!r}",
+                hint="use an IPNS name (k51…) or a domain name, optionally with @GATEWAY-URL",
+            ) from None
+        urls = tuple(url.rstrip("/") for url in gateways.split("+") if url)
+        for url in urls:
+            if not url.startswith(("http://", "https://")):
+                raise UsageError(f"invalid gateway: {url!r}", hint="use an http(s) URL")
+        return cls(name, urls, domain.lower(), text.startswith(ONLY))
+
+    @property
+    def label(self) -> str:
+        """The IPNS name, or the domain of an index without one."""
+        return self.name or self.domain
+
+    @property
+    def urls(self) -> tuple[str, ...]:
+        """The gateways to ask. A domain is its own gateway unless others are given."""
+        return self.gateways or ((f"https://{self.domain}",) if self.domain else ())
+
+    def is_same(self, other: Subscription) -> bool:
+        """Return whether both have the same IPNS name or the same domain."""
+        return any({self.name, self.domain} & {other.name, other.domain})
+
+    def marker(self, home: Path) -> Path:
+        """Return the file with the time at which a node first used this index as a closed one."""
+        return self.folder(home) / "closed-since"
+
+    def folder(self, home: Path) -> Path:
+        """Return the folder for what a home has read of the index."""
+        return Home(home).followed_indexes / self.label
+
+    def __str__(self) -> str:
+        names = "=".join(filter(None, (self.domain, self.name)))
+        gateways = f"@{'+'.join(self.gateways)}" if self.gateways else ""
+        return (ONLY if self.only else "") + names + gateways
+
+
+def ipns_names(subscriptions: Iterable[str]) -> list[str]:
+    """Return the IPNS names in written subscriptions. Raises UsageError."""
+    return [one.name for one in map(Subscription.parse, subscriptions) if one.name]
+
+
+@dataclass(frozen=True, slots=True)
+class Publication:
+    """The result of a publication: the head, and the number of projects checked."""
+
+    head: PublishedHead
+    projects: int
+
+
+def state_path(home: Path, key: PrivateKey) -> Path:
+    """Return the path of the state of a key's index, and create its directory."""
+    folder = Home(home).published_indexes
+    folder.mkdir(parents=True, exist_ok=True)
+    return Home(home).published_index(key.name.encode("k"))
+
+
+def publish_changes(
+    *,
+    home: Path,
+    catalog: Catalog,
+    archives: Archives,
+    records: RecordStore,
+    key: PrivateKey,
+    now: int,
+    only_changed: bool = False,
+    hidden: Container[str] = (),
+) -> Publication:
+    """Publish the changes since the last head of this key; `now` in nanoseconds since 1970.
+
+    Archives with the `hidden` hashes are left out.
+    Raises AlreadyRunning if another publication of this index is running.
+    """
+    name, pins, state = key.name.encode("k"), Pins(archives.store), state_path(home, key)
+    with (
+        _lock(state),
+        contextlib.closing(
+            Publisher(
+                state, archives.store, key, pin=lambda root: pins.add(root, _temporary_pin(name))
+            )
+        ) as publisher,
+    ):
+        reading = _ChangeReader(catalog, publisher.cursor())
+        head = publisher.publish(
+            reading.changes(archives, hidden),
+            now,
+            cursor=lambda: reading.cursor,
+            above=_known_sequence(records, key),
+            only_changed=only_changed,
+        )
+        pins.replace(f"index {name}", head.root)
+        pins.clear(_temporary_pin(name))
+        records.put(key.name, head.record.raw, now)
+    return Publication(head, reading.projects)
+
+
+@contextlib.contextmanager
+def _lock(state: Path) -> Iterator[None]:
+    """Lock a published index. Raises AlreadyRunning."""
+    try:
+        with FileLock(state.with_suffix(".lock"), timeout=0):
+            yield
+    except Timeout:
+        raise AlreadyRunning(
+            f"the index {state.stem} is already being published", hint="wait until it is done"
+        ) from None
+
+
+def _known_sequence(records: RecordStore, key: PrivateKey) -> int:
+    """Return the sequence of the newest known record of a key, 0 if there is none."""
+    try:
+        return records.get(key.name).sequence
+    except NotFound:
+        return 0
+
+
+def _temporary_pin(name: str) -> str:
+    """Return the name of the pins of an unfinished publication."""
+    return f"index {name}, being published"
+
+
+def renew_head(
+    home: Path, store: Blockstore, key: PrivateKey, record: ipns.Record, now: int
+) -> PublishedHead | None:
+    """Renew the head of this key's index if the expiring `record` points at it.
+
+    Returns None if the key publishes no index, or points elsewhere by now.
+    """
+    state = Home(home).published_index(key.name.encode("k"))
+    if not state.is_file():
+        return None
+    try:
+        with _lock(state), contextlib.closing(Publisher(state, store, key)) as publisher:
+            head = publisher.head()
+            if head is None or head.record.value != record.value:
+                return None
+            # None: an earlier renewal was killed before it stored its record.
+            return publisher.renew(now, above=record.sequence) or head
+    except AlreadyRunning:
+        # The running publication signs a new head anyway.
+        return None
+
+
+class _ChangeReader:
+    """Reads the catalog's changes after a cursor, which contains the catalog's epoch."""
+
+    def __init__(self, catalog: Catalog, cursor: str) -> None:
+        epoch, _, seq = cursor.partition(":")
+        self._catalog = catalog
+        self._epoch = catalog.epoch
+        self._seq = int(seq) if seq and int(epoch) == self._epoch else 0
+        self.projects = 0
+
+    @property
+    def cursor(self) -> str:
+        """Position after the last change that was read."""
+        return f"{self._epoch}:{self._seq}"
+
+    def changes(self, archives: Archives, hidden: Container[str]) -> Iterator[ProjectChange]:
+        """Yield all changes after the cursor."""
+        while rows := self._catalog.changed_since(self._seq, CHANGES_AT_ONCE):
+            yield from project_changes(self._catalog, archives, [name for _, name in rows], hidden)
+            self.projects += len(rows)
+            self._seq = rows[-1][0]

@@ -1,0 +1,343 @@
+"""A published index on IPFS as a source of pages and files.
+
+The head is an IPNS record signed by the index's key, so it can come from anywhere: a gateway, a
+peer, or the local disk. Everything below the head is addressed by hash. Requests always use the
+current head; `refresh` looks for a newer one in the background.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from urllib.parse import quote, unquote
+
+from msgspec import structs
+
+from dpip.index.protocols import PageFilter
+from dpip.ipfs.cid import RAW
+from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, NotFound, Unavailable
+from dpip.ipfs.unixfs import dag, files
+from dpip.published.tree import JSON_PAGE, PAGE
+from dpip.simple import html_codec, json_codec, root
+from dpip.simple.client.upstream import Fetched, FileStream, Range, Validators
+from dpip.simple.model import is_valid_name
+from dpip.simple.repository import (
+    FileNotFound,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+
+    from dpip.errors import DpipError
+    from dpip.index.protocols import PageFetcher
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.names.ipns import Record
+    from dpip.ipfs.names.records import RecordStore
+    from dpip.simple.model import File, ProjectEntry
+
+
+T = TypeVar("T")
+READ_AHEAD = 8
+"""Blocks of a file that are fetched in parallel."""
+HEAD_TIMEOUT = 10.0
+MAX_PAGE = 64 * 2**20
+MAX_PROJECTS = 5_000_000
+MAX_LEAF_SIZE = 2**21
+MAX_LEAVES = 2**16
+SCHEME = "ipfs://"
+
+
+class NoHead(UpstreamUnavailable):
+    """No head of a subscribed index is known yet."""
+
+    slug = "no-index-head"
+    default_hint = "run `dpip index refresh`"
+
+
+class HeadFinder(Protocol):
+    """Finds IPNS records on gateways or peers."""
+
+    def records(self, name: str) -> list[bytes]:
+        """Return unverified records in any order. Waits for the network; never raises."""
+        ...
+
+
+def store_newest_head(heads: RecordStore, name: CID, finder: HeadFinder) -> None:
+    """Store the best valid record that a finder returns."""
+    for raw in finder.records(name.encode("k")):
+        with contextlib.suppress(IpfsError):
+            heads.put(name, raw, time.time_ns())
+
+
+class PublishedIndex:
+    """A published index as a PageFetcher and FileFetcher.
+
+    `store` reads missing blocks from the network. `target` returns the current path of the root,
+    `/ipfs/…`, or None. `label` names the index in messages.
+    """
+
+    def __init__(self, label: str, store: Blockstore, target: Callable[[], str | None]) -> None:
+        self.label = label
+        self._store = store
+        self._target = target
+        self.first_search: asyncio.Future[Any] | None = None
+        """The first search for a head. Without a head, requests for pages wait for it."""
+        self.was_missed = False
+        """Whether a page was requested while no head was known."""
+        self._threads = ThreadPoolExecutor(2 * READ_AHEAD, thread_name_prefix="subscribed")
+
+    async def aclose(self) -> None:
+        """Cancel running requests."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    def root(self) -> CID:
+        """Return the current root directory. Raises NoHead and UpstreamInvalid."""
+        target = self._target()
+        if target is None:
+            raise NoHead(f"no head is known for the index {self.label}", retry_after=0)
+        with _map_errors(UpstreamInvalid):
+            cid, segments = dag.split(target)
+        if segments:
+            # Gateways would serve another directory than the one that is read and verified here.
+            raise UpstreamInvalid(f"the head of {self.label} points into a directory, not at a CID")
+        return cid
+
+    async def directories(self) -> list[str]:
+        """Return the names of all projects, including those that the root page leaves out."""
+
+        def read() -> list[str]:
+            links = dag.entries(self._store, dag.load(self._store, self.root()))
+            names = [link.name for link in islice(links, MAX_PROJECTS + 1)]
+            if len(names) > MAX_PROJECTS:
+                raise UpstreamInvalid(f"the index has more than {MAX_PROJECTS} projects")
+            return sorted(name for name in names if name != PAGE and is_valid_name(name))
+
+        return await self._run(read)
+
+    async def listed_files(self, name: str) -> list[File]:
+        """Return the files on both pages of a project: nodes read JSON, pip reads HTML."""
+        folder = f"{SCHEME}{self.root()}/{name}"
+        as_json = json_codec.decode_project(await self.read(f"{folder}/{JSON_PAGE}", MAX_PAGE))
+        as_html = html_codec.decode_project(
+            await self.read(f"{folder}/{PAGE}", MAX_PAGE), name=name
+        )
+        return [*as_json.files, *as_html.files]
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return a project's page from the current head."""
+        if await self._run(self._target) is None:
+            try:
+                if self.first_search is not None:
+                    await asyncio.wait([self.first_search], timeout=HEAD_TIMEOUT)
+            finally:
+                self.was_missed = self.was_missed or self._target() is None
+        return await self._run(lambda: self._page(name, known), missing=ProjectNotFound)
+
+    async def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the names on the root page."""
+        reader = root.HtmlListReader()
+        url = f"{SCHEME}{self.root()}/{PAGE}"
+        async with self.open_file(url) as listing:
+            async for chunk in listing.chunks:
+                for entry in reader.feed(chunk):
+                    yield entry
+        for entry in reader.finish():
+            yield entry
+
+    @contextlib.asynccontextmanager
+    async def open_file(
+        self, url: str, *, offset: int = 0, known: Validators | None = None
+    ) -> AsyncIterator[FileStream]:
+        """Open a file of the index at `offset`."""
+        cid = await self._run(lambda: self._resolve(url))
+        size = await self._run(lambda: files.size(self._store, cid))
+        validators = Validators(etag=f'"{cid}"')
+        start = offset if known is None or known.etag in {None, validators.etag} else 0
+        chunks = self._chunks(cid, start)
+        try:
+            yield FileStream(chunks, start, size, validators)
+        finally:
+            await chunks.aclose()
+
+    async def read(self, url: str, limit: int) -> bytes:
+        """Return a small file. Raises UpstreamInvalid if it is larger than `limit`."""
+        cid = await self._run(lambda: self._resolve(url))
+        if await self._run(lambda: files.size(self._store, cid)) > limit:
+            raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
+        return await self._run(lambda: b"".join(files.read(self._store, cid)))
+
+    async def read_tail(self, url: str, length: int) -> Range:
+        """Return the last bytes of a file."""
+        cid = await self._run(lambda: self._resolve(url))
+        size = await self._run(lambda: files.size(self._store, cid))
+        return await self._range(cid, max(0, size - length), size, size)
+
+    async def read_range(self, url: str, offset: int, length: int) -> Range:
+        """Return a range of a file."""
+        cid = await self._run(lambda: self._resolve(url))
+        size = await self._run(lambda: files.size(self._store, cid))
+        return await self._range(cid, offset, min(size, offset + length), size)
+
+    async def leaves(self, url: str) -> list[files.Extent]:
+        """Return the raw leaves of a file without reading them; none if it has another layout."""
+
+        def read() -> list[files.Extent]:
+            cid, found = self._resolve(url), list[files.Extent]()
+            for leaf in files.extents(self._store, cid) if cid.codec != RAW else ():
+                if leaf.data is not None or leaf.length > MAX_LEAF_SIZE or len(found) > MAX_LEAVES:
+                    return []
+                found.append(leaf)
+            return found
+
+        return await self._run(read)
+
+    async def _range(self, cid: CID, start: int, stop: int, size: int) -> Range:
+        data = await self._run(lambda: b"".join(files.read(self._store, cid, start, stop)))
+        return Range(data, start, size)
+
+    def _page(self, name: str, known: Validators | None) -> Fetched:
+        project_root = f"{self.root()}/{name}"
+        cid = self._resolve(f"{SCHEME}{project_root}/{JSON_PAGE}")
+        validators = Validators(etag=f'"{cid}"')
+        if known is not None and known.etag == validators.etag:
+            return Fetched(None, validators)
+        if files.size(self._store, cid) > MAX_PAGE:
+            raise UpstreamInvalid(f"the page of {name!r} is larger than {MAX_PAGE} bytes")
+        raw = b"".join(files.read(self._store, cid))
+        # Absolute links use the CID of the project's directory, so that they stay valid if
+        # a newer head arrives between the requests for the page and the file.
+        folder = self._resolve(f"{SCHEME}{project_root}")
+        page = json_codec.decode_project(raw)
+        absolute = tuple(
+            structs.replace(file, url=f"{SCHEME}{folder}/{quote(file.filename)}")
+            for file in page.files
+        )
+        # Heads have their own order. Compared with upstream's serial, this one could keep a stored
+        # page of either side from ever being replaced.
+        return Fetched(replace(page, files=absolute, last_serial=None), validators)
+
+    def _resolve(self, url: str) -> CID:
+        cid, segments = dag.split(unquote(url.removeprefix(SCHEME)))
+        return dag.resolve(self._store, cid, segments).cid
+
+    async def _chunks(self, cid: CID, start: int) -> AsyncGenerator[bytes, None]:
+        """Yield a file's bytes, fetching some blocks ahead."""
+        extents = files.extents(self._store, cid, start)
+        window: list[asyncio.Future[bytes]] = []
+        loop = asyncio.get_running_loop()
+        try:
+            while True:
+                while len(window) < READ_AHEAD:
+                    extent = await self._run(lambda: next(extents, None))
+                    if extent is None:
+                        break
+                    window.append(
+                        loop.run_in_executor(self._threads, files.content, self._store, extent)
+                    )
+                if not window:
+                    return
+                first = window.pop(0)
+                with _map_errors():
+                    data = await first
+                yield data
+        finally:
+            for future in window:
+                future.cancel()
+
+    async def _run(self, work: Callable[[], T], *, missing: type[DpipError] = FileNotFound) -> T:
+        with _map_errors(missing):
+            return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+
+
+class SubscribedIndex(PublishedIndex):
+    """The index at the newest record of an IPNS name in `heads`."""
+
+    def __init__(self, name: CID, store: Blockstore, heads: RecordStore) -> None:
+        super().__init__(
+            name.encode("k"), store, lambda: head.value if (head := self.head()) else None
+        )
+        self.name = name
+        self._heads = heads
+
+    def head(self) -> Record | None:
+        """Return the newest known head, even if it is expired, or None."""
+        try:
+            return self._heads.get(self.name)
+        except NotFound:
+            return None
+
+    def refresh(self, finder: HeadFinder) -> Record | None:
+        """Look for a newer head and store it; return the newest one."""
+        store_newest_head(self._heads, self.name, finder)
+        return self.head()
+
+
+@contextlib.contextmanager
+def _map_errors(missing: type[DpipError] = FileNotFound) -> Iterator[None]:
+    """Map errors of the block store to those of an index."""
+    try:
+        yield
+    except (InvalidPath, NoLink) as error:
+        raise missing(str(error)) from None
+    except (NotFound, Unavailable) as error:
+        raise UpstreamUnavailable(f"content is unavailable: {error}", retry_after=0) from None
+    except IpfsError as error:
+        raise UpstreamInvalid(f"the published index is malformed: {error}") from None
+
+
+class OrderedIndexes:
+    """Several indexes as one PageFetcher: a project comes from the first index that has it.
+
+    The order expresses trust. An unavailable index is not skipped, because an outage must not
+    change the source of a project. That includes an index without a known head: any name may be
+    one of its projects.
+    """
+
+    def __init__(self, sources: Sequence[PageFetcher]) -> None:
+        self._sources = tuple(sources)
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return the page of the first index that has the project."""
+        missing: ProjectNotFound | None = None
+        for source in self._sources:
+            try:
+                return await source.fetch(name, known)
+            except ProjectNotFound as error:
+                missing = error
+        raise missing or ProjectNotFound(f"there is no project {name!r}")
+
+    async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
+        """Return a peer's copy of upstream's page, filtered by the rules of the last index.
+
+        Raises UpstreamUnavailable if the project may belong to an earlier index.
+        """
+        *closed, last = self._sources
+        for source in closed:
+            with contextlib.suppress(ProjectNotFound):
+                with contextlib.suppress(UpstreamInvalid):
+                    await source.fetch(name)
+                raise UpstreamUnavailable(f"{name!r} comes from a closed index")
+        return await last.filter_page(name, fetched) if isinstance(last, PageFilter) else fetched
+
+    def is_current(self, etag: str | None) -> bool:
+        """Return whether a page was filtered by upstream's current rules."""
+        last = self._sources[-1]
+        return last.is_current(etag) if isinstance(last, PageFilter) else True
+
+    async def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the names of all indexes; a name may appear several times."""
+        for source in self._sources:
+            try:
+                async for entry in source.projects():
+                    yield entry
+            except NoHead:
+                continue

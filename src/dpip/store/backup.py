@@ -1,0 +1,171 @@
+"""Back up a home to a tar file while the node is running, and restore it.
+
+Databases are copied with SQLite's backup API; all other files are immutable or append-only. The
+databases are copied first, so every file that they refer to already exists and is copied later. If
+a file disappears in between (compaction, eviction), the backup starts again. Partial downloads,
+logs and files of the running process are left out.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import tarfile
+import tempfile
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip import output
+from dpip.errors import DpipError
+from dpip.home import Home, belongs_to_process, from_os
+from dpip.store.sqlite import from_sqlite
+from dpip.store.state import State
+from dpip.unpack import unpack_tar
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+DATABASES = (".db", ".sqlite", ".sqlite3")
+LEFT_OUT = (Home.partial_downloads, Home.reserve)
+PACKAGES = (
+    *(Home.catalog, Home.archives, Home.blocks, Home.extra_indexes),
+    *(Home.state, Home.state_mark),
+)
+"""The parts of a home with packages, and the state that says which are private or blocked.
+
+Keys and settings are in none of them, and tokens are deleted from the copy.
+"""
+TRIES = 5
+
+
+class BackupFailed(DpipError):
+    """The home could not be copied consistently, or the file is not a backup."""
+
+    slug = "backup-failed"
+
+
+class HomeNotEmpty(DpipError):
+    """A backup can only be restored into an empty home, so that nothing is overwritten."""
+
+    slug = "home-not-empty"
+    default_hint = "choose another directory with --home, or move this one away"
+
+
+@dataclass(frozen=True, slots=True)
+class CopySummary:
+    """Number and total size of the copied files, before compression."""
+
+    files: int
+    size: int
+
+
+def backup(home: Path, target: Path, *, packages_only: bool = False) -> CopySummary:
+    """Write a backup of the home to `target`, atomically; the node may be running.
+
+    Only its owner can read it. It contains private keys, tokens and settings, except with
+    `packages_only`. Raises BackupFailed, DiskFull, OutputNotWritable and the errors of `State`.
+    """
+    if not home.is_dir():
+        raise BackupFailed(f"home directory not found: {home}")
+    if target.resolve().is_relative_to(home.resolve()):
+        raise BackupFailed(f"{target} is inside the home", hint="choose another directory")
+    if target.is_dir():
+        raise BackupFailed(f"{target} is a directory", hint="specify a file name")
+    if Home(home).has_state():
+        State(home).close()  # a home without its state must not replace a good backup
+    output.check(target)
+    for _ in range(1 if output.is_stream(target) else TRIES):
+        try:
+            return _write(home, target, PACKAGES if packages_only else (Path(),))
+        except FileNotFoundError:
+            continue  # a pack or an archive was moved during the copy
+        except BrokenPipeError:
+            raise
+        except OSError as error:
+            raise from_os(error, target) from None
+    raise BackupFailed("the home changed during the backup", hint="try again when it is less busy")
+
+
+def restore(source: Path, home: Path) -> CopySummary:
+    """Create a home from a backup. Raises HomeNotEmpty, BackupFailed, DiskFull."""
+    if not source.is_file():
+        raise BackupFailed(f"file not found: {source}")
+    if home.exists() and any(home.iterdir()):
+        raise HomeNotEmpty(f"{home} is not empty")
+    try:
+        home.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=home.parent, prefix=".restoring-") as folder:
+            into = Path(folder) / "home"
+            into.mkdir(mode=0o700)
+            with tarfile.open(source) as archive:
+                members = [member for member in archive if member.isfile()]
+                unpack_tar(archive, into, members)
+            if home.exists():
+                home.rmdir()
+            into.rename(home)
+    except (tarfile.TarError, EOFError) as error:
+        # tarfile appends the errors of all formats that it tried, one per line.
+        reason = str(error).partition(":\n")[0]
+        raise BackupFailed(f"{source} is not a backup: {reason}") from None
+    except OSError as error:
+        raise from_os(error, home) from None
+    return CopySummary(len(members), sum(member.size for member in members))
+
+
+def _write(home: Path, target: Path, parts: tuple[Path, ...]) -> CopySummary:
+    files = size = 0
+    with (
+        output.OutputFile(target, private=True) as file,
+        tarfile.open(fileobj=file, mode="w|") as archive,
+    ):
+        for path, name in _files(home, parts):
+            archive.add(path, name, recursive=False, filter=_owner_only)
+            files, size = files + 1, size + path.stat().st_size
+    return CopySummary(files, size)
+
+
+def _owner_only(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    member.mode &= 0o700
+    return member
+
+
+def _files(home: Path, parts: tuple[Path, ...]) -> Iterator[tuple[Path, str]]:
+    """Yield (path, name in the archive): a snapshot of each database, then all other files."""
+    names = sorted(path.relative_to(home).as_posix() for path in home.rglob("*") if path.is_file())
+    with tempfile.TemporaryDirectory(prefix="dpip-backup-") as folder:
+        for name in names:
+            if _is_in(name, parts) and name.endswith(DATABASES) and ".damaged" not in name:
+                snapshot = Path(folder) / "snapshot"
+                _snapshot(
+                    home / name,
+                    snapshot,
+                    drop_tokens=parts == PACKAGES and Path(name) == Home.state,
+                )
+                yield snapshot, name
+                snapshot.unlink()
+    # Listed only now, so that every file that the snapshots refer to is included.
+    for path in sorted(home.rglob("*")):
+        name = path.relative_to(home).as_posix()
+        if _is_in(name, parts) and path.is_file() and not _is_excluded(name):
+            yield path, name
+
+
+def _snapshot(database: Path, into: Path, *, drop_tokens: bool) -> None:
+    try:
+        with closing(sqlite3.connect(database)) as source, closing(sqlite3.connect(into)) as copy:
+            source.backup(copy)
+            if drop_tokens:
+                copy.executescript("DELETE FROM tokens; VACUUM;")
+    except sqlite3.Error as error:
+        raise from_sqlite(error, database) from None
+
+
+def _is_in(name: str, parts: tuple[Path, ...]) -> bool:
+    return any(map(Path(name).is_relative_to, parts))
+
+
+def _is_excluded(name: str) -> bool:
+    database = name.endswith((*DATABASES, "-wal", "-shm", "-journal"))
+    left_out = any(map(Path(name).is_relative_to, LEFT_OUT)) or belongs_to_process(Path(name))
+    return database or ".damaged" in name or left_out

@@ -1,0 +1,741 @@
+"""The catalog: an SQLite database of the pages of all indexes, and of the stored archives.
+
+A page is one value, keyed by index and project (`page_values.py`). A large page lists ten thousand
+files, of which an install needs one, so there is no row for each. Two tables lead to files:
+
+    listings   the start of the key of each listed file, and its page
+    files      a full row for each file that was downloaded, or that its page no longer lists
+
+Looking up any other file decodes its page. All three change in one transaction.
+
+Reads run on the caller's thread (WAL mode); all writes go through one writer thread.
+"""
+
+from __future__ import annotations
+
+import copy
+import hashlib
+import json
+import secrets
+import sqlite3
+import zlib
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from dpip.simple.model import Project
+from dpip.simple.render import file_keys
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog import arrivals, schema, tombstones
+from dpip.store.catalog.file_records import (
+    OWN_INDEX,
+    PREFIX_LENGTH,
+    UNREADABLE,
+    FileRecord,
+    key_prefix,
+    to_record,
+    to_records,
+    with_known_facts,
+)
+from dpip.store.catalog.page_values import (
+    DecodedPage,
+    DecodedPages,
+    encode_value,
+    offered,
+    project_in,
+    response_in,
+)
+from dpip.store.catalog.read_pool import ReadPool
+from dpip.store.catalog.tombstones import QUARANTINED, Reason, RemovalReasons, Tombstone
+from dpip.store.catalog.writer import Writer
+from dpip.store.sqlite import handle_sqlite_error
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from concurrent.futures import Future
+    from pathlib import Path
+
+    from dpip.simple.model import File
+    from dpip.simple.repository import StoredPage
+    from dpip.simple.response import PageResponse
+    from dpip.store.catalog.writer import Write
+
+
+@dataclass(frozen=True, slots=True)
+class PageRecord:
+    """The last response of an index about a page. `confirmed_at` is seconds since the epoch.
+
+    `source` is the project's entry in the routing table, `origin` the URL of the index that has
+    answered, if known. An `absent` page has the `http_status` and `location` of that answer.
+    """
+
+    name: str
+    confirmed_at: float
+    absent: bool = False
+    etag: str | None = None
+    last_modified: str | None = None
+    serial: int | None = None
+    status: str = "active"
+    source: str = DEFAULT_SOURCE
+    origin: str = ""
+    http_status: int = 404
+    location: str = ""
+
+    def is_from(self, index_url: str) -> bool:
+        """Return whether the page is from the index at a URL, as far as both are known."""
+        return not (self.origin and index_url) or self.origin == index_url
+
+    def has_serial(self, serial: int | None) -> bool:
+        """Return whether the page has this serial; False if either is unknown."""
+        return serial is not None and serial == self.serial
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveRecord:
+    """A stored archive: its origin, and its CID once computed."""
+
+    sha256: str
+    filename: str
+    size: int
+    cid: str | None
+    origin: str
+    stored_at: float
+
+
+_RECORD = (
+    "name, confirmed_at, absent, etag, last_modified, serial, status, source, origin, http_status,"
+    " location"
+)
+_FILE = ", ".join(FileRecord._fields)
+_ARCHIVE = "sha256, filename, size, cid, origin, stored_at"
+_OF_PAGE = "WHERE index_url=? AND name=?"
+_OF_PROJECT = "WHERE index_url=? AND project=?"
+
+
+class Catalog:
+    """The catalog of a home. Close it after use.
+
+    Pages and files are those of the node's own index; `for_index` gives those of another one.
+    `set_aside` is the new path of a damaged database that was replaced on opening, else None.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        writing, self.set_aside = schema.open_catalog(path)
+        self._readers = ReadPool(path)
+        self._writing = writing
+        self._writer = Writer(writing, path)
+        self._decoded = DecodedPages()
+        self.index_url = OWN_INDEX
+
+    def close(self) -> None:
+        """Commit queued writes and close the database."""
+        self._writer.close()
+        self._readers.close()
+        self._writing.close()
+
+    # Indexes
+
+    def for_index(self, url: str) -> Catalog:
+        """Return this catalog with the pages and files of another index. It needs no closing."""
+        view = copy.copy(self)
+        view.index_url = url
+        return view
+
+    def indexes(self, name: str | None = None) -> list[str]:
+        """Return the URLs of the other indexes; with a name, of those that have this project."""
+        query = "SELECT DISTINCT index_url FROM projects WHERE index_url>''"
+        rows = self._all(query) if name is None else self._all(_INDEXES_OF, name)
+        return [url for (url,) in rows]
+
+    # Pages
+
+    def page_record(self, name: str) -> PageRecord | None:
+        """Return the last response of the index about a project's page."""
+        row = self._one(f"SELECT {_RECORD} FROM projects {_OF_PAGE}", self.index_url, name)
+        return None if row is None else PageRecord(row[0], row[1], bool(row[2]), *row[3:])
+
+    def confirmed_at(self, name: str) -> float:
+        """Return when the index last responded about a page; 0 if it never did."""
+        record = self.page_record(name)
+        return record.confirmed_at if record else 0.0
+
+    def response(self, name: str) -> PageResponse | None:
+        """Return a page as its index has sent it, if it is stored in that form."""
+        row = self._one(f"SELECT value FROM pages {_OF_PAGE}", self.index_url, name)
+        return response_in(row[0]) if row else None
+
+    def project(self, name: str) -> Project | None:
+        """Return a page with the URLs of its index, and with what downloads have shown."""
+        decoded = self._decode(name)
+        return decoded.project if decoded else None
+
+    def page(self, name: str) -> StoredPage | None:
+        """Return a page as the node serves it."""
+        decoded = self._decode(name)
+        return self._decoded.render(decoded) if decoded else None
+
+    def validator(self, name: str) -> str | None:
+        """Return the ETag of `page`, mostly without decoding it."""
+        revision = self._revision(name)
+        if revision is not None and (etag := self._decoded.etag(revision)):
+            return etag
+        page = self.page(name)
+        return page.etag if page else None
+
+    def with_known_facts(self, project: Project) -> Project:
+        """Return a page as `project` will return it once it is stored."""
+        return with_known_facts(offered(project), self._rows_of(project.name))
+
+    def _revision(self, name: str) -> int | None:
+        row = self._one(f"SELECT revision FROM pages {_OF_PAGE}", self.index_url, name)
+        return int(row[0]) if row else None
+
+    def _decode(self, name: str) -> DecodedPage | None:
+        page = self.index_url, name
+        if (decoded := self._decoded.get(page, self._revision(name))) is not None:
+            return decoded
+        row = self._one(f"SELECT value, revision FROM pages {_OF_PAGE}", *page)
+        if row is None:
+            return None
+        if (project := project_in(row[0], name)) is None:
+            # The value is damaged; the index sends it again.
+            self._execute(f"{_EXPIRE} {_OF_PAGE}", page)
+            return None
+        decoded = DecodedPage(self.with_known_facts(project), row[1])
+        self._decoded.put(page, decoded)
+        return decoded
+
+    def page_names(self, after: str = "") -> list[tuple[str, int | None, str]]:
+        """Return (name, serial, source) of up to 1000 pages after the name `after`, sorted."""
+        rows = self._all(
+            "SELECT name, serial, source FROM projects WHERE index_url=? AND name>? AND NOT absent"
+            " ORDER BY name LIMIT 1000",
+            self.index_url, after,
+        )  # fmt: skip
+        return [(row[0], row[1], row[2]) for row in rows]
+
+    def put_page(
+        self,
+        record: PageRecord,
+        project: Project,
+        reasons: RemovalReasons | None = None,
+        response: PageResponse | None = None,
+    ) -> Future[None]:
+        """Replace a page, and write tombstones for the files that it no longer lists.
+
+        These files stay known, because lock files may refer to them. `response` is what `project`
+        was decoded from. If the page cannot be stored, it stays in memory for some time.
+        """
+        page = self.index_url, record.name
+
+        def write(connection: sqlite3.Connection) -> None:
+            self._write_record(connection, record)
+            value = encode_value(project, response)
+            decoded = self._write_page(connection, record, project, value, reasons or {})
+            self._decoded.put(page, decoded)
+
+        def on_done(done: Future[None]) -> None:
+            unsaved = None
+            if done.exception() is not None:
+                unsaved = DecodedPage(with_known_facts(offered(project), ()), _new_revision())
+            self._decoded.set_unsaved(page, unsaved)
+
+        done = self._writer.submit(write)
+        done.add_done_callback(on_done)
+        return done
+
+    def put_page_record(
+        self, record: PageRecord, *, reason: Reason = Reason.DELETED, detail: str = ""
+    ) -> Future[None]:
+        """Record that a page is unchanged (304), or absent: then the stored page is deleted."""
+        page = self.index_url, record.name
+
+        def write(connection: sqlite3.Connection) -> None:
+            self._write_record(connection, record)
+            if record.absent:
+                self._decoded.set_unsaved(page, None)
+                empty = Project(record.name)
+                self._write_page(connection, record, empty, b"", {}, default=(reason, detail))
+                connection.execute(f"DELETE FROM pages {_OF_PAGE}", page)
+
+        return self._writer.submit(write)
+
+    def _write_record(self, connection: sqlite3.Connection, record: PageRecord) -> None:
+        values = [getattr(record, column) for column in _RECORD.split(", ")]
+        connection.execute(
+            f"REPLACE INTO projects (index_url, {_RECORD}) VALUES (?{',?' * len(values)})",
+            (self.index_url, *values),
+        )
+
+    def _write_page(
+        self,
+        connection: sqlite3.Connection,
+        record: PageRecord,
+        project: Project,
+        value: bytes,
+        reasons: RemovalReasons,
+        *,
+        default: tuple[Reason, str] | None = None,
+    ) -> DecodedPage:
+        """Replace a page with all that derives from it. `default` is why other files are gone."""
+        name, now, page = record.name, record.confirmed_at, (self.index_url, record.name)
+        query = f"SELECT {_FILE} FROM files {_OF_PROJECT}"
+        rows = [FileRecord(*row) for row in connection.execute(query, page)]
+        stored = connection.execute(f"SELECT value FROM pages {_OF_PAGE}", page).fetchone()
+        old = with_known_facts((stored and project_in(stored[0], name)) or Project(name), rows)
+        new = DecodedPage(with_known_facts(offered(project), rows), _new_revision())
+        before, after = _by_key_and_name(old), _by_key_and_name(new.project)
+        ((number,),) = connection.execute(_PUT_PAGE, (*page, new.revision, value)).fetchall()
+        gone = [file for pair, file in before.items() if pair not in after]
+        prefixes = json.dumps([key_prefix(key) for key, _ in before.keys() - after.keys()])
+        connection.execute(_UNLIST, (number, prefixes))
+        # Files that stay are listed again only if one of the same content may be gone.
+        added = after if gone else {pair: after[pair] for pair in after.keys() - before.keys()}
+        sizes = sorted((key_prefix(key), file.size or 0) for (key, _), file in added.items())
+        connection.execute(_LIST, (number, json.dumps(sizes)))
+        current = [after[row[:2]] for row in rows if row[:2] in after]
+        changed = (to_record(name, file, self.index_url) for file in (*gone, *current))
+        connection.executemany(_PUT_FILE, changed)
+        known = [(row.filename, row.sha256) for row in rows]
+        known += [(file.filename, file.sha256) for file in old.files]
+        if not record.absent:
+            arrivals.record_arrivals(connection, page, known, new.project.files, now)
+        is_quarantined = record.status == QUARANTINED
+        tombstones.update_tombstones(
+            connection,
+            page,
+            {filename: key for key, filename in before},
+            {filename: key for key, filename in after},
+            reasons,
+            now=now,
+            default=default or (Reason.QUARANTINED if is_quarantined else Reason.DELETED, ""),
+        )
+        _note_change(connection, *page)
+        return new
+
+    @property
+    def epoch(self) -> int:
+        """Random number of this database file; change numbers are only comparable within it."""
+        return int(self._all("PRAGMA application_id")[0][0])
+
+    def changed_since(self, seq: int, limit: int = 500) -> list[tuple[int, str]]:
+        """Return (sequence, name) of up to `limit` projects that changed after `seq`, oldest first.
+
+        Each project of the node's own index appears once, with its latest change: to the page, the
+        files or a stored archive.
+        """
+        rows = self._all(
+            "SELECT seq, name FROM changes WHERE seq>? ORDER BY seq LIMIT ?", seq, limit
+        )
+        return [(row[0], row[1]) for row in rows]
+
+    def last_change(self) -> int:
+        """Return the sequence number of the latest change."""
+        return int(self._all("SELECT coalesce(max(seq), 0) FROM changes")[0][0])
+
+    def expire_all_pages(self) -> Future[None]:
+        """Expire the pages of all indexes and drop their validators: they are sent again."""
+
+        def write(connection: sqlite3.Connection) -> None:
+            connection.execute(
+                "INSERT OR IGNORE INTO projects (index_url, name, absent, confirmed_at)"
+                " SELECT index_url, name, 0, 0 FROM pages"
+            )
+            connection.execute(
+                f"{_EXPIRE}, absent=(index_url, name) NOT IN (SELECT index_url, name FROM pages)"
+            )
+
+        return self._writer.submit(write)
+
+    def expire_page_of(self, file: FileRecord) -> Future[None]:
+        """Expire the page that lists a file, because its entry for the file is wrong."""
+        return self._execute(f"{_EXPIRE} {_OF_PAGE}", (file.index_url, file.project))
+
+    # Files
+
+    def file(self, key: str, filename: str) -> FileRecord | None:
+        """Return a file by the key and name in its URL."""
+        found = [file for file in self.files_with_key(key) if file.filename == filename]
+        if len(found) > 1:
+            # A public page may list any name and hash, so it must not take over a private file.
+            found.sort(key=lambda file: self._source_of(file.project) == DEFAULT_SOURCE)
+        return found[0] if found else None
+
+    def files_with_key(self, key: str) -> list[FileRecord]:
+        """Return the files with this key that any page lists or listed."""
+        query = f"SELECT {_FILE} FROM files WHERE key=? AND index_url=?"
+        found = [FileRecord(*row) for row in self._all(query, key, self.index_url)]
+        others = self._listing(key) - {file.project for file in found}
+        return found + [file for name in sorted(others) for file in self._listed(name, key)]
+
+    def files_with_hash(self, sha256: str) -> list[FileRecord]:
+        """Return `files_with_key`, and downloaded files with this hash that have another key."""
+        query = f"SELECT {_FILE} FROM files WHERE sha256=? AND key!=sha256 AND index_url=?"
+        others = [FileRecord(*row) for row in self._all(query, sha256, self.index_url)]
+        return self.files_with_key(sha256) + others
+
+    def listings(self, key: str) -> list[tuple[str, str]]:
+        """Return (project, file name) wherever a page lists or listed a file with this key."""
+        return [(file.project, file.filename) for file in self.files_with_key(key)]
+
+    def files_with_prefix(self, prefix: str) -> list[FileRecord]:
+        """Return the listed files whose key starts with a long prefix."""
+        names = sorted(self._listing(prefix))[:8]
+        return [file for name in names for file in self._listed(name, prefix)][:8]
+
+    def file_keys(self, first: str, last: str) -> set[str]:
+        """Return the keys and SHA-256 hashes of files of the projects from `first` to `last`."""
+        span = self.index_url, first, last
+        rows = self._all(
+            "SELECT key, sha256 FROM files WHERE index_url=? AND project BETWEEN ? AND ?", *span
+        )
+        names = self._all(
+            "SELECT name FROM pages WHERE index_url=? AND name BETWEEN ? AND ?", *span
+        )
+        names += [(name,) for name in self._decoded.unsaved(span[0]) if first <= name <= last]
+        listed = {file.key for (name,) in names for file in self.files(name)}
+        return listed | {key for row in rows for key in row if key}
+
+    def files(self, project: str) -> list[FileRecord]:
+        """Return the files on a project's page."""
+        page = self.project(project)
+        return sorted(to_records(page, None, self.index_url), key=_pair) if page else []
+
+    def known_files(self, project: str) -> list[FileRecord]:
+        """Return the files that a project's page lists or listed."""
+        found = (*self._rows_of(project), *self.files(project))
+        return list({_pair(file): file for file in found}.values())
+
+    def files_of_all_indexes(self, project: str) -> list[FileRecord]:
+        """Return `known_files` of the node's own index, and then of the others."""
+        urls = (OWN_INDEX, *self.indexes(project))
+        return [file for url in urls for file in self.for_index(url).known_files(project)]
+
+    def file_urls(self, project: str) -> dict[str, str]:
+        """Return the URLs of the files on a project's page by name."""
+        page = self.project(project)
+        return {file.filename: file.url for file in page.files} if page else {}
+
+    def files_named(self, project: str, filename: str, *, listed: bool) -> list[FileRecord]:
+        """Return the files of a project with this name, those on its page first.
+
+        With `listed`, leave out those that the page does not list any more.
+        """
+        query = f"SELECT {_FILE} FROM files {_OF_PROJECT} AND filename=?"
+        rows = [FileRecord(*row) for row in self._all(query, self.index_url, project, filename)]
+        found = [] if listed else [row for row in rows if project in self._listing(row.key)]
+        if not found and (page := self.project(project)):
+            found = list(to_records(page, filename, self.index_url))
+        keys = {file.key for file in found}
+        return found if listed else found + [row for row in rows if row.key not in keys]
+
+    def was_downloaded(self, file: FileRecord) -> bool:
+        """Return whether a file has been downloaded from the URL that it has on its page."""
+        query = f"SELECT 1 FROM files {_OF_PROJECT} AND key=? AND downloaded_from=?"
+        values = file.index_url, file.project, file.key, file.url.partition("?")[0]
+        return bool(self._all(query, *values))
+
+    def arrivals(self, project: str) -> dict[str, float]:
+        """Return when files appeared on a project's page, by name; see `arrivals.py`."""
+        query = f"SELECT filename, at FROM arrivals {_OF_PROJECT}"
+        return dict(self._all(query, self.index_url, project))
+
+    def tombstones(self, project: str) -> list[Tombstone]:
+        """Return the tombstones of a project."""
+        rows = self._all(
+            f"SELECT project, filename, key, reason, detail, since FROM tombstones {_OF_PROJECT}"
+            " ORDER BY filename",
+            self.index_url, project,
+        )  # fmt: skip
+        return [Tombstone(row[0], row[1], row[2], Reason(row[3]), *row[4:]) for row in rows]
+
+    def tombstone(self, file: FileRecord) -> tuple[Reason | None, str]:
+        """Return the reason and detail of a file's tombstone; None if it has none."""
+        query = f"SELECT reason, detail FROM tombstones {_OF_PROJECT} AND filename=? AND key=?"
+        row = self._one(query, file.index_url, file.project, file.filename, file.key)
+        return (Reason(row[0]), row[1]) if row else (None, "")
+
+    def quarantined(self) -> set[str]:
+        """Return the projects that have files in quarantine."""
+        query = (
+            "SELECT DISTINCT project FROM tombstones WHERE reason='quarantined' AND +index_url=?"
+        )
+        return {name for (name,) in self._all(query, self.index_url)}
+
+    def removed_hashes(self, reasons: Iterable[Reason], before: float) -> set[str]:
+        """Return the hashes of files removed for these reasons that no page of any index lists.
+
+        Only those removed before the time `before`, in seconds since the epoch.
+        """
+        rows = self._all(
+            "SELECT DISTINCT coalesce(sha256, key) FROM tombstones"
+            " JOIN files USING (index_url, project, filename, key)"
+            " WHERE since<? AND reason IN (SELECT value FROM json_each(?))",
+            before, json.dumps(list(reasons)),
+        )  # fmt: skip
+        listed = "SELECT 1 FROM listings WHERE prefix=? LIMIT 1"
+        return {key for (key,) in rows if not self._one(listed, key_prefix(key))}
+
+    def _rows_of(self, project: str) -> list[FileRecord]:
+        rows = self._all(f"SELECT {_FILE} FROM files {_OF_PROJECT}", self.index_url, project)
+        return [FileRecord(*row) for row in rows]
+
+    def _listing(self, key: str) -> set[str]:
+        """Return the projects whose pages may list a key."""
+        rows = self._all(_LISTING, key_prefix(key), self.index_url)
+        return {name for (name,) in rows}.union(self._decoded.unsaved(self.index_url))
+
+    def _listed(self, project: str, start: str) -> list[FileRecord]:
+        """Return the files on a page whose key begins with `start`."""
+        files = page.files if (page := self.project(project)) else ()
+        return [
+            to_record(project, file, self.index_url)
+            for key, file in zip(file_keys(files), files, strict=True)
+            if key.startswith(start) and len(start) >= PREFIX_LENGTH
+        ]
+
+    def _source_of(self, name: str) -> str:
+        record = self.page_record(name)
+        return record.source if record else DEFAULT_SOURCE
+
+    # Archives
+
+    def archive(self, sha256: str) -> ArchiveRecord | None:
+        """Return the record of a stored archive."""
+        row = self._one(f"SELECT {_ARCHIVE} FROM archives WHERE sha256=?", sha256)
+        return ArchiveRecord(*row) if row else None
+
+    def archives(self, after: str = "") -> Iterator[ArchiveRecord]:
+        """Stream the stored archives sorted by SHA-256, starting after the hash `after`."""
+        last = after
+        while rows := self._all(
+            f"SELECT {_ARCHIVE} FROM archives WHERE sha256>? ORDER BY sha256 LIMIT 500",
+            last,
+        ):
+            yield from (ArchiveRecord(*row) for row in rows)
+            last = rows[-1][0]
+
+    def archives_with_prefix(self, prefix: str) -> list[ArchiveRecord]:
+        """Return the stored archives whose SHA-256 starts with a long prefix."""
+        query = f"SELECT {_ARCHIVE} FROM archives WHERE sha256 BETWEEN ? AND ? LIMIT 8"
+        return [ArchiveRecord(*row) for row in self._all(query, prefix, prefix + "g")]
+
+    def is_known(self, sha256: str) -> bool:
+        """Return whether a page of any index lists or listed a file with this hash."""
+        query = "SELECT 1 FROM files WHERE key=? UNION ALL SELECT 1 FROM listings WHERE prefix=?"
+        return bool(self._one(f"{query} LIMIT 1", sha256, key_prefix(sha256)))
+
+    def coverage(self) -> tuple[int, int, int, int]:
+        """Return number and size of the listed files, and of those that are stored."""
+        row = self._one(
+            "SELECT count(*), total(coalesce(archives.size, listings.size)), count(sha256),"
+            f" total(archives.size) FROM {_WITH_ARCHIVES}",
+            self.index_url,
+        )
+        assert row is not None
+        return row[0], int(row[1]), row[2], int(row[3])
+
+    def missing_files(self, limit: int) -> list[FileRecord]:
+        """Return up to `limit` listed files that are not stored."""
+        query = f"SELECT DISTINCT name FROM {_WITH_ARCHIVES} AND sha256 IS NULL LIMIT ?"
+        found: list[FileRecord] = []
+        for (name,) in sorted(self._all(query, self.index_url, limit)):
+            if len(found) < limit:
+                files = self.files(name)
+                stored = self.stored_keys(file.key for file in files)
+                found += [file for file in files if file.key not in stored]
+        return found[:limit]
+
+    def stored_keys(self, keys: Iterable[str]) -> set[str]:
+        """Return those of the file keys whose archives are stored."""
+        rows = self._all(
+            "SELECT value FROM json_each(?)"
+            " WHERE EXISTS (SELECT 1 FROM archives WHERE sha256=value) OR value LIKE 'url-%'"
+            " AND EXISTS (SELECT 1 FROM files JOIN archives USING (sha256)"
+            "  WHERE files.key=value AND index_url=?)",
+            json.dumps(list(keys)), self.index_url,
+        )  # fmt: skip
+        return {key for (key,) in rows}
+
+    def put_archive(self, record: ArchiveRecord, file: FileRecord | None = None) -> Future[None]:
+        """Record an archive, and the `file` on a page as which it was downloaded.
+
+        An existing record keeps its origin and gets the CID.
+        """
+
+        def write(connection: sqlite3.Connection) -> None:
+            connection.execute(
+                f"INSERT INTO archives ({_ARCHIVE}) VALUES (?,?,?,?,?,?)"
+                " ON CONFLICT (sha256) DO UPDATE SET cid=coalesce(excluded.cid, cid)",
+                (record.sha256, record.filename, record.size, record.cid, record.origin,
+                 record.stored_at),
+            )  # fmt: skip
+            if file is not None:
+                _write_download(connection, file, record)
+            listing = connection.execute(_LISTING, (key_prefix(record.sha256), OWN_INDEX))
+            for (name,) in listing.fetchall():
+                _note_change(connection, OWN_INDEX, name)
+
+        return self._writer.submit(write)
+
+    def drop_archive(self, sha256: str) -> Future[None]:
+        """Delete the record of an archive that is missing on disk or damaged."""
+        return self._execute("DELETE FROM archives WHERE sha256=?", (sha256,))
+
+    # Metadata files. Each index has its own, because any index can claim any hash.
+
+    def metadata(self, key: str) -> bytes | None:
+        """Return the METADATA bytes of the wheel with this key."""
+        query = "SELECT body FROM metadata WHERE index_url=? AND key=?"
+        row = self._one(query, self.index_url, key)
+        return zlib.decompress(row[0]) if row else None
+
+    def put_metadata(self, key: str, body: bytes) -> Future[None]:
+        """Store the METADATA bytes of a wheel."""
+        return self._execute(_PUT_METADATA, (self.index_url, key, zlib.compress(body)))
+
+    def provenance(self, key: str, filename: str) -> bytes | None:
+        """Return the stored provenance object of a file (PEP 740)."""
+        row = self._one("SELECT body FROM provenance WHERE key=? AND filename=?", key, filename)
+        return zlib.decompress(row[0]) if row else None
+
+    def put_provenance(self, key: str, filename: str, body: bytes) -> Future[None]:
+        """Store the provenance object of a file of the node's own index."""
+        row = (key, filename, zlib.compress(body))
+        return self._execute("REPLACE INTO provenance VALUES (?,?,?)", row)
+
+    def correct_metadata(self, file: FileRecord, body: bytes | None) -> Future[None]:
+        """Store the metadata read from a wheel if its page has another hash; None if unreadable.
+
+        The page gets the right hash, by which clients notice that their copy is outdated.
+        """
+
+        def write(connection: sqlite3.Connection) -> None:
+            sha256 = UNREADABLE
+            if body is not None:
+                sha256 = hashlib.sha256(body).hexdigest()
+                connection.execute(_PUT_METADATA, (file.index_url, file.key, zlib.compress(body)))
+            connection.execute(_PUT_FILE, file._replace(metadata_sha256=sha256))
+            _revise_page(connection, file)
+
+        return self._writer.submit(write)
+
+    @property
+    def path(self) -> Path:
+        """Path of the database."""
+        return self._path
+
+    # Marks: small values by name, such as statistics and how far a sync has come
+
+    def get_mark(self, key: str) -> str | None:
+        """Return the value of a mark, or None."""
+        row = self._one("SELECT value FROM marks WHERE key=?", key)
+        return str(row[0]) if row else None
+
+    def set_mark(self, key: str, value: str) -> Future[None]:
+        """Set a mark."""
+        return self._execute("REPLACE INTO marks VALUES (?,?)", (key, value))
+
+    # Tables of other modules
+
+    def write(self, work: Write) -> Future[None]:
+        """Queue a write to a table of another module; see `Writer.submit`."""
+        return self._writer.submit(work)
+
+    def read(self, query: str, *values: Any) -> list[tuple[Any, ...]]:
+        """Return the rows of a query on a table of another module."""
+        return self._all(query, *values)
+
+    def _execute(self, statement: str, values: tuple[Any, ...]) -> Future[None]:
+        def write(connection: sqlite3.Connection) -> None:
+            connection.execute(statement, values)
+
+        return self._writer.submit(write)
+
+    def _one(self, query: str, *values: Any) -> tuple[Any, ...] | None:
+        rows = self._all(query, *values)
+        return rows[0] if rows else None
+
+    def _all(self, query: str, *values: Any) -> list[tuple[Any, ...]]:
+        try:
+            return self._readers.all(query, values)
+        except sqlite3.Error as error:
+            raise handle_sqlite_error(error, self._path) from None
+
+
+_EXPIRE = "UPDATE projects SET confirmed_at=0, etag=NULL, last_modified=NULL"
+_INDEXES_OF = "SELECT index_url FROM pages WHERE name=? AND index_url!=''"
+_LISTING = "SELECT name FROM listings JOIN pages ON id=page WHERE prefix=? AND +index_url=?"
+_WITH_ARCHIVES = f"""
+listings CROSS JOIN pages ON id=page LEFT JOIN archives
+  ON sha256 BETWEEN printf('%0{PREFIX_LENGTH}x', prefix) AND printf('%0{PREFIX_LENGTH}xg', prefix)
+WHERE index_url=?
+"""
+_PUT_METADATA = "REPLACE INTO metadata VALUES (?,?,?)"
+_PUT_PAGE = """
+INSERT INTO pages (index_url, name, revision, value) VALUES (?,?,?,?)
+ON CONFLICT (name, index_url) DO UPDATE SET revision=excluded.revision, value=excluded.value
+RETURNING id
+"""
+# One statement for a whole page: each one takes Python's global lock from the event loop.
+_LIST = """
+REPLACE INTO listings (page, prefix, size)
+SELECT ?, json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?)
+"""
+_UNLIST = "DELETE FROM listings WHERE page=? AND prefix IN (SELECT value FROM json_each(?))"
+_PUT_FILE = f"""
+INSERT INTO files ({_FILE}) VALUES ({",".join("?" * len(FileRecord._fields))})
+ON CONFLICT (index_url, project, filename, key) DO UPDATE SET url=excluded.url,
+  sha256=coalesce(excluded.sha256, sha256), size=coalesce(excluded.size, size),
+  metadata_sha256=coalesce(excluded.metadata_sha256, metadata_sha256), sidecar=excluded.sidecar,
+  provenance=excluded.provenance, other_hashes=excluded.other_hashes
+"""
+
+
+def _write_download(
+    connection: sqlite3.Connection, file: FileRecord, archive: ArchiveRecord
+) -> None:
+    """Write the row of a downloaded file, and let its page have the hash and size it lacked."""
+    page, sha256 = (file.index_url, file.project), archive.sha256
+    query = f"SELECT sha256 FROM files {_OF_PROJECT} AND filename=? AND key=?"
+    earlier = connection.execute(query, (*page, file.filename, file.key)).fetchone()
+    for key in {file.key, sha256}:
+        connection.execute(_PUT_FILE, file._replace(key=key, sha256=sha256, size=archive.size))
+        connection.execute(
+            f"UPDATE files SET downloaded_from=? {_OF_PROJECT} AND filename=? AND key=?",
+            (file.url.partition("?")[0], *page, file.filename, key),
+        )
+    if file.key != sha256:
+        connection.execute(
+            "UPDATE OR REPLACE listings SET prefix=? WHERE prefix=?"
+            f" AND page=(SELECT id FROM pages {_OF_PAGE})",
+            (key_prefix(sha256), key_prefix((earlier and earlier[0]) or file.key), *page),
+        )
+    if file.key != sha256 or file.size is None:
+        _revise_page(connection, file)
+
+
+def _revise_page(connection: sqlite3.Connection, file: FileRecord) -> None:
+    """Give the page of a file a new revision, because more is known about the file now."""
+    page = file.index_url, file.project
+    connection.execute(f"UPDATE pages SET revision=? {_OF_PAGE}", (_new_revision(), *page))
+    _note_change(connection, *page)
+
+
+def _note_change(connection: sqlite3.Connection, index_url: str, name: str) -> None:
+    if index_url == OWN_INDEX:
+        connection.execute("REPLACE INTO changes (name) VALUES (?)", (name,))
+
+
+def _new_revision() -> int:
+    # Random, because other processes write pages too.
+    return secrets.randbits(62)
+
+
+def _pair(file: FileRecord) -> tuple[str, str]:
+    return file.key, file.filename
+
+
+def _by_key_and_name(project: Project) -> dict[tuple[str, str], File]:
+    keys = file_keys(project.files)
+    return {(key, file.filename): file for key, file in zip(keys, project.files, strict=True)}

@@ -1,0 +1,130 @@
+"""A page as one value: how it is stored, and the pages that were decoded lately.
+
+The value is the response of the index, so that it can be relayed byte for byte. Pages that no index
+has sent in this form, such as filtered or private ones, are stored as their model.
+"""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import replace
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+import msgspec
+import zstandard
+from cachetools import LRUCache
+
+from dpip.simple.model import Project
+from dpip.simple.render import render
+from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.response import PageResponse
+from dpip.store.catalog.tombstones import QUARANTINED
+
+if TYPE_CHECKING:
+    from dpip.simple.repository import StoredPage
+
+    PageId = tuple[str, str]
+    """Index and project."""
+
+MAX_FILES = 20_000
+"""Files on the decoded pages in memory; each takes about 1.5 kB."""
+MAX_ETAGS = 10_000
+_decoder = msgspec.msgpack.Decoder(tuple[PageResponse | None, Project | None])
+
+
+def encode_value(project: Project, response: PageResponse | None = None) -> bytes:
+    """Return the value of a page. `response` is what `project` was decoded from."""
+    value = msgspec.msgpack.encode((response, None if response else project))
+    return zstandard.ZstdCompressor(level=1, write_checksum=True).compress(value)
+
+
+def response_in(value: bytes) -> PageResponse | None:
+    """Return the response in a value; None if it has none, or is damaged."""
+    return _decode(value)[0]
+
+
+def project_in(value: bytes, name: str) -> Project | None:
+    """Return the page in a value; None if it is damaged. One in quarantine has no files."""
+    response, project = _decode(value)
+    try:
+        project = response.decode(name) if response else project
+    except UpstreamInvalid:
+        return None
+    return project and offered(project)
+
+
+def offered(project: Project) -> Project:
+    """Return a page without its files if the project is in quarantine (PEP 792)."""
+    return replace(project, files=()) if project.status == QUARANTINED else project
+
+
+def _decode(value: bytes) -> tuple[PageResponse | None, Project | None]:
+    try:
+        return _decoder.decode(zstandard.decompress(value))
+    except (zstandard.ZstdError, msgspec.DecodeError, MemoryError):
+        return None, None
+
+
+class DecodedPage:
+    """A page with all known facts, in one revision."""
+
+    def __init__(self, project: Project, revision: int) -> None:
+        self.project = project
+        self.revision = revision
+
+    @cached_property
+    def rendered(self) -> StoredPage:
+        """The page as the node serves it."""
+        return render(self.project)
+
+
+class DecodedPages:
+    """The pages that were used last, and those that could not be stored. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._pages: LRUCache[PageId, DecodedPage] = LRUCache(MAX_FILES, _weight)
+        self._unsaved: LRUCache[PageId, DecodedPage] = LRUCache(MAX_FILES, _weight)
+        self._etags: LRUCache[int, str] = LRUCache(MAX_ETAGS)
+
+    def get(self, page: PageId, revision: int | None) -> DecodedPage | None:
+        """Return a page in the revision that the database has, or one that it could not take."""
+        with self._lock:
+            found = self._pages.get(page)
+            return self._unsaved.get(page) or (
+                found if found and found.revision == revision else None
+            )
+
+    def put(self, page: PageId, decoded: DecodedPage) -> None:
+        """Add a page that the database has."""
+        with self._lock:
+            self._pages[page] = decoded
+
+    def set_unsaved(self, page: PageId, decoded: DecodedPage | None) -> None:
+        """Keep a page that could not be stored, to serve its files; None forgets it."""
+        with self._lock:
+            self._unsaved.pop(page, None)
+            if decoded is not None:
+                self._unsaved[page] = decoded
+
+    def unsaved(self, index_url: str) -> list[str]:
+        """Return the projects of an index whose pages could not be stored."""
+        with self._lock:
+            return [name for index, name in self._unsaved if index == index_url]
+
+    def etag(self, revision: int) -> str | None:
+        """Return the ETag of a revision that was rendered, which outlasts the page in memory."""
+        with self._lock:
+            return self._etags.get(revision)
+
+    def render(self, decoded: DecodedPage) -> StoredPage:
+        """Return a page as the node serves it."""
+        page = decoded.rendered
+        with self._lock:
+            self._etags[decoded.revision] = page.etag
+        return page
+
+
+def _weight(page: DecodedPage) -> int:
+    return min(MAX_FILES, 10 + len(page.project.files))

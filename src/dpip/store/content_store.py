@@ -1,0 +1,304 @@
+"""The content store of a home: opening it, its errors as `DpipError`, and maintenance.
+
+Blocks are in `<home>/blocks`; `open_archives` chooses the store for complete archives. An idle node
+runs `maintain`: it splits new archives into chunks, deletes unused complete files that can be
+rebuilt, and compacts the packs.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from collections import deque
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from math import inf
+from typing import TYPE_CHECKING
+
+from dpip import settings
+from dpip.errors import DiskFull, DpipError, HomeNotWritable, UsageError
+from dpip.home import Home, disk_errors, prepare
+from dpip.ipfs.archive.encoders import Search
+from dpip.ipfs.disk import size_limit
+from dpip.ipfs.disk import size_limit as limits
+from dpip.ipfs.disk.archive_store import LocalArchives, RemoteStoreError, SharedArchiveStore
+from dpip.ipfs.disk.archives import Archives
+from dpip.ipfs.disk.compact import compact
+from dpip.ipfs.disk.reindex import reindex
+from dpip.ipfs.disk.store import DiskBlockstore
+from dpip.ipfs.errors import (
+    ContentMismatch,
+    Damaged,
+    InvalidArgument,
+    IpfsError,
+    NewerFormat,
+    NotFound,
+    Unavailable,
+    Unwritable,
+)
+from dpip.store.sqlite import DatabaseTooNew
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from concurrent.futures import Future
+    from pathlib import Path
+
+    from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
+    from dpip.ipfs.disk.archives import Archive
+    from dpip.store.databases import Databases
+
+PARTIAL_AGE = 2 * 86400.0
+"""Seconds for which an interrupted download is kept."""
+PAUSE = 0.02
+"""Seconds of rest between steps of compaction in a running node."""
+AT_ONCE = 2
+"""Number of archives that are split in parallel, each in memory or in a temporary file."""
+
+
+class StoreDamaged(DpipError):
+    """The content store is damaged."""
+
+    slug = "store-damaged"
+    default_hint = "run `dpip verify --repair`"
+
+
+class StoreBusy(DpipError):
+    """The content store, or a program that it needs, cannot be used now."""
+
+    slug = "store-busy"
+    default_hint = "try again; another dpip may be working on the same home"
+
+
+class ObjectStoreUnavailable(DpipError):
+    """The object store with the archives does not answer, or refuses a request."""
+
+    slug = "object-store-unavailable"
+    default_hint = "check the setting archive_url, the credentials and the network"
+
+
+class NotInStore(DpipError):
+    """The requested content is not in the content store."""
+
+    slug = "not-in-store"
+
+
+class BadContent(DpipError):
+    """Content, a CID or an archive cannot be handled."""
+
+    slug = "bad-content"
+    side = "theirs"
+
+
+class FileUnusable(DpipError):
+    """A file that was named cannot be read or written."""
+
+    slug = "file-unusable"
+
+
+@contextmanager
+def ipfs_errors() -> Iterator[None]:
+    """Convert errors of `dpip.ipfs` to `DpipError`."""
+    try:
+        yield
+    except RemoteStoreError as error:
+        raise ObjectStoreUnavailable(str(error.strerror)) from None
+    except NotFound as error:
+        raise NotInStore(str(error)) from None
+    except Damaged as error:
+        raise StoreDamaged(str(error)) from None
+    except NewerFormat as error:
+        raise DatabaseTooNew(str(error)) from None
+    except Unavailable as error:
+        raise StoreBusy(str(error)) from None
+    except Unwritable as error:
+        kind = DiskFull if "space" in str(error) or "full" in str(error) else HomeNotWritable
+        raise kind(str(error)) from None
+    except IpfsError as error:
+        raise BadContent(str(error)) from None
+
+
+@contextmanager
+def with_file_errors() -> Iterator[None]:
+    """Convert errors of `dpip.ipfs` and of the user's files to `DpipError`."""
+    try:
+        with ipfs_errors():
+            yield
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        if error.errno == errno.ENOSPC:
+            raise DiskFull(str(error)) from None
+        raise FileUnusable(f"{error.filename or ''}: {error.strerror or error}") from None
+
+
+def open_archives(home: Path) -> ArchiveStore:
+    """Open the whole archives of a home: the one place that says where they are kept.
+
+    Raises DiskFull, HomeNotWritable and UsageError.
+    """
+    url = settings.load({"home": home}).archive_url
+    with disk_errors(home):
+        return _open_bucket(Home(home).archives, url) if url else LocalArchives(Home(home).archives)
+
+
+def _open_bucket(root: Path, url: str) -> ArchiveStore:
+    try:
+        from dpip.ipfs.bucket import BucketArchives
+
+        return BucketArchives(root, url)
+    except ImportError as error:
+        raise UsageError(
+            f"the setting archive_url needs a package that is not installed: {error.name}",
+            hint="install dpip with the extra object-store, or run `pip install obstore`",
+        ) from None
+    except InvalidArgument as error:
+        raise UsageError(f"setting archive_url: {error}") from None
+
+
+@contextmanager
+def opened(home: Path) -> Iterator[Archives]:
+    """Open the store of a home, and close it in the end; errors inside are converted too."""
+    prepare(home)
+    with ipfs_errors():
+        store = DiskBlockstore(Home(home).blocks)
+        try:
+            yield Archives(store, open_archives(home))
+        finally:
+            store.close()
+
+
+def delete_partial_downloads(home: Path, now: float) -> int:
+    """Delete the interrupted downloads that were not continued in time; return their size."""
+    size = 0
+    for path in Home(home).partial_downloads.glob("*.part"):
+        with suppress(OSError):
+            if (found := path.stat()).st_mtime < now - PARTIAL_AGE:
+                path.unlink()
+                size += found.st_size
+                path.with_suffix(".sums").unlink()
+    return size
+
+
+def open_blocks(home: Path, max_size: float = inf) -> tuple[DiskBlockstore, bool]:
+    """Open the block store of a home, and return whether its index had to be rebuilt.
+
+    Raises StoreDamaged if it needs rebuilding and the packs are larger than `max_size` bytes.
+    """
+    with ipfs_errors():
+        try:
+            return DiskBlockstore(Home(home).blocks), False
+        except Damaged:
+            if sum(pack.stat().st_size for pack in Home(home).packs.glob("*.pack")) > max_size:
+                raise
+
+        return reindex(Home(home).blocks, time.time), True
+
+
+def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
+    """Return a complete archive, rebuilt if its file was dropped; None if it is not known.
+
+    Rebuilding takes as long as compressing. Raises StoreDamaged, StoreBusy, DiskFull.
+    """
+    with suppress(NotInStore), ipfs_errors():
+        try:
+            return archives.open(sha256)
+        except ContentMismatch as error:
+            raise StoreDamaged(str(error)) from None
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class MaintenanceResult:
+    """The result of one round: archives added, complete files deleted, bytes freed.
+
+    `removed` counts archives deleted because of the size limit; `size` is the store's new size.
+    """
+
+    taken: int
+    dropped: int
+    freed: int
+    removed: int
+    size: int
+
+
+@dataclass(frozen=True, slots=True)
+class Limit:
+    """The size limit of a home, in bytes, and the hashes of private files, which stay."""
+
+    size: int
+    private: frozenset[str]
+    forget: Callable[[str], None]
+    """Takes an archive out of the catalog."""
+
+
+def limit_of(databases: Databases, size: int) -> Limit:
+    """Return the size limit of a home."""
+
+    def forget(sha256: str) -> None:
+        databases.catalog.drop_archive(sha256).result()
+
+    return Limit(size, frozenset(databases.private.listed_hashes()), forget)
+
+
+def _add_new(
+    archives: Archives, search: Search, stop: Callable[[], bool], *, split: bool
+) -> Iterator[Archive]:
+    """Add new archives in order, two at a time, and yield them.
+
+    Most of the work on an sdist is recompressing its single stream, which uses only one core.
+    """
+    at_once = min(AT_ONCE, os.cpu_count() or 1)
+    with ThreadPoolExecutor(at_once, "taking-in") as threads:
+        waiting: deque[Future[Archive]] = deque()
+        for file in archives.new():
+            if stop():
+                break
+            waiting.append(threads.submit(archives.add, file.sha256, search=search, split=split))
+            if len(waiting) == at_once:
+                yield waiting.popleft().result()
+        while waiting:
+            yield waiting.popleft().result()
+
+
+def maintain(
+    archives: Archives,
+    hot_size: int,
+    *,
+    limit: Limit | None = None,
+    split: bool = True,
+    stop: Callable[[], bool] = lambda: False,
+    on_added: Callable[[Archive], None] = lambda _: None,
+) -> MaintenanceResult:
+    """Add new archives, keep at most `hot_size` bytes of complete files, and compact the packs.
+
+    If the store exceeds `limit`, the least recently used archives are deleted. With `split=False`,
+    new archives stay complete, whatever `hot_size` is.
+
+    `stop` is checked between archives, and `on_added` is called for each. This may take long, so
+    run it in the background.
+    """
+    taken, removed = 0, 0
+    with ipfs_errors():
+        for archive in _add_new(archives, Search(), stop, split=split):
+            on_added(archive)
+            taken += 1
+        if isinstance(archives.files, SharedArchiveStore):
+            archives.files.catch_up(stop)
+        trimmed = size_limit.trim(archives, hot_size, stop=stop)
+        freed = trimmed.freed
+        if limit is not None and not stop():
+            limited = limits.enforce(
+                archives,
+                limit.size,
+                spared=limit.private,
+                forget=limit.forget,
+                pause=PAUSE,
+                stop=stop,
+            )
+            removed, freed = limited.removed, freed + limited.freed
+        freed += 0 if stop() else compact(archives.store, pause=PAUSE).freed
+        return MaintenanceResult(
+            taken, trimmed.dropped, freed, removed, limits.store_size(archives)
+        )

@@ -1,0 +1,83 @@
+"""The archives that only the owner of a home may read.
+
+All indexes share one archive store. A file that the owner's tools have downloaded from a company's
+index must not reach other users or peers, even if they know its hash. It gets a mark before it
+enters the store. Marks are empty files beside the archives, so they outlast any database.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING
+
+from dpip.home import Home, disk_errors
+from dpip.store.catalog.file_records import OWN_INDEX
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+
+
+class OwnerFiles:
+    """A set of SHA-256 hashes. Only the node changes it; other processes see it as it was."""
+
+    def __init__(self, home: Path) -> None:
+        self._folder = Home(home).owner_files
+        self._hashes = {path.name for path in self._folder.glob("*")}
+
+    def __contains__(self, sha256: object) -> bool:
+        return sha256 in self._hashes
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(tuple(self._hashes))
+
+    def __len__(self) -> int:
+        return len(self._hashes)
+
+    def add(self, sha256: str) -> None:
+        """Mark an archive. Raises DiskFull and HomeNotWritable."""
+        self._hashes.add(sha256)
+        with disk_errors(self._folder):
+            self._folder.mkdir(parents=True, exist_ok=True)
+            (self._folder / sha256).touch()
+
+    def discard(self, sha256: str) -> None:
+        """Remove the mark of an archive that has also come from a source of the node's index."""
+        if sha256 in self._hashes:
+            self._hashes.discard(sha256)
+            with contextlib.suppress(OSError):
+                (self._folder / sha256).unlink()
+
+
+class Audience:
+    """Marks what is downloaded for the owner alone. `is_public` knows the public index by URL."""
+
+    def __init__(
+        self, owner_files: OwnerFiles, catalog: Catalog, is_public: Callable[[str], bool]
+    ) -> None:
+        self._owner_files = owner_files
+        self._catalog = catalog
+        self._is_public = is_public
+
+    def before_download(self, file: FileRecord) -> None:
+        """Mark a file, so that nobody else can join or resume its download."""
+        if file.sha256 is not None and not self._is_shared(file):
+            self._mark(file.sha256)
+
+    def before_storing(self, file: FileRecord, sha256: str) -> None:
+        """Mark a verified file, or remove its mark. Raises DiskFull and HomeNotWritable."""
+        if self._is_shared(file):
+            self._owner_files.discard(sha256)
+        else:
+            self._mark(sha256)
+
+    def _is_shared(self, file: FileRecord) -> bool:
+        return file.index_url == OWN_INDEX or self._is_public(file.index_url)
+
+    def _mark(self, sha256: str) -> None:
+        # What is stored already keeps its audience.
+        if self._catalog.archive(sha256) is None:
+            self._owner_files.add(sha256)

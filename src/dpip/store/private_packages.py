@@ -1,0 +1,261 @@
+"""Private packages: uploaded files and upload tokens.
+
+They are in `state.db`. Once a project was uploaded, its name is private, and upstream is never
+asked for it. Tokens are stored as SHA-256 hashes; as they are long and random, they need no slow
+hash function.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import secrets
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from dpip.errors import DpipError
+from dpip.simple.client.upstream import Fetched, Validators
+from dpip.simple.filenames import release_key
+from dpip.simple.model import File, Project, ProjectEntry
+from dpip.simple.names import normalize
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.server.upload import FileExists, TokenPermissions
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterable, Sequence
+
+    from dpip.simple.archive_metadata import Distribution
+    from dpip.simple.server.upload import Upload
+    from dpip.store.state import State
+
+TOKEN_PREFIX = "dpip-"
+"""Lets secret scanners recognize tokens."""
+
+
+class NoSuchToken(DpipError):
+    """No upload token has this ID."""
+
+    slug = "no-such-token"
+    default_hint = "see `dpip private token list`"
+
+
+class NoSuchFile(DpipError):
+    """No private file has this name."""
+
+    slug = "no-such-private-file"
+
+
+@dataclass(frozen=True, slots=True)
+class Token:
+    """An upload token without its secret; `projects` None allows all projects."""
+
+    id: str
+    name: str
+    projects: tuple[str, ...] | None
+    created: str
+    expires: str | None
+
+
+class PrivatePackages:
+    """The private packages and tokens of a home. Thread-safe.
+
+    Times are ISO 8601 in UTC. Methods raise the errors of `State`.
+    """
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+
+    # Tokens
+
+    def add_token(
+        self, name: str, projects: Iterable[str] | None, now: str, expires: str | None = None
+    ) -> tuple[Token, str]:
+        """Create a token; return it and its secret, which is not stored."""
+        secret = TOKEN_PREFIX + secrets.token_urlsafe(32)
+        covered = None if projects is None else tuple(sorted(map(normalize, projects)))
+        token = Token(secrets.token_hex(4), name, covered, now, expires)
+        listed = None if covered is None else json.dumps(covered)
+        row = (token.id, name, _digest(secret), listed, now, expires)
+        self._state.write("INSERT INTO tokens VALUES (?,?,?,?,?,?)", *row)
+        return token, secret
+
+    def tokens(self) -> list[Token]:
+        """Return all tokens, oldest first."""
+        rows = self._state.read(
+            "SELECT id, name, projects, created, expires FROM tokens ORDER BY created, id"
+        )
+        return [
+            Token(id_, name, None if projects is None else tuple(json.loads(projects)), *times)
+            for id_, name, projects, *times in rows
+        ]
+
+    def drop_token(self, token_id: str) -> None:
+        """Revoke a token. Raises NoSuchToken."""
+        if not self._state.write("DELETE FROM tokens WHERE id=?", token_id):
+            raise NoSuchToken(f"no token with ID {token_id!r}")
+
+    def grant(self, secret: str) -> TokenPermissions | None:
+        """Return the permissions of a token's secret, or None if it is invalid.
+
+        The lookup is by hash, so its time reveals nothing about similar secrets.
+        """
+        rows = self._state.read(
+            "SELECT name, projects FROM tokens WHERE digest=?"
+            " AND (expires IS NULL OR expires > strftime('%Y-%m-%dT%H:%M:%SZ', 'now'))",
+            _digest(secret),
+        )
+        if not rows:
+            return None
+        name, projects = rows[0]
+        return TokenPermissions(name, None if projects is None else frozenset(json.loads(projects)))
+
+    # Files
+
+    def add_file(self, upload: Upload, now: str) -> bool:
+        """List an uploaded file; return whether it is new.
+
+        Raises FileExists if the name was ever used for other content, in any spelling. That
+        includes deleted files: lock files may refer to them.
+        """
+        made = upload.distribution
+        filename, identity = made.filename, release_key(made.filename)
+        with self._state.transaction() as database:
+            rows = database.execute(
+                "SELECT sha256, filename, deleted FROM uploads WHERE project=?", (made.name,)
+            ).fetchall()
+            released = {row[0]: row[1:] for row in rows if release_key(row[1]) == identity}
+            if released:
+                if upload.sha256 not in released:
+                    existing = ", ".join(name for name, _ in released.values())
+                    raise FileExists(f"{existing} already exists, with different content")
+                filename, deleted = released[upload.sha256]
+                if not deleted:
+                    return False
+            database.execute(
+                "REPLACE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,NULL,?,0)",
+                (
+                    filename, made.name, made.version, upload.sha256, upload.size,
+                    made.requires_python, made.metadata, made.is_wheel, now, upload.owner,
+                    upload.attestations,
+                ),
+            )  # fmt: skip
+        return True
+
+    def restore_file(self, file: File, made: Distribution) -> None:
+        """List a file again from its page after `state.db` was lost; without its uploader."""
+        self._state.write(
+            "INSERT OR IGNORE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,'',?,NULL,0)",
+            made.filename, made.name, made.version, file.sha256, file.size,
+            made.requires_python, made.metadata, made.is_wheel, file.upload_time, file.yanked,
+        )  # fmt: skip
+
+    def routes(self) -> dict[str, str]:
+        """Return the routes that the owner has set, which may forbid an upload."""
+        return self._state.routes()
+
+    def has_project(self, project: str) -> bool:
+        """Return whether files were ever uploaded for a normalized project name."""
+        return bool(self._state.read("SELECT 1 FROM uploads WHERE project=? LIMIT 1", project))
+
+    def projects(self) -> list[str]:
+        """Return all private project names, sorted."""
+        return [
+            n for (n,) in self._state.read("SELECT DISTINCT project FROM uploads ORDER BY project")
+        ]
+
+    def project(self, name: str) -> Project | None:
+        """Return a private project's page, or None if nothing was ever uploaded."""
+        if not self.has_project(name):
+            return None
+        rows = self._state.read(
+            "SELECT filename, version, sha256, size, requires_python, metadata, is_wheel, uploaded,"
+            " yanked, attestations FROM uploads WHERE project=? AND NOT deleted"
+            " ORDER BY uploaded, filename",
+            name,
+        )
+        versions = tuple(dict.fromkeys(str(row[1]) for row in rows))
+        return Project(name, tuple(_file(row) for row in rows), versions)
+
+    def metadata(self, sha256: str) -> bytes | None:
+        """Return the core metadata of an uploaded file as bytes."""
+        rows = self._state.read(
+            "SELECT metadata FROM uploads WHERE sha256=? AND NOT deleted", sha256
+        )
+        return bytes(rows[0][0]) if rows else None
+
+    def attestations(self, filename: str) -> str | None:
+        """Return the attestations (PEP 740) that were uploaded with a file."""
+        rows = self._state.read("SELECT attestations FROM uploads WHERE filename=?", filename)
+        return rows[0][0] if rows else None
+
+    def listed_hashes(self) -> set[str]:
+        """Return the SHA-256 of all private files that are not deleted."""
+        return {
+            sha256 for (sha256,) in self._state.read("SELECT sha256 FROM uploads WHERE NOT deleted")
+        }
+
+    def all_hashes(self) -> set[str]:
+        """Return the SHA-256 of all files ever uploaded, including deleted ones."""
+        return {sha256 for (sha256,) in self._state.read("SELECT sha256 FROM uploads")}
+
+    def has_file(self, sha256: str) -> bool:
+        """Return whether a file with this SHA-256 was ever uploaded."""
+        return bool(self._state.read("SELECT 1 FROM uploads WHERE sha256=? LIMIT 1", sha256))
+
+    def yank(self, filename: str, reason: str | None) -> str:
+        """Yank a file, or undo that if `reason` is None (PEP 592); return its project."""
+        statement = "UPDATE uploads SET yanked=? WHERE filename=? AND NOT deleted"
+        return self._change(statement, filename, reason)
+
+    def delete(self, filename: str) -> str:
+        """Remove a file from the index permanently; return its project."""
+        return self._change(
+            "UPDATE uploads SET deleted=1 WHERE filename=? AND NOT deleted", filename
+        )
+
+    def _change(self, statement: str, filename: str, *values: str | None) -> str:
+        rows = self._state.read("SELECT project FROM uploads WHERE filename=?", filename)
+        if not rows or not self._state.write(statement, *values, filename):
+            raise NoSuchFile(f"private file {filename!r} not found")
+        return str(rows[0][0])
+
+
+class PrivatePages:
+    """PageFetcher for private projects. The ETag is a hash of the page."""
+
+    def __init__(self, private: PrivatePackages) -> None:
+        self._private = private
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return a private project's page, or that it has not changed."""
+        page = await asyncio.to_thread(self._private.project, name)
+        if page is None:
+            raise ProjectNotFound(f"{name!r} is a private project without any files")
+        etag = f'"{hashlib.blake2b(repr(page).encode(), digest_size=12).hexdigest()}"'
+        unchanged = known is not None and known.etag == etag
+        return Fetched(None if unchanged else page, Validators(etag))
+
+    async def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the private project names."""
+        for name in await asyncio.to_thread(self._private.projects):
+            yield ProjectEntry(name)
+
+
+def _digest(secret: str) -> str:
+    return hashlib.sha256(secret.encode()).hexdigest()
+
+
+def _file(row: Sequence[Any]) -> File:
+    filename, _, sha256, size, requires_python, metadata, is_wheel, uploaded, yanked, proofs = row
+    return File(
+        filename=filename,
+        url=f"private:{filename}",
+        hashes={"sha256": sha256},
+        requires_python=requires_python,
+        size=size,
+        upload_time=uploaded,
+        yanked=yanked,
+        core_metadata={"sha256": hashlib.sha256(metadata).hexdigest()} if is_wheel else None,
+        provenance=f"/integrity/{filename}" if proofs else None,
+    )

@@ -1,0 +1,118 @@
+"""Rebuild a lost or damaged catalog from the archives on disk."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import logging
+from collections import defaultdict
+from typing import TYPE_CHECKING
+
+from dpip.errors import DpipError
+from dpip.simple.archive_metadata import read_distribution
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.json_codec import decode_project
+from dpip.simple.model import File, Project
+from dpip.simple.routing import PRIVATE
+from dpip.store.catalog.catalog import ArchiveRecord, PageRecord
+from dpip.store.soundness import hash_archive
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container, Iterable
+
+    from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.private_packages import PrivatePackages
+
+
+log = logging.getLogger(__name__)
+
+
+def rebuild_catalog(
+    catalog: Catalog, archives: ArchiveStore, now: float, unlisted: Container[str] = ()
+) -> int:
+    """Record every archive on disk that the catalog lacks; return their number.
+
+    Projects without a page get one that lists the stored files, so that they install without
+    upstream. The `unlisted` hashes are left off these pages: they are from other indexes.
+    """
+    catalog.expire_all_pages().result()
+    lost: dict[str, list[StoredArchive]] = defaultdict(list)
+    found = 0
+    for stored in archives:
+        if catalog.archive(stored.sha256) is None:
+            catalog.put_archive(_record(stored, now)).result()
+            found += 1
+        name = None if stored.sha256 in unlisted else project_from_filename(stored.filename)
+        if name and catalog.project(name) is None:
+            lost[name].append(stored)
+    for name, files in lost.items():
+        _page_of_stored(catalog, name, files)
+    return found
+
+
+def relist_uploads(
+    private: PrivatePackages,
+    catalog: Catalog,
+    names: Iterable[str],
+    stored: Callable[[str, str], StoredArchive],
+) -> int:
+    """List uploads again from the catalog; return the number of files.
+
+    `stored` returns a file by SHA-256 and name.
+    """
+    found = 0
+    for name in names:
+        record, page = catalog.page_record(name), catalog.page(name)
+        if record is None or page is None or record.source != PRIVATE:
+            continue
+        for file in decode_project(page.json).files:
+            try:
+                with stored(file.sha256 or "", file.filename).as_file() as path:
+                    private.restore_file(file, read_distribution(path, file.filename))
+            except (DpipError, OSError) as error:
+                log.warning("cannot restore %s: %s", file.filename, error)
+            else:
+                found += 1
+    return found
+
+
+async def compute_missing_cids(catalog: Catalog, archives: ArchiveStore) -> None:
+    """Compute missing CIDs in the background; delete archives whose SHA-256 is wrong."""
+    while rows := catalog.read("SELECT sha256 FROM archives WHERE cid IS NULL LIMIT 500"):
+        for (sha256,) in rows:
+            record = catalog.archive(sha256)
+            if record is not None:
+                await _complete(catalog, archives, record)
+
+
+async def _complete(catalog: Catalog, archives: ArchiveStore, record: ArchiveRecord) -> None:
+    whole = archives.find(record.sha256, record.filename)
+    sha256, cid = ("", "") if whole is None else await asyncio.to_thread(hash_archive, whole)
+    if sha256 == record.sha256:
+        await asyncio.wrap_future(catalog.put_archive(dataclasses.replace(record, cid=cid)))
+        return
+    log.warning("%s has the wrong SHA-256; deleted", record.filename)
+    archives.delete(record.sha256)
+    await asyncio.wrap_future(catalog.drop_archive(record.sha256))
+
+
+def _record(stored: StoredArchive, now: float) -> ArchiveRecord:
+    return ArchiveRecord(
+        sha256=stored.sha256,
+        filename=stored.filename,
+        size=stored.size,
+        cid=None,
+        origin="disk",
+        stored_at=now,
+    )
+
+
+def _page_of_stored(catalog: Catalog, name: str, stored: list[StoredArchive]) -> None:
+    """Create an expired page that lists the stored files of a project."""
+    files = tuple(
+        File(filename=s.filename, url="", hashes={"sha256": s.sha256}, size=s.size) for s in stored
+    )
+    project = Project(name=name, files=files)
+    record = PageRecord(name=name, confirmed_at=0.0)
+    catalog.put_page(record, project).result()

@@ -1,0 +1,174 @@
+"""`state.db`: what a home knows that cannot be fetched again.
+
+That is uploads, tokens, routes, blocks and exceptions, names that are private to peers, and removed
+peers. Only this database says which names are private, so an empty one never takes its place by
+itself: a mark beside it says that the home has one, and without a readable one nothing runs until
+the owner restores or recovers it.
+
+It has no write-ahead log. Writes are rare, and so each commit is in the one file, whose loss is
+noticed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+import threading
+from typing import TYPE_CHECKING, Any
+
+from dpip.errors import DpipError
+from dpip.home import Home, protect
+from dpip.ipfs.database import DatabaseFormat
+from dpip.simple.routing import PRIVATE, add_peer_routes
+from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
+from dpip.store.upgrade import upgrade_home
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+VERSION = 1
+_DDL = """
+CREATE TABLE tokens (
+  id TEXT PRIMARY KEY, name TEXT NOT NULL, digest TEXT NOT NULL UNIQUE, projects TEXT,
+  created TEXT NOT NULL, expires TEXT
+) WITHOUT ROWID;
+CREATE TABLE uploads (
+  filename TEXT PRIMARY KEY, project TEXT NOT NULL, version TEXT NOT NULL,
+  sha256 TEXT NOT NULL, size INTEGER NOT NULL, requires_python TEXT, metadata BLOB NOT NULL,
+  is_wheel INTEGER NOT NULL, uploaded TEXT NOT NULL, owner TEXT NOT NULL, yanked TEXT,
+  attestations TEXT, deleted INTEGER NOT NULL DEFAULT 0
+) WITHOUT ROWID;
+CREATE INDEX uploads_by_project ON uploads (project, filename);
+CREATE TABLE routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROWID;
+CREATE TABLE rulings (
+  topic TEXT NOT NULL, at REAL NOT NULL, body BLOB NOT NULL, PRIMARY KEY (topic, at)
+);
+CREATE TABLE peer_names (
+  name TEXT NOT NULL, owner TEXT NOT NULL, PRIMARY KEY (name, owner)
+) WITHOUT ROWID;
+CREATE TABLE blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID;
+"""
+TABLES = ("tokens", "uploads", "routes", "rulings", "peer_names", "blocked_nodes")
+_MARK = "This home has a state.db. dpip refuses to run without it, as it lists the private names.\n"
+
+
+class StateLost(DpipError):
+    """The home's `state.db` is missing or damaged, so nobody knows which names are private."""
+
+    slug = "state-lost"
+    exit_code = 3
+    default_hint = "restore a backup, or keep what is left with `dpip node recover`"
+
+
+class State:
+    """The open `state.db` of a home, which is created or upgraded if necessary. Thread-safe.
+
+    `recovering` is for `dpip node recover`: it accepts that data is missing. Opening and all
+    methods raise StateLost, HomeNotWritable, DiskFull, DatabaseBusy and DatabaseTooNew.
+    """
+
+    def __init__(self, home: Path, *, recovering: bool = False) -> None:
+        paths = Home(home)
+        self._path, self._lock = paths.state, threading.Lock()
+        if not recovering and paths.recovery_mark.exists():
+            raise StateLost(f"the recovery of {self._path} was interrupted")
+        # The mark is written after the database and read before it, so a new home is never refused.
+        had_one = not recovering and paths.state_mark.exists()
+
+        def create(*_: object) -> str:
+            if had_one:
+                raise StateLost(f"{self._path} is missing or empty; it lists the private names")
+            return _DDL
+
+        format_ = DatabaseFormat(VERSION, create, TABLES, has_log=False)
+        with _damage_as_loss(), contextlib.ExitStack() as undo:
+            self._connection, _ = open_database(self._path, format_, repair=False)
+            undo.callback(self._connection.close)
+            protect(self._path)
+            if not paths.state_mark.exists():
+                with contextlib.suppress(OSError):  # the next process tries again
+                    paths.state_mark.write_text(_MARK)
+            upgrade_home(paths, self._connection, skip_damaged=recovering)
+            undo.pop_all()
+
+    def close(self) -> None:
+        """Close the database."""
+        with self._lock:
+            self._connection.close()
+
+    @contextlib.contextmanager
+    def connection(self) -> Iterator[sqlite3.Connection]:
+        """Yield the connection to one thread at a time. Each statement commits by itself."""
+        with self._lock, _damage_as_loss():
+            try:
+                yield self._connection
+            except sqlite3.Error as error:
+                raise from_sqlite(error, self._path) from None
+
+    @contextlib.contextmanager
+    def transaction(self) -> Iterator[sqlite3.Connection]:
+        """Yield the connection in a transaction, which is on disk when the context ends."""
+        with self.connection() as connection, connection:
+            connection.execute("BEGIN IMMEDIATE")
+            yield connection
+
+    def read(self, query: str, *values: object) -> list[Any]:
+        """Return the rows of a query."""
+        with self.connection() as connection:
+            return connection.execute(query, values).fetchall()
+
+    def write(self, statement: str, *values: object) -> int:
+        """Execute a statement durably; return the number of changed rows."""
+        with self.connection() as connection:
+            return connection.execute(statement, values).rowcount
+
+    def routes(self) -> dict[str, str]:
+        """Return the routes that the owner has set: project name or `prefix*` to source."""
+        return dict(self.read("SELECT pattern, source FROM routes ORDER BY pattern"))
+
+    def set_route(self, pattern: str, source: str) -> None:
+        """Set the source of a project name or `prefix*`."""
+        self.write("REPLACE INTO routes VALUES (?,?)", pattern, source)
+
+    def remove_route(self, pattern: str) -> None:
+        """Remove a route."""
+        self.write("DELETE FROM routes WHERE pattern=?", pattern)
+
+    def routing_table(self) -> dict[str, str]:
+        """Return all routes in force: uploaded projects, the owner's routes, then peers' names."""
+        uploaded = self.read("SELECT DISTINCT project FROM uploads")
+        table = self.routes() | {name: PRIVATE for (name,) in uploaded}
+        return add_peer_routes(table, {name for name, _ in self.peer_names()})
+
+    def has_rulings(self) -> bool:
+        """Return whether anything was ever blocked or allowed."""
+        return bool(self.read("SELECT 1 FROM rulings LIMIT 1"))
+
+    def peer_names(self) -> list[tuple[str, str]]:
+        """Return (name, key hash of its owner) of the names that are private to other nodes."""
+        return self.read("SELECT name, owner FROM peer_names")
+
+    def add_peer_name(self, name: str, owner: str) -> None:
+        """Store that a name is private to the node with a key hash."""
+        self.write("INSERT OR IGNORE INTO peer_names VALUES (?,?)", name, owner)
+
+    def blocked_nodes(self) -> list[str]:
+        """Return the key hashes of the peers that the owner has removed."""
+        return [node for (node,) in self.read("SELECT node FROM blocked_nodes")]
+
+    def block_node(self, node: str) -> None:
+        """Store that a peer was removed."""
+        self.write("INSERT OR IGNORE INTO blocked_nodes VALUES (?)", node)
+
+    def unblock_node(self, node: str) -> None:
+        """Store that a peer was added again."""
+        self.write("DELETE FROM blocked_nodes WHERE node=?", node)
+
+
+@contextlib.contextmanager
+def _damage_as_loss() -> Iterator[None]:
+    try:
+        yield
+    except DatabaseDamaged as error:
+        raise StateLost(error.message) from None

@@ -1,0 +1,98 @@
+"""Where `dpip install` installs. `make release` checks it with the real pipx and uv."""
+
+from __future__ import annotations
+
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+from tests.node.nodes import dpip
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.client.target_environment import NoEnvironment, pip_command, target_python, target_version
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("VIRTUAL_ENV", raising=False)
+    monkeypatch.delenv("CONDA_PREFIX", raising=False)
+
+
+@pytest.mark.parametrize(
+    ("environ", "chosen"),
+    [
+        ({}, ".venv"),
+        ({"VIRTUAL_ENV": "active"}, "active"),
+        ({"CONDA_PREFIX": "active", "CONDA_DEFAULT_ENV": "science"}, "active"),
+        ({"CONDA_PREFIX": "active", "CONDA_DEFAULT_ENV": "base"}, ".venv"),
+    ],
+)
+def test_priority_of_environments(environ: dict[str, str], chosen: str) -> None:
+    for name in (".venv", "active"):
+        venv.create(name, symlinks=True)
+    assert target_python(environ) == Path.cwd() / chosen / "bin" / "python"
+
+
+def test_an_environment_without_pip() -> None:
+    venv.create(".venv", symlinks=True)
+    with FixtureIndex() as index:
+        index.add("demo", wheel("demo", "1.0"))
+        done = dpip("install", "--no-node", "demo", PIP_INDEX_URL=index.url)
+    assert done.returncode == 0, done.stderr
+    assert list(Path(".venv").rglob("demo-1.0.dist-info"))
+
+
+def test_resolve_follows_the_environment(tmp_path: Path) -> None:
+    python = Path(".venv/bin/python")
+    python.parent.mkdir(parents=True)
+    with FixtureIndex() as index:
+        index.add("demo", wheel("demo", "1.0"), wheel("demo", "2.0", requires_python=">=3.9.2"))
+        words = ("resolve", "demo", "-i", index.url, "--cache-dir", str(tmp_path / "cache"))
+        assert dpip(*words).stdout == "demo==2.0\n"
+        # Offline results never expire, so only the environment can invalidate them.
+        python.write_text("#!/bin/sh\necho 3.8.18\n")
+        python.chmod(0o755)
+        for version, pin in (("3.8.18", "demo==1.0\n"), ("3.9.2", "demo==2.0\n")):
+            Path(".venv/pyvenv.cfg").write_text(f"version = {version}\n")
+            assert dpip(*words).stdout == dpip(*words, "--offline").stdout == pin
+        # An active environment is asked, because the file may be outdated.
+        assert dpip(*words, VIRTUAL_ENV=".venv").stdout == "demo==1.0\n"
+        Path(".venv/pyvenv.cfg").unlink()
+        assert dpip(*words).returncode == NoEnvironment.exit_code
+        assert dpip(*words, "--python-version", "3.8").stdout == "demo==1.0\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("pyvenv.cfg", "home = /usr/bin\nversion_info = 3.9.2.final.0\n"),
+        ("conda-meta/python-3.9.2-h1_0.json", "{}"),
+    ],
+)
+def test_the_version_of_an_inactive_environment_is_read(name: str, text: str) -> None:
+    for path in (Path(".venv/bin/python"), Path(".venv", name)):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+    assert target_version({}) == "3.9.2"
+
+
+def test_a_broken_environment_is_not_skipped() -> None:
+    Path(".venv/bin").mkdir(parents=True)
+    Path(".venv/bin/python").symlink_to("gone")
+    with pytest.raises(NoEnvironment, match="no longer exists"):
+        target_python({})
+
+
+@pytest.mark.parametrize("file", ["a/pipx_metadata.json", "a/uv-receipt.toml", "archive-v0/a/b"])
+def test_never_a_tool_environment(file: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    Path(file).parent.mkdir(parents=True)
+    Path(file).touch()
+    monkeypatch.setattr(sys, "prefix", str(Path(file).parent))
+    with pytest.raises(NoEnvironment):
+        pip_command("install", ["install", "demo"], {})
+    for words in (["download", "demo"], ["install", "--target=here", "demo"]):
+        assert pip_command(words[0], words, {}) == [sys.executable, "-m", "pip", *words]

@@ -1,0 +1,3 @@
+from tests.index.homes import mirror
+
+__all__ = ["mirror"]

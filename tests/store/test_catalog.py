@@ -1,0 +1,154 @@
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from tests.index.fakes import busy_writer
+
+from dpip.simple.model import File, Project
+from dpip.simple.render import render
+from dpip.simple.response import PageResponse
+from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
+from dpip.store.catalog.file_records import to_records
+from dpip.store.catalog.tombstones import Reason
+from dpip.store.catalog.writer import NotStorable
+
+OTHER = "https://b.invalid/simple/"
+
+
+def page_of(name: str, *numbers: int) -> Project:
+    files = (
+        File(f"{name}-{n}.tar.gz", f"https://a.invalid/{n}", {"sha256": key(n)}) for n in numbers
+    )
+    return Project(name, tuple(files))
+
+
+def key(number: int) -> str:
+    return hashlib.sha256(b"%d" % number).hexdigest()
+
+
+def put(catalog: Catalog, project: Project, at: float = 1.0) -> None:
+    catalog.put_page(PageRecord(project.name, at), project).result(60)
+
+
+@pytest.fixture
+def catalog(tmp_path: Path) -> Iterator[Catalog]:
+    with closing(Catalog(tmp_path / "catalog")) as opened:
+        yield opened
+
+
+def test_changes_have_increasing_sequence_numbers(catalog: Catalog) -> None:
+    for name in ("a", "b", "a"):
+        put(catalog, Project(name))
+    first = catalog.changed_since(0)
+    assert [name for _, name in first] == ["b", "a"]
+    put(catalog, page_of("b", 1))
+    cursor = catalog.changed_since(first[-1][0])[-1][0]
+    archive = ArchiveRecord(key(1), "b-1.tar.gz", 1, None, "upstream", 3.0)
+    catalog.put_archive(archive).result()
+    catalog.put_page_record(PageRecord("a", 4.0, absent=True)).result()
+    catalog.put_page_record(PageRecord("b", 5.0)).result()
+    assert [name for _, name in catalog.changed_since(cursor)] == ["b", "a"]
+    assert catalog.changed_since(cursor, limit=1)[0][1] == "b"
+
+
+def test_new_catalog_has_a_new_epoch(tmp_path: Path) -> None:
+    catalog = Catalog(tmp_path / "one")
+    epoch = catalog.epoch
+    catalog.close()
+    again, other = Catalog(tmp_path / "one"), Catalog(tmp_path / "other")
+    assert again.epoch == epoch
+    assert other.epoch != epoch
+    again.close()
+    other.close()
+
+
+def test_page_that_cannot_be_stored_stays_in_memory_and_does_not_affect_others(
+    catalog: Catalog,
+) -> None:
+    with busy_writer(catalog):
+        bad = catalog.put_page(PageRecord("a", 1.0, serial=2**64), page_of("a", 1))
+        good = catalog.put_page(PageRecord("b", 1.0), Project("b"))
+    good.result(10)
+    with pytest.raises(NotStorable):
+        bad.result(10)
+    assert [name for _, name in catalog.changed_since(0)] == ["b"]
+    assert catalog.listings(key(1)) == [("a", "a-1.tar.gz")]
+
+
+def test_large_page_needs_no_row_for_each_file(catalog: Catalog) -> None:
+    project = page_of("a", *range(5000))
+    put(catalog, project)
+    assert catalog.read("SELECT 1 FROM files") == []
+    with closing(Catalog(catalog.path)) as other:
+        assert other.project("a") == project
+        assert other.file(key(7), "a-7.tar.gz") == next(to_records(project, "a-7.tar.gz"))
+        assert [file.filename for file in other.files_with_prefix(key(8)[:16])] == ["a-8.tar.gz"]
+        assert other.validator("a") == render(project).etag
+
+
+def test_page_from_another_process_replaces_the_decoded_one(catalog: Catalog) -> None:
+    put(catalog, page_of("a", 1))
+    before = catalog.validator("a")
+    with closing(Catalog(catalog.path)) as other:
+        put(other, page_of("a", 2))
+    assert catalog.validator("a") != before
+    assert [file.key for file in catalog.files("a")] == [key(2)]
+
+
+def test_file_stays_known_when_its_page_drops_it(catalog: Catalog) -> None:
+    put(catalog, page_of("a", 1, 2))
+    put(catalog, page_of("a", 2), at=2.0)
+    assert catalog.files_named("a", "a-1.tar.gz", listed=True) == []
+    assert catalog.file(key(1), "a-1.tar.gz") == next(to_records(page_of("a", 1)))
+    assert catalog.removed_hashes([Reason.DELETED], before=3.0) == {key(1)}
+    put(catalog.for_index(OTHER), page_of("a", 1))
+    assert catalog.removed_hashes([Reason.DELETED], before=3.0) == set()
+
+
+def test_indexes_share_archives_but_no_pages_or_metadata(catalog: Catalog) -> None:
+    other = catalog.for_index(OTHER)
+    put(other, page_of("a", 1))
+    other.put_metadata(key(1), b"Name: forged").result(60)
+    other.put_archive(ArchiveRecord(key(1), "a-1.tar.gz", 1, None, "upstream", 1.0)).result(60)
+    assert (catalog.page("a"), catalog.listings(key(1)), catalog.metadata(key(1))) == (
+        None,
+        [],
+        None,
+    )
+    assert catalog.changed_since(0) == []
+    assert catalog.indexes() == catalog.indexes("a") == [OTHER]
+    assert catalog.stored_keys([key(1)]) == {key(1)}
+
+
+def test_response_is_stored_byte_for_byte_and_gains_the_hash_of_a_download(
+    catalog: Catalog,
+) -> None:
+    body = b"<a href=../../a-1.tar.gz#md5=00 data-unknown>a</a>"
+    response = PageResponse(f"{OTHER}a/", 200, {"content-type": "text/html"}, body)
+    catalog.put_page(PageRecord("a", 1.0), response.decode("a"), None, response).result(60)
+    [file] = catalog.files("a")
+    assert (file.url, file.sha256, file.other_hashes) == (
+        "https://b.invalid/a-1.tar.gz",
+        None,
+        "md5=00",
+    )
+    catalog.put_archive(
+        ArchiveRecord(key(1), file.filename, 9, None, "upstream", 1.0), file
+    ).result()
+    assert [(each.key, each.size) for each in catalog.files("a")] == [(key(1), 9)]
+    assert catalog.coverage() == (1, 9, 1, 9)
+    assert catalog.response("a") == response
+
+
+def test_damaged_page_is_requested_again(catalog: Catalog) -> None:
+    catalog.put_page(PageRecord("a", 1.0, etag="1"), page_of("a", 1)).result(60)
+    with closing(sqlite3.connect(catalog.path)) as database, database:
+        database.execute("UPDATE pages SET value=substr(value, 1, 40)")
+    with closing(Catalog(catalog.path)) as other:
+        assert other.page("a") is None
+    assert catalog.page_record("a") == PageRecord("a", 0.0)

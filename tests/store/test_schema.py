@@ -1,0 +1,37 @@
+"""Upgrade, recovery and refusal of catalogs."""
+
+from __future__ import annotations
+
+import sqlite3
+from pathlib import Path
+
+import pytest
+
+from dpip.simple.model import Project
+from dpip.store.catalog import schema
+from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
+from dpip.store.catalog.totals import totals
+from dpip.store.sqlite import DatabaseTooNew
+
+
+def test_newer_catalog_is_refused_unchanged(tmp_path: Path) -> None:
+    Catalog(tmp_path / "catalog").close()
+    with sqlite3.connect(tmp_path / "catalog") as database:
+        database.execute(f"PRAGMA user_version={schema.VERSION + 1}")
+    database.close()
+    with pytest.raises(DatabaseTooNew):
+        Catalog(tmp_path / "catalog")
+
+
+def test_totals_are_updated(tmp_path: Path) -> None:
+    catalog = Catalog(tmp_path / "catalog")
+    for name in ("a", "b", "a"):
+        catalog.put_page(PageRecord(name, 1.0), Project(name)).result()
+    for sha256, size in (("1", 10), ("2", 5), ("1", 10)):
+        record = ArchiveRecord(sha256 * 64, "f.whl", size, None, "upstream", 1.0)
+        catalog.put_archive(record).result()
+    assert totals(catalog) == {"pages": 2, "archives": 2, "archive_bytes": 15}
+    catalog.put_page_record(PageRecord("a", 2.0, absent=True)).result()
+    catalog.drop_archive("1" * 64).result()
+    assert totals(catalog) == {"pages": 1, "archives": 1, "archive_bytes": 5}
+    catalog.close()

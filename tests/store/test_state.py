@@ -1,0 +1,97 @@
+"""`state.db`: it is never replaced by an empty one, and its routes outlive the catalog."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from tests.store.test_private import NOW, upload
+
+from dpip.guard.routing_table import routes_at
+from dpip.node import recovery
+from dpip.store.backup import backup
+from dpip.store.databases import Databases
+from dpip.store.state import StateLost
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Path:
+    with Databases(tmp_path / "home") as databases:
+        databases.state.set_route("acme-*", "private")
+        assert databases.catalog.page("tool") is None
+    return tmp_path / "home"
+
+
+def test_uploads_come_before_routes_and_routes_before_peers(home: Path) -> None:
+    with Databases(home) as databases:
+        databases.private.add_file(upload(), NOW)
+        for name in ("tool", "ours"):
+            databases.state.set_route(name, "upstream")
+        for name in ("tool", "ours", "acme-app", "theirs"):
+            databases.state.add_peer_name(name, "a" * 64)
+        sources = map(databases.routes().source_of, ("tool", "ours", "acme-app", "theirs"))
+    assert list(sources) == ["private", "upstream", "private", "network"]
+
+
+def test_routes_do_not_depend_on_the_catalog(home: Path) -> None:
+    (home / "cache.db").write_bytes(b"rubbish" * 1000)
+    assert routes_at(home).source_of("acme-app") == "private"
+
+
+def test_reading_routes_creates_no_home(tmp_path: Path) -> None:
+    assert routes_at(tmp_path / "home").source_of("tool") == "upstream"
+    assert not (tmp_path / "home").exists()
+
+
+def replace_by_empty_database(path: Path) -> None:
+    path.unlink()
+    with closing(sqlite3.connect(path)) as database:
+        database.execute("VACUUM")
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        Path.unlink,
+        lambda path: os.truncate(path, 0),
+        replace_by_empty_database,
+        lambda path: os.truncate(path, path.stat().st_size // 2),
+        lambda path: path.write_bytes(b"rubbish" * 1000),
+    ],
+)
+def test_lost_state_is_refused_every_time(home: Path, damage: Callable[[Path], object]) -> None:
+    damage(home / "state.db")
+    for _ in range(2):
+        with pytest.raises(StateLost, match=r"state\.db"):
+            routes_at(home)
+    with pytest.raises(StateLost):
+        backup(home, home.parent / "backup.tar")
+
+
+def test_recovery_keeps_the_readable_rows_and_the_damaged_file(home: Path) -> None:
+    with (home / "state.db").open("rb+") as file:
+        file.seek(-4096, os.SEEK_END)
+        file.write(b"\xff" * 4096)
+    with pytest.raises(StateLost):
+        routes_at(home)
+    assert recovery.recover(home) == recovery.Recovered(uploads=0, tokens=0, routes=1, rulings=0)
+    assert routes_at(home).source_of("acme-app") == "private"
+    assert (home / "state.damaged-1.db").exists()
+
+
+def test_interrupted_recovery_is_refused(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def interrupt(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    (home / "state.db").unlink()
+    with monkeypatch.context() as patch:
+        patch.setattr(recovery, "relist_uploads", interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            recovery.recover(home)
+    with pytest.raises(StateLost, match="interrupted"):
+        routes_at(home)
+    assert recovery.recover(home) is not None
