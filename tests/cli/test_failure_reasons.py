@@ -64,6 +64,18 @@ def test_a_project_or_a_version_that_a_mirror_excludes(environ: dict[str, str]) 
     assert dpip("download", "demo", **environ).returncode == 0
 
 
+def test_a_stored_file_that_the_disk_has_damaged(environ: dict[str, str]) -> None:
+    assert dpip("download", "other", **environ).returncode == 0
+    [stored] = Path(os.environ["DPIP_HOME"]).rglob("other-1.0-*.whl")
+    stored.chmod(0o600)
+    stored.write_bytes(stored.read_bytes()[::-1])
+    download = ("download", "--dest", "again", "other")
+    [line] = reasons(environ, *download)
+    assert line.endswith(f"{stored.name} is damaged; run `dpip verify --repair`")
+    dpip("verify", "--repair", **environ)
+    assert dpip(*download, **environ).returncode == 0
+
+
 def test_a_project_that_is_only_on_another_index(environ: dict[str, str]) -> None:
     with FixtureIndex() as company:
         company.add("acme", wheel("acme", "1.0"))

@@ -109,6 +109,15 @@ def test_the_host_gets_the_tools_request_and_the_tool_its_bytes(world: World) ->
         assert command.proxy.report.stale == {COMPANY}
 
 
+def test_a_file_is_requested_with_the_tools_signature_not_the_stored_one(world: World) -> None:
+    world.company.link_query = "signature=old"
+    with world.command() as command:
+        command.get(COMPANY, PAGE)
+        world.company.link_query = "signature=new"
+        assert command.get(COMPANY, f"{FILE}?signature=new") == (200, LAMP.content)
+        assert not command.proxy.report.passed_through
+
+
 def test_what_is_no_page_or_package_is_passed_through_and_reported(world: World) -> None:
     with world.command() as command:
         assert command.get(COMPANY, "/missing").status == 404

@@ -28,6 +28,7 @@ from tests.simple.fixture_index import FixtureIndex
 from dpip.index.files.traffic import HOUR, Traffic
 from dpip.node.web.application import MAX_STREAMS
 from dpip.node.web.display import plot_week
+from dpip.node.web.markup import to_html
 from dpip.node.web.readme import ReadmeRenderer
 from dpip.simple.archive_metadata import parse_metadata
 
@@ -210,6 +211,34 @@ def test_a_node_starts_without_the_libraries_of_the_web_page() -> None:
     assert not {"jinja2", "nh3", "docutils", "markdown_it"}.intersection(loaded)
 
 
+@pytest.mark.parametrize(
+    ("kind", "attack"),
+    [
+        ("markdown", "<script>evil()</script><style>evil{}</style>"),
+        ("markdown", '<p onclick="evil()" id="evil" class="evil" style="evil" data-evil>x</p>'),
+        ("markdown", '<a href="javascript:evil()">x</a> [x](/evil) [x](//evil.example)'),
+        ("markdown", '![](https://evil.example) <form action="evil"><iframe src="evil">'),
+        ("x-rst", f".. include:: {__file__}\n   :literal:"),
+        ("x-rst", f".. csv-table::\n   :file: {__file__}"),
+        ("x-rst", ".. raw:: html\n\n   <b>evil</b>"),
+        ("x-rst", ".. image:: https://evil.example/badge.svg"),
+    ],
+    ids=range(8),
+)
+def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
+    html = to_html(f"**good**\n\n{attack}\n", f"text/{kind}")
+    assert "<strong>good</strong>" in html
+    assert "evil" not in html
+
+
+@pytest.mark.process
+def test_a_readme_is_plain_text_without_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "nh3", None)
+    html = asyncio.run(ReadmeRenderer().render("# <b>", "text/markdown"))
+    assert "the extra <code>readme</code>" in html
+    assert html.endswith("<pre># &lt;b&gt;</pre>")
+
+
 def test_a_readme_that_takes_too_long_is_plain_text() -> None:
     html = asyncio.run(ReadmeRenderer(timeout=0).render("<b>", "text/markdown"))
     assert html == "<pre>&lt;b&gt;</pre>"
@@ -218,7 +247,7 @@ def test_a_readme_that_takes_too_long_is_plain_text() -> None:
 def test_only_fields_of_core_metadata_are_parsed() -> None:
     body = "Author: Zoë Å\nClassifier: a\nLicense: b\n c\nProject-URL: d, e\n\nCafé\n".encode()
     unknown = b"".join(b"field-%d:\n" % number for number in range(1000))
-    with mock.patch("packaging.metadata.parse_email", wraps=parse_email) as parse:
+    with mock.patch("dpip.simple.archive_metadata.parse_email", wraps=parse_email) as parse:
         assert parse_metadata(unknown + body) == parse_email(body)[0]
     # Its time grows with the square of the number of names.
     parse.assert_called_once_with(body)

@@ -318,9 +318,11 @@ def readiness(home: Path, url: str, timeout: float = 20.0) -> dict[str, Any]:
 def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
     found = _get(url, "/upstream/", 30.0, {**_as_owner(home), **(headers or {})})
-    if "urls" not in found:
+    if ("has_rules" if headers else "urls") not in found:
         hint = "if it is of an earlier version, run `dpip node stop`"
-        raise NotRunning(f"the node does not know its index: {found.get('message')}", hint=hint)
+        raise NotRunning(
+            f"the node does not know its index: {found.get('message', 'no answer')}", hint=hint
+        )
     return found
 
 

@@ -266,6 +266,11 @@ class Guard:
             project = project_from_filename(filename) or ""
             # Clients choose the file name, and must not learn from it which names are private.
             names[project if self.is_public(project) else "", filename] = (None, "")
+        with contextlib.suppress(DpipError):
+            # It may have come from another index, under another name than the client uses.
+            if stored := self.catalog.archive(sha256):
+                project = project_from_filename(stored.filename) or ""
+                names.setdefault((project, stored.filename), (None, ""))
         warning = None
         for (project, listed), (reason, detail) in names.items():
             rules = self.block_rules(project)

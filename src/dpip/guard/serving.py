@@ -361,7 +361,13 @@ class BlockedContent:
         quarantined = catalog.quarantined()
         for name in {*policy.by_name, *self._malicious, *quarantined}:
             rules = self._guard.rules(name)
-            for row in self._guard.known_files(name):
+            rows = self._guard.known_files(name)
+            for url in catalog.indexes(name):
+                others = catalog.for_index(url).known_files(name)
+                rows += [
+                    (file.sha256, file.sha256, file.filename) for file in others if file.sha256
+                ]
+            for row in rows:
                 if name in quarantined or rules.block(version_of(name, row[2])):
                     yield row
 

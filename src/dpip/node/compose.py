@@ -296,7 +296,12 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
     downloader = Downloader(
         sources=[BucketSource(stored.contents.files, index.is_private), peers, origin],
         traffic=core.traffic,
-        audience=Audience(stored.owner_files, stored.catalog, core.hosts.is_public_index),
+        audience=Audience(
+            stored.owner_files,
+            stored.catalog,
+            core.hosts.is_public_index,
+            index.private_files.add_download,
+        ),
         archives=stored.contents.files,
         catalog=stored.catalog,
         now=time.time,
@@ -402,6 +407,7 @@ def _build_admin(
     refusals = Refusals(
         monitoring.stats.recent,
         core.index,
+        core.stored,
         untrusted_peer=core.koi_node.untrusted_peer,
         withheld=guarding.withheld,
     )

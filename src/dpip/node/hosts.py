@@ -25,6 +25,7 @@ from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.simple.client.upstream import ACCEPT, Upstream
 from dpip.simple.repository import NoResponse, NotStored, UpstreamUnavailable
 from dpip.simple.server.asgi import header
+from dpip.simple.server.file_responses import METADATA_SUFFIX
 from dpip.simple.server.page_responses import REFRESH
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     from dpip.index.upstream import ConfiguredUpstream
     from dpip.ipc.relay_protocol import RelayContext
     from dpip.settings import Settings
-    from dpip.simple.client.upstream import FileStream, Validators
+    from dpip.simple.client.upstream import FileStream, Range, Validators
     from dpip.simple.response import PageResponse
     from dpip.simple.server.asgi import Scope
 
@@ -222,7 +223,7 @@ class Hosts:
     def files(self, request: ToolRequest) -> Upstream:
         """Return a client for files with the login and the connection settings of a tool."""
         client = self._client(request, _ToolFiles, {})
-        client.host = self._host(request)
+        client.host, client.requested = self._host(request), request.url
         return client
 
     async def aclose(self) -> None:
@@ -258,6 +259,19 @@ class _ToolFiles(Upstream):
     """Fails with an error that tools do not retry if the host has not responded for a while."""
 
     host: _Host
+    requested: str
+    """The tool's URL. Its query may be a newer signature or a token, so it is never stored."""
+
+    def _as_requested(self, url: str) -> str:
+        path, mark, query = self.requested.partition("?")
+        suffix = METADATA_SUFFIX if url.partition("?")[0].endswith(METADATA_SUFFIX) else ""
+        return path.removesuffix(METADATA_SUFFIX) + suffix + mark + query
+
+    async def read_tail(self, url: str, length: int) -> Range:
+        return await super().read_tail(self._as_requested(url), length)
+
+    async def read_range(self, url: str, offset: int, length: int) -> Range:
+        return await super().read_range(self._as_requested(url), offset, length)
 
     @contextlib.asynccontextmanager
     async def open_file(
@@ -270,7 +284,7 @@ class _ToolFiles(Upstream):
         async with contextlib.AsyncExitStack() as stack:
             began = time.monotonic()
             try:
-                opening = super().open_file(url, offset=offset, known=known)
+                opening = super().open_file(self._as_requested(url), offset=offset, known=known)
                 stream = await stack.enter_async_context(opening)
             except NoResponse as error:
                 # After a time-out, the tool may be more patient than the node.

@@ -7,10 +7,12 @@ enters the store. Marks are empty files beside the archives, so they outlast any
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.home import Home, disk_errors
+from dpip.ipfs.disk.packs import sync_folder
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
@@ -44,6 +46,11 @@ class OwnerFiles:
             self._folder.mkdir(parents=True, exist_ok=True)
             (self._folder / sha256).touch()
 
+    def sync(self) -> None:
+        """Make the marks durable. Call it before a marked archive enters the store."""
+        with disk_errors(self._folder), contextlib.suppress(FileNotFoundError):
+            sync_folder(self._folder)
+
     def discard(self, sha256: str) -> None:
         """Remove the mark of an archive that has also come from a source of the node's index."""
         if sha256 in self._hashes:
@@ -53,11 +60,19 @@ class OwnerFiles:
 
 
 class Audience:
-    """Marks what is downloaded for the owner alone. `is_public` knows the public index by URL."""
+    """Marks what is downloaded for the owner alone. `is_public` knows the public index by URL.
+
+    `on_shared` gets all other files with their SHA-256, before anybody can request them by it.
+    """
 
     def __init__(
-        self, owner_files: OwnerFiles, catalog: Catalog, is_public: Callable[[str], bool]
+        self,
+        owner_files: OwnerFiles,
+        catalog: Catalog,
+        is_public: Callable[[str], bool],
+        on_shared: Callable[[FileRecord, str], None] = lambda *_: None,
     ) -> None:
+        self._on_shared = on_shared
         self._owner_files = owner_files
         self._catalog = catalog
         self._is_public = is_public
@@ -67,12 +82,14 @@ class Audience:
         if file.sha256 is not None and not self._is_shared(file):
             self._mark(file.sha256)
 
-    def before_storing(self, file: FileRecord, sha256: str) -> None:
+    async def before_storing(self, file: FileRecord, sha256: str) -> None:
         """Mark a verified file, or remove its mark. Raises DiskFull and HomeNotWritable."""
         if self._is_shared(file):
+            self._on_shared(file, sha256)
             self._owner_files.discard(sha256)
         else:
             self._mark(sha256)
+            await asyncio.to_thread(self._owner_files.sync)
 
     def _is_shared(self, file: FileRecord) -> bool:
         return file.index_url == OWN_INDEX or self._is_public(file.index_url)

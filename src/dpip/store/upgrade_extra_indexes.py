@@ -32,6 +32,7 @@ def import_extra_indexes(
             for stored in list(LocalArchives(folder / "archives")):
                 if catalog.archive(stored.sha256) is None:
                     owner_files.add(stored.sha256)
+                    owner_files.sync()
                 if record := old.archive(stored.sha256):
                     catalog.put_archive(record).result()
                     for file in old.files_with_hash(stored.sha256):

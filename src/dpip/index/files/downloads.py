@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import logging
 import shutil
 from dataclasses import dataclass
@@ -113,9 +114,9 @@ class Downloader:
         """Return whether there is room on the disk for a file of that size."""
         return shutil.disk_usage(self._archives.scratch).free > (size or 0) + SPARE
 
-    def _part(self, key: str) -> Path:
+    def _part(self, record: FileRecord) -> Path:
         """Return where the bytes of an arriving file are collected, also after a restart."""
-        return self._archives.scratch / f"{key}.part"
+        return self._archives.scratch / f"{_download_id(record)}.part"
 
     def fetch(
         self, record: FileRecord, *, origin: FileFetcher | None = None, shareable: bool = True
@@ -126,13 +127,13 @@ class Downloader:
         is asked in place of upstream. Unless `shareable`, peers and the bucket are neither asked
         for the file nor offered it. The call that starts a download decides both.
         """
-        download = self._running.get(record.key)
+        download = self._running.get(_download_id(record))
         if download is None:
             if self._audience is not None:
                 self._audience.before_download(record)
-            part, error = self._part(record.key), self._origin_error(record)
+            part, error = self._part(record), self._origin_error(record)
             request = FileRequest(record, part, self._max_size, origin, shareable, error)
-            download = self._running[record.key] = PartialDownload(record.key)
+            download = self._running[_download_id(record)] = PartialDownload(record.key)
             self._none_running.clear()
             self._traffic.start_download(record.key)
             self._run_in_background(
@@ -174,7 +175,7 @@ class Downloader:
             download.finish(UpstreamUnavailable(stopped, retry_after=0))
             raise
         finally:
-            del self._running[record.key]
+            del self._running[_download_id(record)]
             if not self._running:
                 self._none_running.set()
 
@@ -205,10 +206,10 @@ class Downloader:
     async def _transfer(
         self, record: FileRecord, download: PartialDownload, transfer: FileTransfer
     ) -> StoredArchive:
-        download.resumed = self._part(record.key).exists()
+        download.resumed = self._part(record).exists()
         if record.sha256 is None and download.resumed:
             # Without a hash, nothing proves that the old part belongs to the same file.
-            await self._drop_part(download)
+            await self._drop_part(record, download)
         for attempt in range(1, MAX_ATTEMPTS + 1):
             try:
                 found = await transfer.run()
@@ -216,12 +217,12 @@ class Downloader:
                     return await self._store(record, found.sha256, found.cid, transfer.source)
                 await self._record(record, found.archive, found.cid, transfer.source)
             except UpstreamInvalid as error:
-                is_temporary = is_retryable(error) and record.key not in self._invalid
+                is_temporary = is_retryable(error) and _download_id(record) not in self._invalid
                 again = download.resumed or is_temporary
                 again = again and not download.has_readers and attempt < MAX_ATTEMPTS
                 if not download.has_readers:
                     download.restart()
-                await self._drop_part(download)
+                await self._drop_part(record, download)
                 if not again:
                     if is_retryable(error):
                         await self._note_invalid(record, error)
@@ -230,12 +231,12 @@ class Downloader:
                 return found.archive
         raise AssertionError("the last try returns or raises")
 
-    async def _drop_part(self, download: PartialDownload) -> None:
+    async def _drop_part(self, record: FileRecord, download: PartialDownload) -> None:
         """Delete a partial file that is wrong or unused; clients may have received bytes of it."""
         if download.resumed or download.has_readers:
             await self.editions.increment(download.key)
         download.resumed = False
-        await asyncio.to_thread(delete_part, self._part(download.key))
+        await asyncio.to_thread(delete_part, self._part(record))
 
     async def _note_invalid(self, record: FileRecord, error: UpstreamInvalid) -> None:
         """Remember that upstream's file has a wrong hash, to wait longer before each retry.
@@ -244,15 +245,15 @@ class Downloader:
         """
         await asyncio.wrap_future(self._catalog.expire_page_of(record))
         self._on_invalid(record.project)
-        before = self._invalid.pop(record.key, None)
+        before = self._invalid.pop(_download_id(record), None)
         times = before.times + 1 if before else 1
-        self._invalid[record.key] = _InvalidFile(times, self._now(), error.message)
+        self._invalid[_download_id(record)] = _InvalidFile(times, self._now(), error.message)
         if len(self._invalid) > MAX_INVALID_FILES:
             del self._invalid[next(iter(self._invalid))]
 
     def _origin_error(self, record: FileRecord) -> DpipError | None:
         """Return the error for a file whose origin is not asked again yet, or None."""
-        previous = self._invalid.get(record.key)
+        previous = self._invalid.get(_download_id(record))
         seconds = previous.retry_in(self._now()) if previous else 0.0
         if previous is None or seconds <= 0:
             return None
@@ -261,7 +262,7 @@ class Downloader:
         )
 
     async def _store(self, record: FileRecord, sha256: str, cid: str, origin: str) -> StoredArchive:
-        part = self._part(record.key)
+        part = self._part(record)
         if record.sha256 is not None and sha256 != record.sha256:
             raise UpstreamInvalid(
                 f"{record.filename}: hash mismatch: expected SHA-256 {record.sha256}, got"
@@ -281,9 +282,9 @@ class Downloader:
                 retry_after=0,
                 fault="wrong-hash",
             )
-        self._invalid.pop(record.key, None)
+        self._invalid.pop(_download_id(record), None)
         if self._audience is not None:
-            self._audience.before_storing(record, sha256)
+            await self._audience.before_storing(record, sha256)
         with disk_errors(part):
             whole = await self._put(record, sha256)
         await self._record(record, whole, cid, origin)
@@ -291,7 +292,7 @@ class Downloader:
 
     async def _put(self, record: FileRecord, sha256: str) -> StoredArchive:
         """Move a verified file into the store. Clients do not wait for a slow upload."""
-        part, download = self._part(record.key), self._running[record.key]
+        part, download = self._part(record), self._running[_download_id(record)]
         loop, size = asyncio.get_running_loop(), part.stat().st_size
         timer = loop.call_later(MAX_STORE_WAIT, download.release, part, size)
         try:
@@ -304,3 +305,10 @@ class Downloader:
             file.sha256, record.filename, file.size, cid=cid, origin=origin, stored_at=self._now()
         )
         await asyncio.wrap_future(self._catalog.put_archive(stored, record))
+
+
+def _download_id(record: FileRecord) -> str:
+    """Return what identifies a download. Any index can claim any hash, so indexes share none."""
+    if record.index_url == OWN_INDEX:
+        return record.key
+    return f"{record.key}-{hashlib.sha256(record.index_url.encode()).hexdigest()[:16]}"

@@ -47,7 +47,7 @@ _SHA256 = bytes.fromhex("1220")
 class PrivateFiles:
     """The private files of a home. `is_private` returns whether a project is private.
 
-    `add`, `add_page` and `add_routes` must run in the event loop; the rest is thread-safe.
+    The methods that add must run in the event loop; the rest is thread-safe.
     """
 
     def __init__(
@@ -94,6 +94,11 @@ class PrivateFiles:
     def add_page(self, files: Iterable[FileRecord]) -> None:
         """Add the files of a private project's page. Must be called before the page is served."""
         self.add(key for file in files for key in (file.key, file.sha256) if key)
+
+    def add_download(self, file: FileRecord, sha256: str) -> None:
+        """Add a downloaded file if its project is private; its page may not have had the hash."""
+        if self._is_private_project(file.project):
+            self.add([sha256])
 
     def add_routes(self, routes: Routes) -> None:
         """Add the files of all projects that a routing table makes private.

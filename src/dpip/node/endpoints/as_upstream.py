@@ -34,6 +34,7 @@ from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.http.mounts import send_json
 from dpip.simple.filenames import project_from_filename
+from dpip.simple.names import normalize
 from dpip.simple.render import with_links
 from dpip.simple.repository import FileNotFound, ProjectNotFound, StoredPage
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -78,6 +79,12 @@ class NotOnThisIndex(DpipError):
     """A lock file would say that a private package comes from the public index."""
 
     slug = "not-on-this-index"
+
+
+def project_in_json_api(location: str) -> str | None:
+    """Return the normalized name that a location in the JSON API is about; None for others."""
+    found = _JSON.fullmatch(location)
+    return found and normalize(found[1].split("/")[1])
 
 
 class UpstreamHosts:

@@ -41,6 +41,7 @@ from dpip.node.endpoints.as_upstream import (
     SAMPLE,
     NotForPackages,
     origins_of_files,
+    project_in_json_api,
     writes_no_lock,
 )
 from dpip.node.endpoints.relayed_pages import naming_withheld, rewritten, send_response
@@ -201,6 +202,8 @@ class Relay:
             await self._own(request.scope, receive, _raising_pass_through(send))
         elif name is not None:
             await self._file(request, name, receive, send)
+        elif page is None and self._is_private_on_public_index(location):
+            await send_error(send, ProjectNotFound("this project has another source"))
         elif page is None:
             raise NotForPackages(f"{location[:200]!r} is neither a page nor a package")
         elif await self._may_ask(request, page.root, page.name):
@@ -252,9 +255,16 @@ class Relay:
         is_theirs = any(request.url.startswith(url) for url in request.context.indexes)
         return not is_theirs and hosts.replaces_file(location)
 
+    def _is_private_on_public_index(self, location: str) -> bool:
+        """Return whether a request would ask the JSON API of the public index for a private name."""
+        name = project_in_json_api(location)
+        is_public = self._upstream_hosts.is_public(location)
+        return is_public and name is not None and self._index.is_private(name)
+
     async def _may_ask(self, request: ToolRequest, root: str, name: str) -> bool:
         """Return whether an index may be asked for a name: a stranger may own it there."""
-        return root in request.context.explicit or await self._index.may_ask(name, root)
+        is_explicit = root in request.context.explicit and root != self._index.upstream.root
+        return is_explicit or await self._index.may_ask(name, root)
 
     # Pages
 
@@ -444,12 +454,14 @@ class Relay:
                 raise FileNotFound(f"{name!r} has another source than the public index")
             raise NotForPackages(f"no stored page lists {request.filename}")
         is_metadata = request.filename.endswith(METADATA_SUFFIX)
-        if is_metadata and not found.sidecar and not self._hosts.is_down(request):
+        # The node's own pages offer a metadata file for every wheel.
+        hosts = self._upstream_hosts
+        is_offered = found.sidecar or (
+            found.index_url == OWN_INDEX and hosts.replaces(hosts.roots[-1])
+        )
+        if is_metadata and not is_offered and not self._hosts.is_down(request):
             raise NotForPackages("the index offers no metadata file")
         cache = self._indexes.get(found.index_url)
-        # The tool's URL may have a newer signature than that on the stored page.
-        path, mark, query = request.url.partition("?")
-        found = found._replace(url=path.removesuffix(METADATA_SUFFIX) + mark + query)
         if not is_metadata and (again := self._to_download_again(request, cache, found)):
             try:
                 await self._send_file(request, again, receive, send, download=True)
@@ -527,8 +539,15 @@ class Relay:
 
         Any index can claim that the hash of its own file is at the URL of another host.
         """
-        url = file.index_url
-        return url == OWN_INDEX or self._is_default(url) or origin(url) == origin(request.url)
+        url = self._index.upstream.root if file.index_url == OWN_INDEX else file.index_url
+        host = origin(request.url)
+        if origin(url) == host:
+            return True
+        # Upstream has hosts for its files. Those of other indexes and logins are not among them.
+        if request.authorization or host in map(origin, request.context.indexes):
+            return False
+        has_files = self._upstream_hosts.roots_with_files_at(request.location)
+        return self._is_default(url) and bool(has_files)
 
     async def _pages_listing(self, request: ToolRequest, name: str) -> list[_Page]:
         """Return the pages that may list the file of a request."""

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from dpip.guard.rules import Notice
     from dpip.node.index import Index
     from dpip.simple.server.asgi import Scope
+    from dpip.store.stores import Stores
 
 PATHS = ("/simple/", "/files/", "/upstream/", "/packages/", "/pypi/")
 """Beginnings of the paths of pages and files."""
@@ -36,6 +37,8 @@ MAX_REQUESTS = 2000
 LONGEST_TEXT = 500
 MAX_LOOKUPS = 3
 """Projects for which the rules of a mirror are applied again, to find a reason."""
+MAX_CHECKED = 256 * 2**20
+"""Bytes of a failed command's files that are hashed again: about a second."""
 TIMEOUT = 5.0
 _PAGE = re.compile(r"/(?:simple|pypi)/([^/]+)/")
 _PAGE_ON_HOST = re.compile(r"/upstream/.+/([^/]+)/")
@@ -135,6 +138,7 @@ class Refusals:
         self,
         recent: RecentRequests,
         index: Index,
+        stored: Stores,
         *,
         untrusted_peer: Callable[[str], str | None],
         withheld: Callable[[list[str]], Notice | None] = lambda _: None,
@@ -142,6 +146,7 @@ class Refusals:
         self._withheld = withheld
         self._recent = recent
         self._index = index
+        self._stored = stored
         self._untrusted_peer = untrusted_peer
 
     async def latest(self, seconds: str, client: str) -> dict[str, object]:
@@ -150,6 +155,8 @@ class Refusals:
         return {"refusal": await self._reason(requests), "requests": len(requests)}
 
     async def _reason(self, requests: list[PackageRequest]) -> Refusal | None:
+        if damaged := await asyncio.to_thread(self._damaged, requests):
+            return damaged
         refusals = refused(requests)
         # pip also looks for a new version of itself.
         only_pip = all(request.page_of == "pip" for request in requests)
@@ -164,6 +171,26 @@ class Refusals:
         for name in unsuitable(requests)[:MAX_LOOKUPS]:
             if (rule := await self._rule(name)) is not None:
                 return rule
+        return None
+
+    def _damaged(self, requests: list[PackageRequest]) -> Refusal | None:
+        """Return a requested file that the disk has damaged. Files are not hashed when served."""
+        catalog, budget = self._stored.catalog, MAX_CHECKED
+        for request in requests:
+            if (name := request.file_of) is None:
+                continue
+            filename = request.path.rpartition("/")[2]
+            catalogs = [catalog, *map(catalog.for_index, catalog.indexes(name))]
+            files = (f for each in catalogs for f in each.files_named(name, filename, listed=False))
+            for sha256 in {file.sha256 for file in files if file.sha256}:
+                with contextlib.suppress(OSError):
+                    archive = self._stored.contents.files.find(sha256)
+                    if archive is None or archive.path is None or archive.size > budget:
+                        continue
+                    budget -= archive.size
+                    if archive.hash() != sha256:
+                        message = f"the stored copy of {filename} is damaged"
+                        return Refusal(name, "damaged-file", message, "run `dpip verify --repair`")
         return None
 
     async def _explain(self, refusal: Refusal) -> Refusal:

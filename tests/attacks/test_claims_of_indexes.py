@@ -1,0 +1,152 @@
+"""Any index can list any URL and any hash. That must not expose, replace or unblock a file."""
+
+from __future__ import annotations
+
+import gzip
+import http.client
+import json
+import re
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from tests.node.nodes import NodeProcess, dpip, node
+from tests.peers.processes import until
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+
+from dpip.client import control
+from dpip.http.credentials import basic
+from dpip.http.pip_config import public_index
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, plan_headers
+
+pytestmark = pytest.mark.process
+LAMP, FORGED = wheel("lamp", "1.0"), wheel("lamp", "1.0", requires=["evil"])
+FILE = f"/packages/{LAMP.filename}"
+STRANGER = {"Via": "1.1 elsewhere"}
+
+
+@dataclass
+class LinkingIndex(FixtureIndex):
+    """An index whose links lead to another one."""
+
+    target: FixtureIndex | None = None
+
+    def _file_url(self, archive: Archive) -> str:
+        return f"{(self.target or self).origin}/packages/{archive.filename}"
+
+
+@dataclass
+class World:
+    node: NodeProcess
+    upstream: LinkingIndex
+    company: FixtureIndex
+
+    def get(
+        self, path: str, headers: dict[str, str], body: bytes | None = None
+    ) -> tuple[int, bytes]:
+        host = urlsplit(self.node.url).netloc
+        with closing(http.client.HTTPConnection(host, timeout=60)) as client:
+            client.request("POST" if body else "GET", path, body, headers)
+            response = client.getresponse()
+            return response.status, response.read()
+
+    def relay(self, url: str, login: str = "") -> tuple[int, bytes]:
+        """Request a URL as the proxy of a command that also uses the company's index."""
+        control.indexes(self.node.home, self.node.url)
+        headers = plan_headers([self.company.url]) | {"Accept": "text/html"}
+        headers["Authorization"] = f"Bearer {Owner(self.node.home).token()}"
+        headers |= {INDEX_AUTHORIZATION: login} if login else {}
+        return self.get(f"/upstream/{url.partition('://')[2]}", headers)
+
+    def link(self, name: str) -> str:
+        """Return the first file on the node's own page."""
+        found = re.search(r'/files/[^"#]+', self.get(f"/simple/{name}/", {})[1].decode())
+        assert found
+        return found[0]
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    with (
+        LinkingIndex() as upstream,
+        FixtureIndex() as company,
+        node(tmp_path / "dpip-home", "--index-url", upstream.url) as running,
+    ):
+        company.add("lamp", LAMP)
+        yield World(running, upstream, company)
+
+
+def test_private_file_without_a_listed_hash_is_not_served_by_its_hash(world: World) -> None:
+    world.company.switches.hashes = False
+    assert dpip("route", "set", "lamp", world.company.url).returncode == 0
+    assert world.get(world.link("lamp"), {}) == (200, LAMP.content)
+    assert world.get(f"/files/{LAMP.sha256}/{LAMP.filename}", STRANGER)[0] == 404
+
+
+def test_upstream_cannot_have_a_file_downloaded_with_the_owners_login(world: World) -> None:
+    world.company.switches.credentials = ("me", "secret")
+    world.upstream.target, world.upstream.switches.hashes = world.company, False
+    world.upstream.add("lamp", LAMP)
+    link = world.link("lamp")
+    assert world.relay(world.company.origin + FILE, basic("me", "secret")) == (200, LAMP.content)
+    assert world.get(link, STRANGER)[0] != 200
+
+
+def test_upstream_cannot_put_its_file_under_the_url_of_another_index(world: World) -> None:
+    world.upstream.add("other", FORGED)
+    assert world.get(world.link("other"), STRANGER) == (200, FORGED.content)
+    world.upstream.target = world.company
+    world.upstream.add("lamp", FORGED)
+    world.link("lamp")
+    assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
+
+
+def test_token_in_the_url_of_a_tool_is_not_stored(world: World) -> None:
+    world.upstream.add("lamp", LAMP)
+    world.link("lamp")
+    assert world.relay(f"{world.upstream.origin}{FILE}?token=secret") == (200, LAMP.content)
+    question = json.dumps([[LAMP.sha256, LAMP.filename]]).encode()
+    origins = json.loads(gzip.decompress(world.get("/resolve/v1/origins", STRANGER, question)[1]))
+    assert origins == [[world.upstream.origin + FILE, world.upstream.url]]
+
+
+def test_blocked_file_of_another_index_is_refused_under_any_name(world: World) -> None:
+    assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
+    owner = {"Authorization": f"Bearer {Owner(world.node.home).token()}"}
+    assert world.get(f"/files/{LAMP.sha256}/x.whl", owner)[0] == 200
+    assert dpip("block", "lamp", "--why", "steals").returncode == 0
+    assert world.get(f"/files/{LAMP.sha256}/x.whl", owner)[0] == 403
+
+
+def test_false_hash_of_one_index_does_not_fail_the_download_of_another(world: World) -> None:
+    world.upstream.add("lamp", LAMP)
+    link = world.link("lamp")
+    world.relay(f"{world.company.url}lamp/")
+    world.company.switches.wrong_bytes, world.company.switches.delay = True, 2.0
+    with ThreadPoolExecutor() as pool:
+        pool.submit(world.relay, world.company.origin + FILE)
+        until(lambda: world.company.count("/packages/"))
+        assert world.get(link, {}) == (200, LAMP.content)
+
+
+def test_json_api_of_the_public_index_is_not_asked_for_a_private_name(tmp_path: Path) -> None:
+    with (
+        LinkingIndex() as upstream,
+        node(tmp_path / "dpip-home", PIP_INDEX_URL=upstream.url) as running,
+    ):
+        assert dpip("route", "set", "lamp", "private").returncode == 0
+        world, host = World(running, upstream, upstream), urlsplit(public_index().url).netloc
+        assert world.relay(f"https://{host}/pypi/Lamp/json")[0] == 404
+        assert world.relay(f"https://{host}/pypi/desk/json")[0] == 421
+
+
+def test_metadata_that_the_node_offers_is_served_for_a_mirror_without_any(world: World) -> None:
+    world.upstream.switches.metadata = False
+    world.upstream.add("lamp", LAMP)
+    world.link("lamp")
+    assert world.relay(f"{world.upstream.origin}{FILE}.metadata") == (200, LAMP.metadata)
