@@ -20,8 +20,10 @@ import pytest
 from hypothesis import HealthCheck, settings
 from tests import programs
 
+from dpip.ipc.process import read_record
+
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Generator, Iterator
     from pathlib import Path
 
 # A machine under load is slow at everything, and that is no property of the code.
@@ -91,6 +93,15 @@ def private_environment(
     monkeypatch.setenv("PIP_DISABLE_PIP_VERSION_CHECK", "1")
     for name in ("HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"):
         monkeypatch.setenv(name, DEAD_PROXY)
+
+
+@pytest.fixture(autouse=True)
+def no_node_is_left(tmp_path: Path) -> Iterator[None]:
+    """Stop the node that a command of the test has started for itself."""
+    yield
+    found = read_record(tmp_path / "dpip-home")
+    if found is not None and found.variables is not None:
+        os.kill(found.pid, signal.SIGTERM)
 
 
 KEPT = frozenset({"DPIP_REQUIRE_PEERS", "DPIP_PEERS", "DPIP_BENCH_DATA", "PIP_CERT"})

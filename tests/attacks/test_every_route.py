@@ -15,6 +15,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip.ipc.owner import Owner
 from dpip.node.compose import build
 from dpip.settings import Settings
+from dpip.store.content_store import opened
 
 BLOCKED, PRIVATE = wheel("demo", "1.0"), wheel("acme", "7.7")
 PATHS = {
@@ -90,6 +91,11 @@ def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
         assert upload(running, token(running), PRIVATE)[0] == 200
         owner = {"authorization": f"Bearer {Owner(tmp_path).token()}"}
         serving = {"files", "packages", "ipfs"}
+        assert "files" in leaks(BLOCKED, BLOCKED.content, **owner)
+        # The gateway has a file once its blocks are computed.
+        with opened(tmp_path) as archives:
+            for file in (BLOCKED, PRIVATE):
+                archives.add(file.sha256, split=False)
         assert serving | {"upstream", "extra"} <= leaks(BLOCKED, BLOCKED.content, **owner)
         assert serving <= leaks(PRIVATE, PRIVATE.content, **owner)
 

@@ -166,7 +166,6 @@ def test_only_readers_get_private_files_by_hash(running: NodeProcess, tmp_path: 
         f"packages/{made.sha256}/{made.filename}",
         f"ipfs/{root}",
         *(f"ipfs/{cid}?format={form}" for cid in (root, recipe) for form in ("raw", "car")),
-        f"ipfs/{recipe}",
         f"ipfs/{leaf}?format=raw",
     ]
     for path in paths:
@@ -175,6 +174,7 @@ def test_only_readers_get_private_files_by_hash(running: NodeProcess, tmp_path: 
         assert code == 200, path
         assert body, path
     assert status(f"{running.url}/ipfs/{whole}?format=raw")[0] == 404
+    assert status(f"{running.url}/ipfs/{recipe}")[0] == 404
     providers = f"{running.url}/routing/v1/providers/{root}"
     assert json.loads(status(providers)[1])["Providers"] in ([], None)
     assert json.loads(status(providers, allowed)[1])["Providers"]

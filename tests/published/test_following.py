@@ -145,10 +145,12 @@ def test_closed_index_wins_over_upstream_in_resolve_and_mirror_sync(
 ) -> None:
     home = tmp_path / "home"
     monkeypatch.setenv("DPIP_PORT", "0")
-    with node(tmp_path / "mirror") as publisher:
+    with node(tmp_path / "mirror") as publisher, FixtureIndex() as stranger:
         follow(home, "--only", f"{head['name']}@{publisher.url}")
+        stranger.add("demo", wheel("demo", "9.0"))
         try:
-            assert run(home, "resolve", "--no-annotate", "demo") == "demo==1.0\n"
+            for more in ([], ["--extra-index-url", stranger.url]):
+                assert run(home, "resolve", "--no-annotate", "demo", *more) == "demo==1.0\n"
         finally:
             run(home, "node", "stop")
         run(home, "mirror", "init", "--allow", "demo")
