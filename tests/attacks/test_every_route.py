@@ -29,9 +29,9 @@ PATHS = {
     "resolve": ["v1/closure"],
     "legacy": ["FILE"],
     "osv": ["v1/vulns/NAME"],
-    "ipfs": ["f01551220SHA256", "f01551220SHA256?format=raw", "f01551220SHA256?format=car"],
-    "ipns": ["f01551220SHA256"],
-    "routing": ["v1/providers/f01551220SHA256"],
+    "ipfs": ["ROOT", "ROOT?format=raw", "ROOT?format=car", "f01551220SHA256"],
+    "ipns": ["ROOT"],
+    "routing": ["v1/providers/ROOT"],
     "koi-net": ["bundles/fetch"],
     "peer": ["v1/file/SHA256", "v1/stored/SHA256"],
     "guard": ["has/NAME", "popular"],
@@ -59,8 +59,9 @@ def test_every_route_is_visited(tmp_path: Path) -> None:
     assert asyncio.run(paths()) == PATHS.keys()
 
 
-def paths_to(file: Archive, index: FixtureIndex) -> list[str]:
+def paths_to(file: Archive, root: str, index: FixtureIndex) -> list[str]:
     words = {
+        "ROOT": root,
         "NAME": file.filename.partition("-")[0],
         "SHA256": file.sha256,
         "FILE": file.filename,
@@ -76,7 +77,8 @@ def paths_to(file: Archive, index: FixtureIndex) -> list[str]:
 @pytest.mark.process
 def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
     def leaks(file: Archive, *secrets: bytes | None, **headers: str) -> set[str]:
-        answers = {path: ask(running.url + path, **headers) for path in paths_to(file, index)}
+        paths = paths_to(file, roots[file], index)
+        answers = {path: ask(running.url + path, **headers) for path in paths}
         return {
             path.split("/")[1]
             for path, (status, body) in answers.items()
@@ -91,11 +93,10 @@ def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
         assert upload(running, token(running), PRIVATE)[0] == 200
         owner = {"authorization": f"Bearer {Owner(tmp_path).token()}"}
         serving = {"files", "packages", "ipfs"}
-        assert "files" in leaks(BLOCKED, BLOCKED.content, **owner)
-        # The gateway has a file once its blocks are computed.
+        ask(f"{running.simple}demo/")
+        ask(f"{running.url}/files/{BLOCKED.sha256}/{BLOCKED.filename}")
         with opened(tmp_path) as archives:
-            for file in (BLOCKED, PRIVATE):
-                archives.add(file.sha256, split=False)
+            roots = {file: str(archives.add(file.sha256).root) for file in (BLOCKED, PRIVATE)}
         assert serving | {"upstream", "extra"} <= leaks(BLOCKED, BLOCKED.content, **owner)
         assert serving <= leaks(PRIVATE, PRIVATE.content, **owner)
 
