@@ -17,6 +17,7 @@ from tests.node.nodes import NodeProcess, dpip, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
+from dpip.home import Home
 from dpip.resolve.closure import protocol as closures
 from dpip.resolve.markers.environment import current_target
 from dpip.resolve.search.request import ResolveRequest
@@ -132,6 +133,8 @@ def test_without_a_node_a_private_name_is_asked_for_nowhere(
     upstream.add("corp-tool", wheel("corp-tool", "99.0"))
     upstream.add("public", wheel("public", "1.0", requires=["corp-tool"]), wheel("public", "0.9"))
     private.stop()
+    # With stored packages, `resolve` would start a node.
+    Home(private.home).catalog.unlink()
     upstream.requests.clear()
     environ = {"DPIP_INDEX_URL": upstream.url, "DPIP_CACHE_DIR": str(tmp_path / "cache")}
     for name in ("corp-tool", "acme-buildtool"):

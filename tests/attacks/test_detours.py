@@ -57,7 +57,7 @@ def route(running: NodeProcess, company: FixtureIndex) -> None:
 def test_host_name_that_starts_with_the_nodes_address_is_refused(running: NodeProcess) -> None:
     for host in ("127.0.0.1%2A.evil.example", "127.0.0.1%20.evil.example:80", "0.0.0.0%2A.evil"):
         found = ask(running.url, "/simple/", Host=host)
-        assert (found.status, b"acme" in found.body) == (421, False)
+        assert (found.status, b"acme" in found.body) == (400, False)
 
 
 def test_browser_is_refused_under_a_lookalike_host_name(
@@ -68,7 +68,7 @@ def test_browser_is_refused_under_a_lookalike_host_name(
     url = f"http://127.0.0.1*.evil.example:{port}/simple/"
     browser = [str(programs.require("chromium")), *BROWSER, f"--user-data-dir={tmp_path}"]
     shown = subprocess.check_output([*browser, "--dump-dom", url], text=True, timeout=60)
-    assert "host-not-allowed" in shown
+    assert "invalid Host header" in shown
     assert "acme" not in shown
 
 

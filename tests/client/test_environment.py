@@ -162,7 +162,7 @@ def test_signals_reach_the_child_and_its_exit_code_is_returned(number: int, code
         "time.sleep(20)\n"
     )
     code_of_parent = (
-        f"import os, sys; from dpip.node.tools.environment import run; "
+        f"import os, sys; from dpip.client.environment import run; "
         f"sys.exit(run([sys.executable, '-c', {child!r}], os.environ))"
     )
     process = subprocess.Popen(

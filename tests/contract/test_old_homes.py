@@ -92,7 +92,7 @@ def test_a_home_of_an_earlier_release_opens(old: tuple[Path, dict[str, str]]) ->
 
 KILLED_AT = """
 import os, pathlib, sys
-from dpip.mirror.state import State
+from dpip.store.state import State
 left = int(sys.argv[2])
 def count(event, arguments):
     global left

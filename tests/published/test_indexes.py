@@ -5,10 +5,11 @@ from __future__ import annotations
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import Future
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 from filelock import FileLock
@@ -16,7 +17,6 @@ from tests.simple.fixture_index import Archive, wheel
 
 from dpip.errors import AlreadyRunning, UsageError
 from dpip.ipfs.disk.archive_store import LocalArchives
-from dpip.ipfs.disk.archives import Archives as Store
 from dpip.ipfs.disk.collect import collect
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins
@@ -45,7 +45,8 @@ KEY = PrivateKey.from_seed(bytes(32))
 PROGRAM = """
 import sys
 from pathlib import Path
-from dpip.mirror.published import publish
+from typing import Any
+from dpip.published import publish
 from tests.published.test_indexes import published
 
 publish.STEP = 20
@@ -168,8 +169,8 @@ def test_garbage_collection_keeps_an_unfinished_publication(
     monkeypatch.setattr(publish, "STEP", 10)
     monkeypatch.setattr(indexes, "CHANGES_AT_ONCE", 5)
 
-    def dying(catalog: Catalog, archives: Store, names: Iterable[str]) -> Iterator[ProjectChange]:
-        yield from original(catalog, archives, names)
+    def dying(catalog: Catalog, *more: Any) -> Iterator[ProjectChange]:
+        yield from original(catalog, *more)
         if catalog.last_change() and pending(tmp_path) == 20:
             raise KeyboardInterrupt
 
