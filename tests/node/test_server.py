@@ -520,6 +520,16 @@ def test_closed_connections_free_their_descriptors(tmp_path: Path) -> None:
     assert asyncio.run(main()) <= 0
 
 
+def test_a_small_response_is_sent_whole_or_not_at_all() -> None:
+    async def interrupted(scope: Any, receive: Any, send: Any) -> None:
+        headers = [(b"content-length", b"5")]
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
+        await asyncio.sleep(0.05)
+        raise ConnectionResetError
+
+    assert exchange(interrupted, get()) == b""
+
+
 def test_the_application_learns_of_a_closed_connection() -> None:
     heard = asyncio.Event()
 

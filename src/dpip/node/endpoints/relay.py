@@ -256,7 +256,7 @@ class Relay:
         return not is_theirs and hosts.replaces_file(location)
 
     def _is_private_on_public_index(self, location: str) -> bool:
-        """Return whether a request would ask the JSON API of the public index for a private name."""
+        """Return whether a request is for a private name in the public index's JSON API."""
         name = project_in_json_api(location)
         is_public = self._upstream_hosts.is_public(location)
         return is_public and name is not None and self._index.is_private(name)

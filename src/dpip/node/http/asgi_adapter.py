@@ -178,7 +178,11 @@ class _Exchange:
             (name.decode("ascii"), value.decode(errors="replace"))
             for name, value in message.get("headers", ())
         ]
-        response = web.StreamResponse(status=status, reason=reason, headers=headers)
+        # `Response` sends the head with the body, so a node that is killed cuts no small page in
+        # two. Tools retry a request without a response, but not one with half of it.
+        length = next((int(value) for name, value in headers if name == "content-length"), None)
+        kind = web.Response if length is not None and length <= WRITE_SIZE else web.StreamResponse
+        response = kind(status=status, reason=reason, headers=headers)
         response.headers.setdefault("server", "dpip")
         if self._must_close(response):
             response.force_close()
