@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import http.client
 import json
 import socket
 import threading
@@ -66,7 +67,7 @@ def test_no_accepted_event_is_lost(killable: Killable, size: int, after: float) 
             events = [raw.event("NEW", rid, {"rid": rid}) for rid in rids]
             try:
                 answer = peer.broadcast(subject.url, subject.rid, events)
-            except OSError:
+            except (OSError, http.client.HTTPException):
                 return
             if answer.status == 200:
                 accepted.extend(rids)
