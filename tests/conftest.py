@@ -20,8 +20,6 @@ import pytest
 from hypothesis import HealthCheck, settings
 from tests import programs
 
-from dpip.ipc.process import read_record
-
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
@@ -99,6 +97,11 @@ def private_environment(
 def no_node_is_left(tmp_path: Path) -> Iterator[None]:
     """Stop the node that a command of the test has started for itself."""
     yield
+    # Not imported above: the tests of `ipfs/` also run without the rest of dpip.
+    if not (tmp_path / "dpip-home" / "node.json").is_file():
+        return
+    from dpip.ipc.process import read_record
+
     found = read_record(tmp_path / "dpip-home")
     if found is not None and found.variables is not None:
         os.kill(found.pid, signal.SIGTERM)

@@ -25,6 +25,8 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip.cli.main import main
 from dpip.client import control
 from dpip.ipc.process import read_record
+from dpip.store.catalog.catalog import PageRecord
+from dpip.store.databases import Databases
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
 
@@ -307,6 +309,9 @@ def test_file_of_the_owner_is_published_only_once_upstream_has_sent_it(cell: Cel
     upstream = cell.world.indexes["upstream"]
     upstream.add("extra", WHEELS["extra"])
     try:
+        # Expire upstream's 404 from a moment ago.
+        with Databases(cell.home) as databases:
+            databases.catalog.put_page_record(PageRecord("extra", 1.0, absent=True)).result()
         assert "extra==1.0" in run("resolve", "--no-cache", "extra").out
         assert published(cell) == ["upstream", "followed"], "a page can list any hash"
         cell.enter_state()

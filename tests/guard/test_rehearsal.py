@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.guard.records import ask, command, path_of
@@ -61,7 +62,9 @@ def test_malicious_release_is_blocked_on_all_nodes(
 
         def start(name: str, *flags: str, trusted: str = "") -> NodeProcess:
             flags = ("--name", name, "--index-url", index.url, *flags)
-            return stack.enter_context(node(tmp_path / name, *flags, DPIP_TRUSTED_NODES=trusted))
+            # The node may add an archive to its blocks while `block_paths` does; both split it.
+            environ: dict[str, Any] = {"DPIP_TRUSTED_NODES": trusted, "DPIP_DEDUPLICATE": "on"}
+            return stack.enter_context(node(tmp_path / name, *flags, **environ))
 
         index.add("demo", GOOD, BAD)
         security = start("security")

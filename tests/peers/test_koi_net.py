@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -45,9 +46,18 @@ def subscribe(child: Child, source: str) -> None:
     until(lambda: any(map(approved, edges().values())))
     name, profile = next(iter(edges().items()))
     wanted = {**profile, "rid_types": [NODE, FILE, PROJECT]}
-    if child.release not in SIGNED:
+
+    def is_subscribed() -> bool:
+        return approved(edges()[name]) and FILE in edges()[name]["rid_types"]
+
+    def stays_subscribed() -> bool:
+        # Such a release may still repeat its own proposal, which replaces this one.
         child.do("know", rid=name, contents={**wanted, "status": "PROPOSED"})
-    until(lambda: approved(edges()[name]) and FILE in edges()[name]["rid_types"])
+        until(lambda: approved(edges()[name]))
+        time.sleep(2.0)
+        return is_subscribed()
+
+    until(is_subscribed if child.release in SIGNED else stays_subscribed)
 
 
 def known(child: Child, name: str) -> dict[str, Any]:

@@ -10,9 +10,10 @@ from tests.peers.processes import until
 from dpip.peers.news import publisher
 from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.publisher import NewsPublisher
+from dpip.peers.news.rids import PypiProject
 from dpip.simple.model import Project
 from dpip.store.catalog.catalog import Catalog, PageRecord
-from koinode import Cache, KnowledgeObject
+from koinode import Bundle, Cache, KnowledgeObject
 
 pytestmark = pytest.mark.process
 
@@ -108,3 +109,14 @@ def test_nothing_is_published_without_peers(
     asyncio.run(asyncio.wait_for(life(), 10))
     assert heard.projects == ["a"]
     assert database.cursor(catalog.epoch) == catalog.last_change()
+
+
+@pytest.mark.parametrize("private", [False, True])
+def test_404_of_upstream_removes_only_a_public_project(
+    catalog: Catalog, database: PeerDatabase, tmp_path: Path, private: bool
+) -> None:
+    cache = Cache(tmp_path / "cache")
+    cache.write(Bundle.generate(PypiProject("acme"), {"private": private}))
+    catalog.put_page_record(PageRecord("acme", 1.0, absent=True)).result()
+    news = NewsPublisher(catalog, database, Heard(), cache).news("acme")  # type: ignore[arg-type]
+    assert bool(news) is not private

@@ -131,9 +131,12 @@ class NewsPublisher:
         page = None if record.absent else self._catalog.page(name)
         if page is None:
             known = records.file_rids(self._cache, name)
-            return (
-                removal_news(name, known) if known or self._cache.exists(PypiProject(name)) else []
+            bundles = list(filter(None, map(self._cache.read, (PypiProject(name), *known))))
+            # That upstream lacks a name says nothing about a peer's private project of that name.
+            is_other = record.source != PRIVATE and any(
+                records.is_private(bundle.contents) for bundle in bundles
             )
+            return removal_news(name, known) if bundles and not is_other else []
         is_private = record.source == PRIVATE
         if not is_private and (
             self._database.applied_etag(name) == page.etag or self._is_outdated(record)
