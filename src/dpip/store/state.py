@@ -83,7 +83,11 @@ class State:
 
         format_ = DatabaseFormat(VERSION, create, TABLES, has_log=False)
         with _damage_as_loss(), contextlib.ExitStack() as undo:
-            self._connection, _ = open_database(self._path, format_, repair=False)
+            # With FULL, SQLite does not sync the deletion of its rollback journal, and a power cut
+            # undoes the last commit.
+            self._connection, _ = open_database(
+                self._path, format_, repair=False, synchronous="EXTRA"
+            )
             undo.callback(self._connection.close)
             protect(self._path)
             if not paths.state_mark.exists():
