@@ -15,7 +15,7 @@ from dpip.guard.routing_table import routes_at
 from dpip.node import recovery
 from dpip.store.backup import backup
 from dpip.store.databases import Databases
-from dpip.store.state import StateLost
+from dpip.store.state import State, StateLost
 
 
 @pytest.fixture
@@ -95,3 +95,10 @@ def test_interrupted_recovery_is_refused(home: Path, monkeypatch: pytest.MonkeyP
     with pytest.raises(StateLost, match="interrupted"):
         routes_at(home)
     assert recovery.recover(home) is not None
+
+
+def test_a_commit_outlasts_a_power_cut(tmp_path: Path) -> None:
+    """With a rollback journal that takes `synchronous=EXTRA`; the soak test cuts the power."""
+    state = State(tmp_path)
+    assert state.read("PRAGMA synchronous") == [(3,)]
+    state.close()
