@@ -159,6 +159,17 @@ def test_closed_index_wins_over_upstream_in_resolve_and_mirror_sync(
         assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
 
 
+def test_root_is_followed_by_its_cid(head: Any, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    run(tmp_path / "mirror", "mirror", "sync")
+    with node(tmp_path / "mirror") as publisher:
+        follow(home, "--only", f"{head['root']}@{publisher.url}")
+        with node(home) as follower:
+            assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
+            assert get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}") == OLD.content
+    assert ask(home, "index", "drop", head["root"]) == []
+
+
 def test_verify_finds_forged_metadata() -> None:
     genuine, forged, unhashed = (
         File(LISTED.filename, "", {"sha256": LISTED.sha256}, core_metadata=hashes)

@@ -201,7 +201,7 @@ def open_followed_indexes(
         indexes = tuple(
             SubscribedIndex(parse_name(one.name), blocks, heads)
             if one.name
-            else PublishedIndex(one.domain, blocks, partial(linked_root, settings, one))
+            else PublishedIndex(one.label, blocks, partial(linked_root, settings, one))
             for one in subscriptions
         )
         undo.pop_all()

@@ -12,15 +12,17 @@ publication are pinned as well.
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from filelock import FileLock, Timeout
 
 from dpip.errors import AlreadyRunning, UsageError
 from dpip.home import Home
+from dpip.ipfs.addresses import gateway_url, parse_address
+from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.pins import Pins
-from dpip.ipfs.errors import IpfsError, NotFound
+from dpip.ipfs.errors import InvalidArgument, InvalidPath, IpfsError, NotFound
 from dpip.ipfs.names.dnslink import is_domain
 from dpip.ipfs.names.keys import parse_name
 from dpip.published.publish import Publisher, project_changes
@@ -44,44 +46,53 @@ CHANGES_AT_ONCE = 500
 
 @dataclass(frozen=True, slots=True)
 class Subscription:
-    """A followed index: its IPNS name, its domain or both, and gateways that have it.
+    """A followed index: its IPNS name, its domain or both, or else its root; and gateways.
 
-    Written as `k51…`, `example.org` or `example.org=k51…`, optionally followed by
-    `@http://host:4747+http://other`. DNS is used only if there is no IPNS name. The prefix `only:`
-    makes the index the only source of its projects.
+    Written as `k51…`, `example.org`, `example.org=k51…` or `bafy…`, optionally followed by
+    `@http://host:4747+http://other`. DNS is used only if there is no IPNS name. An index that is
+    followed by its root never changes. The prefix `only:` makes the index the only source of its
+    projects.
     """
 
     name: str
     gateways: tuple[str, ...] = ()
     domain: str = ""
     only: bool = False
+    root: str = ""
+    """A CIDv1."""
 
     @classmethod
     def parse(cls, text: str) -> Subscription:
-        """Parse the written form. Raises UsageError."""
+        """Parse the written form, in which the index may be any IPFS address. Raises UsageError."""
         text = text.strip()
-        given, _, gateways = text.removeprefix(ONLY).removeprefix("/ipns/").partition("@")
-        domain, _, name = given.partition("=")
-        if not is_domain(domain):
-            domain, name = "", given
+        given, _, gateways = text.removeprefix(ONLY).partition("@")
         try:
+            address = parse_address(given)
+            urls = (address.gateway, *map(gateway_url, filter(None, gateways.split("+"))))
+            found = cls("", tuple(dict.fromkeys(filter(None, urls))), only=text.startswith(ONLY))
+            if address.path:
+                raise InvalidPath("it has a path")
+            if address.kind == "ipfs":
+                return replace(found, root=str(CID.parse(address.target).to_v1()))
+            domain, _, name = address.target.partition("=")
+            if not is_domain(domain):
+                domain, name = "", address.target
             if name or not domain:
                 name = parse_name(name).encode("k")
+            return replace(found, name=name, domain=domain.lower())
+        except InvalidArgument as error:
+            raise UsageError(f"invalid gateway: {error}", hint="use an http(s) URL") from None
         except IpfsError:
             raise UsageError(
                 f"invalid index: {text[:200]!r}",
-                hint="use an IPNS name (k51…) or a domain name, optionally with @GATEWAY-URL",
+                hint="use an IPNS name (k51…), a CID or a domain name, "
+                "optionally with @GATEWAY-URL",
             ) from None
-        urls = tuple(url.rstrip("/") for url in gateways.split("+") if url)
-        for url in urls:
-            if not url.startswith(("http://", "https://")):
-                raise UsageError(f"invalid gateway: {url!r}", hint="use an http(s) URL")
-        return cls(name, urls, domain.lower(), text.startswith(ONLY))
 
     @property
     def label(self) -> str:
-        """The IPNS name, or the domain of an index without one."""
-        return self.name or self.domain
+        """The IPNS name, or the domain or root of an index without one."""
+        return self.name or self.domain or self.root
 
     @property
     def urls(self) -> tuple[str, ...]:
@@ -89,8 +100,8 @@ class Subscription:
         return self.gateways or ((f"https://{self.domain}",) if self.domain else ())
 
     def is_same(self, other: Subscription) -> bool:
-        """Return whether both have the same IPNS name or the same domain."""
-        return any({self.name, self.domain} & {other.name, other.domain})
+        """Return whether both have the same IPNS name, domain or root."""
+        return any({self.name, self.domain, self.root} & {other.name, other.domain, other.root})
 
     def marker(self, home: Path) -> Path:
         """Return the file with the time at which a node first used this index as a closed one."""
@@ -101,7 +112,7 @@ class Subscription:
         return Home(home).followed_indexes / self.label
 
     def __str__(self) -> str:
-        names = "=".join(filter(None, (self.domain, self.name)))
+        names = "=".join(filter(None, (self.domain, self.name, self.root)))
         gateways = f"@{'+'.join(self.gateways)}" if self.gateways else ""
         return (ONLY if self.only else "") + names + gateways
 

@@ -55,7 +55,7 @@ def with_key(settings: Settings, wanted: Subscription) -> Subscription:
 
     A domain that points to a CID has none. Raises NoDnsLink.
     """
-    if wanted.name:
+    if wanted.name or wanted.root:
         return wanted
     kind, target = _read_link(settings, wanted.domain)
     return replace(wanted, name=target.encode("k")) if kind == "ipns" else wanted
@@ -71,7 +71,12 @@ def _read_link(settings: Settings, domain: str) -> tuple[str, CID]:
 
 
 def linked_root(settings: Settings, followed: Subscription) -> str | None:
-    """Return the path that a domain pointed to at the last refresh, or None."""
+    """Return the path of an index without an IPNS name, or None.
+
+    That is its root, or what its domain pointed to at the last refresh.
+    """
+    if followed.root:
+        return f"/ipfs/{followed.root}"
     try:
         return (followed.folder(settings.home) / LINK).read_text("utf-8")
     except (OSError, ValueError):
@@ -104,6 +109,8 @@ def refresh(settings: Settings) -> list[dict[str, Any]]:
     """
     with ipfs_errors(), finder(settings) as daemon:
         for followed in map(Subscription.parse, settings.index):
+            if followed.root:
+                continue
             if followed.name:
                 _refresh_name(settings, parse_name(followed.name), followed.urls, daemon)
                 continue

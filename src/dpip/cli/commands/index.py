@@ -3,6 +3,7 @@
     dpip index publish                  all packages of this home, under its key `self`
     dpip index use k51…@http://host     use (and trust) an index; the first of several wins
     dpip index use packages.example.org the same, by a DNSLink record
+    dpip index use bafy…                one state of an index, by the CID of its root
     dpip index refresh                  look for new versions, in the background
     dpip index list
 
@@ -40,7 +41,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     publish.add_argument("--key", default="self", help="Key to sign with (default: self)")
     use = actions.add_parser("use", help="Use a published index before upstream")
     use.add_argument(
-        "index", metavar="INDEX", help="k51… or a domain name, optionally with @GATEWAY-URL"
+        "index", metavar="INDEX", help="k51…, a CID or a domain name, optionally with @GATEWAY-URL"
     )
     use.add_argument(
         "--only", action="store_true", help="Never ask upstream for the projects in this index"
@@ -49,7 +50,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--first", action="store_true", help="Give it priority over the other published indexes"
     )
     drop = actions.add_parser("drop", help="Stop using a published index")
-    drop.add_argument("index", metavar="INDEX", help="k51… or a domain name")
+    drop.add_argument("index", metavar="INDEX", help="k51…, a CID or a domain name")
     refresh = actions.add_parser(
         "refresh", help="Look for new versions of the published indexes in use"
     )
@@ -86,7 +87,7 @@ def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
 def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
     wanted = with_key(config, Subscription.parse(args.index))
     wanted = replace(wanted, only=wanted.only or args.only)
-    if not wanted.name:
+    if wanted.domain and not wanted.name:
         sys.stderr.write(f"warning: {wanted.domain} is not signed: its content depends on DNS\n")
     if str(wanted) not in config.index:
         wanted.marker(config.home).unlink(missing_ok=True)

@@ -1,0 +1,82 @@
+"""Addresses of content and of servers, in the forms in which IPFS users write them."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from urllib.parse import urlsplit
+
+from .cid import CID, LIBP2P_KEY
+from .errors import InvalidArgument, InvalidCid, InvalidPath
+
+_NATIVE = re.compile(r"(?:/(ip[fn]s)/|(ip[fn]s)://)([^/]+)(.*)")
+_PATH_GATEWAY = re.compile(r"(https?://[^?#]+?)/(ip[fn]s)/([^/?#]+)([^?#]*).*")
+_SUBDOMAIN_GATEWAY = re.compile(r"(https?://)([^./]+)\.(ip[fn]s)\.([^/?#]+)([^?#]*).*")
+_MULTIADDR = re.compile(r"/(ip4|ip6|dns[46]?)/([^/]+)/tcp/(\d+)(/http|/https|/tls/http)?/?")
+
+
+@dataclass(frozen=True, slots=True)
+class Address:
+    """`kind` is "ipfs" for a CID as `target`, and "ipns" for a name or a domain.
+
+    `path` has no slash at either end. `gateway` is the base URL, if the address names one.
+    """
+
+    kind: str
+    target: str
+    path: str = ""
+    gateway: str = ""
+
+
+def parse_address(text: str) -> Address:
+    """Parse a bare CID or name, `/ipfs/…`, `ipfs://…`, or the URL of a path or subdomain gateway.
+
+    The target is not validated. Raises InvalidPath for any other URL.
+    """
+    if found := _NATIVE.fullmatch(text):
+        return Address(found[1] or found[2], found[3], found[4].strip("/"))
+    if found := _SUBDOMAIN_GATEWAY.fullmatch(text):
+        # A domain name is written as one label: "." as "-", and "-" as "--".
+        target = "-".join(part.replace("-", ".") for part in found[2].split("--"))
+        return Address(found[3], target, found[5].strip("/"), found[1] + found[4])
+    if found := _PATH_GATEWAY.fullmatch(text):
+        return Address(found[2], found[3], found[4].strip("/"), found[1])
+    if "://" in text:
+        raise InvalidPath(f"{text[:200]!r} is not an IPFS address")
+    target, _, path = text.partition("/")
+    return Address("ipfs" if _is_content(target) else "ipns", target, path.strip("/"))
+
+
+def _is_content(text: str) -> bool:
+    """Return whether a bare word is a CID of content. `Qm…` is one, though old keys look alike."""
+    try:
+        return CID.parse(text).codec != LIBP2P_KEY
+    except InvalidCid:
+        return False
+
+
+def server_url(text: str) -> str:
+    """Return the base URL for a URL or a multiaddr, such as `/ip4/127.0.0.1/tcp/8080`.
+
+    Raises InvalidArgument.
+    """
+    url = text
+    if found := _MULTIADDR.fullmatch(text):
+        scheme = "http" if found[4] in {None, "/http"} else "https"
+        host = f"[{found[2]}]" if found[1] == "ip6" else found[2]
+        url = f"{scheme}://{host}:{found[3]}"
+    try:
+        parts = urlsplit(url)
+        if parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0:
+            return url.rstrip("/")
+    except ValueError:
+        pass
+    raise InvalidArgument(f"{text[:200]!r} is neither an http(s) URL nor a multiaddr")
+
+
+def gateway_url(text: str) -> str:
+    """Return the base URL of a gateway; lists of gateways often end them with `/ipfs/`.
+
+    Raises InvalidArgument.
+    """
+    return re.sub(r"(?<!/)/ip[fn]s$", "", server_url(text))
