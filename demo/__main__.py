@@ -18,6 +18,7 @@ import time
 import urllib.request
 import venv
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -36,6 +37,9 @@ UNITS = (("GB", 10**9), ("MB", 10**6), ("kB", 10**3))
 TIMEOUT = 120.0
 """Seconds for one command or event."""
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+SIGNALS: list[int] = []
+"""The interrupts received. The demo stops at its next wait: an exception at any instant could come
+just after a process has started, and leave it running."""
 
 
 class DemoError(Exception):
@@ -69,11 +73,17 @@ class Machine:
 
     def run(self, *words: str, **environ: str) -> subprocess.CompletedProcess[str]:
         """Run a command of dpip, whether it succeeds or not."""
-        return subprocess.run(
+        with subprocess.Popen(
             [*DPIP, *words],
             cwd=self.folder, env=self.environ | environ, stdin=subprocess.DEVNULL,
-            capture_output=True, text=True, check=False, timeout=TIMEOUT,
-        )  # fmt: skip
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+        ) as process:  # fmt: skip
+            try:
+                output = wait_for(f"the end of `dpip {words[0]}`", partial(output_of, process))
+            finally:
+                # Not killed: it stops pip, which would go on writing to the folder.
+                process.terminate()
+        return subprocess.CompletedProcess(process.args, process.returncode, *output)
 
     def dpip(self, *words: str) -> str:
         """Return the output of a command. Raises DemoError."""
@@ -216,14 +226,27 @@ def find_event(machine: Machine, rid: str) -> dict[str, Any] | None:
     return next((event for event in map(json.loads, lines) if event["rid"] == rid), None)
 
 
+def output_of(process: subprocess.Popen[str]) -> tuple[str, str] | None:
+    """Return stdout and stderr of a process, or None if it does not end within a second."""
+    try:
+        return process.communicate(timeout=1)
+    except subprocess.TimeoutExpired:
+        return None
+
+
 def wait_for(what: str, look: Callable[[], T | None]) -> T:
-    """Return the first true result of `look`. Raises DemoError after TIMEOUT."""
+    """Return the first true result of `look`.
+
+    Raises DemoError after TIMEOUT, and KeyboardInterrupt after a signal.
+    """
     deadline = time.monotonic() + TIMEOUT
-    while not (found := look()):
+    while not SIGNALS:
+        if found := look():
+            return found
         if time.monotonic() > deadline:
-            raise DemoError(f"{what} did not arrive in {TIMEOUT:.0f} s")
-        time.sleep(0.1)
-    return found
+            raise DemoError(f"waited {TIMEOUT:.0f} s for {what}")
+        time.sleep(0.01)
+    raise KeyboardInterrupt
 
 
 def size(count: int) -> str:
@@ -252,7 +275,7 @@ def main() -> int:
     """Run the demo and clean up after it."""
     for name in ("SIGINT", "SIGTERM", "SIGHUP"):
         if hasattr(signal, name):
-            signal.signal(getattr(signal, name), signal.default_int_handler)
+            signal.signal(getattr(signal, name), lambda number, _: SIGNALS.append(number))
     began = time.monotonic()
     try:
         with ExitStack() as stack:
@@ -260,9 +283,11 @@ def main() -> int:
             a, b = Machine(scratch / "A"), Machine(scratch / "B")
             resolve(a)
             share(a, b, stack)
-    except (DemoError, subprocess.TimeoutExpired) as error:
-        print(f"error: {error}", file=sys.stderr)
-        return 1
+    except (DemoError, OSError) as error:
+        # A terminal interrupts commands and nodes too, and steps then fail.
+        if not SIGNALS:
+            print(f"error: {error}", file=sys.stderr)
+        return 130 if SIGNALS else 1
     except KeyboardInterrupt:
         return 130
     heading(f"Done in {time.monotonic() - began:.0f} s. Both nodes and their homes are removed.")
