@@ -145,6 +145,18 @@ def test_the_exit_code_for_a_signal_is_that_of_a_shell() -> None:
     assert run([sys.executable, "-c", kill], {}) == 137
 
 
+def test_a_signal_during_the_start_reaches_the_child(monkeypatch: pytest.MonkeyPatch) -> None:
+    start = subprocess.Popen
+
+    def interrupted_start(command: list[str], env: dict[str, str]) -> subprocess.Popen[bytes]:
+        child = start(command, env=env)
+        signal.raise_signal(signal.SIGTERM)
+        return child
+
+    monkeypatch.setattr(subprocess, "Popen", interrupted_start)
+    assert run([sys.executable, "-c", "import time; time.sleep(30)"], {}) == 128 + signal.SIGTERM
+
+
 def test_a_missing_program() -> None:
     with pytest.raises(CommandNotFound):
         run(["/no/such/program"], {})

@@ -209,18 +209,25 @@ def run(command: Sequence[str], environ: Mapping[str, str]) -> int:
     Signals are passed on, except interrupts, which the terminal also sends to the child. Raises
     CommandNotFound.
     """
-    try:
-        child = subprocess.Popen(command, env=dict(environ))
-    except OSError as error:
-        raise CommandNotFound(f"cannot run {command[0]}: {error.strerror}") from None
+    child: subprocess.Popen[bytes] | None = None
+    early: list[int] = []
 
     def pass_on(number: int, frame: FrameType | None) -> None:
         del frame
-        child.send_signal(number)
+        if child is None:
+            early.append(number)
+        elif number != signal.SIGINT:
+            child.send_signal(number)
 
-    before = {number: signal.signal(number, pass_on) for number in _passed_on()}
-    before[signal.SIGINT] = signal.signal(signal.SIGINT, signal.SIG_IGN)
+    # Before the child starts: a signal in between would end this process and leave the child.
+    before = {number: signal.signal(number, pass_on) for number in _handled_signals()}
     try:
+        try:
+            child = subprocess.Popen(command, env=dict(environ))
+        except OSError as error:
+            raise CommandNotFound(f"cannot run {command[0]}: {error.strerror}") from None
+        for number in early:
+            child.send_signal(number)
         code = child.wait()
     finally:
         for number, handler in before.items():
@@ -228,6 +235,8 @@ def run(command: Sequence[str], environ: Mapping[str, str]) -> int:
     return code if code >= 0 else 128 - code
 
 
-def _passed_on() -> list[int]:
-    names = ("SIGTERM", "SIGHUP", "SIGQUIT")
-    return [getattr(signal, name) for name in names if hasattr(signal, name)]
+def _handled_signals() -> list[int]:
+    """Return the signals that end a command. Ignored ones (`nohup`) stay so, for the child too."""
+    names = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT")
+    numbers = [getattr(signal, name) for name in names if hasattr(signal, name)]
+    return [number for number in numbers if signal.getsignal(number) != signal.SIG_IGN]
