@@ -62,7 +62,6 @@ class Home:
     ipns_records = _Entry("ipns")
     published_indexes = _Entry("indexes")
     followed_indexes = _Entry("indexes/followed")
-    kubo_jobs = _Entry("kubo.sqlite3")
 
     koi = _Entry("koi")
     """The identity of this node, and what it knows of the network."""
@@ -88,6 +87,7 @@ class Home:
     node_users = _Entry("node.users")
     """A file for each command that is using the node."""
     mirror_lock = _Entry("mirror.lock")
+    kubo_lock = _Entry("kubo.lock")
     refresh_lock = _Entry("refresh.lock")
     upgrade_lock = _Entry("upgrade.lock")
 

@@ -21,8 +21,6 @@ import pytest
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.ipfs.kubo.engine import JobQueue
-
 pytestmark = pytest.mark.process
 
 PRIVATE = "acme-tool"
@@ -171,9 +169,6 @@ def test_an_ipfs_daemon_that_does_not_answer_is_reported(tmp_path: Path) -> None
         address = f"http://127.0.0.1:{free.getsockname()[1]}"
     home = tmp_path / "home"
     with node(home, "--offline", DPIP_ENGINE="kubo", DPIP_KUBO_API=address) as running:
-        assert ask(f"{running.url}/readyz")[0] == 200
-        queue = JobQueue(home / "kubo.sqlite3")
-        queue.put("record", "name", b"record")
         assert eventually(lambda: "IPFS daemon" in str(ask(f"{running.url}/readyz")[1]))
         shown = dpip("status", "--home", str(home)).stdout
         assert "cannot reach Kubo" in shown
@@ -181,4 +176,3 @@ def test_an_ipfs_daemon_that_does_not_answer_is_reported(tmp_path: Path) -> None
         assert 'dpip_background_task_up{task="IPFS daemon"} 0.0' in str(
             ask(f"{running.url}/metrics")[1]
         )
-        queue.close()

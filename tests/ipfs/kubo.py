@@ -78,6 +78,8 @@ class Kubo:
     def start(self, *options: str) -> None:
         """Start the daemon and wait until it listens."""
         command = [sys.executable, "-c", _KEEPER, str(self.program), "daemon", *options]
+        for name in ("api", "gateway"):
+            (self.repo / name).unlink(missing_ok=True)
         log = (self.repo / "daemon.log").open("wb")
         self.keeper = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=log, stderr=log, env=self.environment()

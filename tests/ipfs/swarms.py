@@ -1,4 +1,4 @@
-"""Private swarm of two Kubo daemons."""
+"""Private swarms of Kubo daemons."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.ipfs import kubo as scratch
 from dpip.ipfs.kubo.rpc import Kubo
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
 QUIET = {
@@ -29,18 +29,13 @@ QUIET = {
 }
 
 
-@contextlib.contextmanager
-def pair(
-    folder: Path,
-    *,
-    pubsub: bool,
-    routing: str = "none",
-    through: Callable[[str], str] = lambda address: address,
-) -> Iterator[tuple[scratch.Kubo, scratch.Kubo]]:
-    """Run two daemons; the second connects to the first at `through` of its address."""
+def members(
+    folder: Path, names: Iterable[str], *, pubsub: bool, routing: str
+) -> list[scratch.Kubo]:
+    """Return daemons of one new swarm, not yet started."""
     secret = f"/key/swarm/psk/1.0.0/\n/base16/\n{os.urandom(32).hex()}\n"
     daemons = []
-    for name in ("first", "second"):
+    for name in names:
         daemon = scratch.create(
             programs.require("kubo"),
             folder / name,
@@ -51,12 +46,30 @@ def pair(
         )
         (folder / name / "swarm.key").write_text(secret)
         daemons.append(daemon)
+    return daemons
+
+
+def connect(daemon: scratch.Kubo, to: scratch.Kubo, through: Callable[[str], str] = str) -> None:
+    """Connect a daemon to another one, at `through` of its address."""
+    with Kubo(to.api) as one, Kubo(daemon.api) as other:
+        addresses = one.identity()["Addresses"]
+        other.swarm_connect(through(next(text for text in addresses if "/tcp/" in text)))
+
+
+@contextlib.contextmanager
+def pair(
+    folder: Path,
+    *,
+    pubsub: bool,
+    routing: str = "none",
+    through: Callable[[str], str] = lambda address: address,
+) -> Iterator[tuple[scratch.Kubo, scratch.Kubo]]:
+    """Run two daemons; the second connects to the first at `through` of its address."""
+    daemons = members(folder, ("first", "second"), pubsub=pubsub, routing=routing)
     with contextlib.ExitStack() as running:
         for daemon in daemons:
             daemon.start()
             running.callback(daemon.stop)
         first, second = daemons
-        with Kubo(first.api) as one, Kubo(second.api) as other:
-            addresses = one.identity()["Addresses"]
-            other.swarm_connect(through(next(text for text in addresses if "/tcp/" in text)))
+        connect(second, first, through)
         yield first, second

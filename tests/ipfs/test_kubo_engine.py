@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,26 +11,18 @@ import pytest
 from tests import programs
 from tests.ipfs import kubo as scratch
 
-from dpip.ipfs import car
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
-from dpip.ipfs.errors import NotFound
-from dpip.ipfs.kubo.engine import CarOf, JobQueue, KuboEngine
+from dpip.ipfs.errors import NotFound, Unavailable
+from dpip.ipfs.kubo.engine import Holdings, KuboEngine
 from dpip.ipfs.kubo.rpc import Kubo
-from dpip.ipfs.traverse import difference, walk
+from dpip.ipfs.traverse import walk
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import FileHasher
 from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
+from dpip.ipfs.wrappers import BlockstoreWrapper
 
 pytestmark = pytest.mark.process
-
-
-def cars(store: MemoryBlockstore) -> CarOf:
-    def car_of(root: CID, held: CID | None) -> Iterator[bytes]:
-        blocks = walk(store, root) if held is None else difference(store, root, held)
-        return car.write([root], blocks)
-
-    return car_of
 
 
 def add(store: MemoryBlockstore, data: bytes) -> CID:
@@ -46,144 +37,97 @@ def rpc(kubo: scratch.Kubo) -> Iterator[Kubo]:
         yield client
 
 
-@pytest.fixture
-def jobs(tmp_path: Path) -> Iterator[JobQueue]:
-    queue = JobQueue(tmp_path / "jobs")
-    yield queue
-    queue.close()
+def directory(store: MemoryBlockstore, *files: bytes) -> CID:
+    made = Directory(store)
+    for number, data in enumerate(files):
+        made.set(f"f{number}", add(store, data), len(data))
+    return made.write().cid
 
 
-def test_imports_are_sent_to_the_daemon_and_pinned(rpc: Kubo, jobs: JobQueue) -> None:
+def held(rpc: Kubo) -> set[bytes]:
+    return {cid.multihash for cid in rpc.refs_local()}
+
+
+def test_only_own_pins_are_released(rpc: Kubo) -> None:
     store = MemoryBlockstore()
-    root = add(store, os.urandom(3_000_000))
-    engine = KuboEngine(rpc, jobs, cars(store))
-    jobs.put("import", str(root))
-    assert len(jobs.waiting()) == 1
-    assert engine.step()
-    assert not engine.step()
-    assert rpc.is_pinned(root)
-    held = {cid.multihash for cid in rpc.refs_local()}
-    assert {block.cid.multihash for block in walk(store, root)} <= held
+    ours, theirs = add(store, os.urandom(3_000_000)), rpc.block_put(b"the user's")
+    rpc.pin_add(theirs)
+    engine = KuboEngine(rpc, store, "one")
+    engine.sync(Holdings([ours, theirs]))
+    assert {block.cid.multihash for block in walk(store, ours)} <= held(rpc)
+    KuboEngine(rpc, store, "another").sync(Holdings())
+    assert rpc.is_pinned(ours)
+    engine.sync(Holdings())
+    assert (rpc.is_pinned(ours), rpc.is_pinned(theirs)) == (False, True)
 
 
-def test_new_index_root_replaces_the_old_one(rpc: Kubo, jobs: JobQueue) -> None:
-    store = MemoryBlockstore()
-    directory = Directory(store)
-    for n in range(20):
-        data = os.urandom(100)
-        directory.set(f"f{n}", add(store, data), len(data))
-    old = directory.write().cid
-    directory.set("new", add(store, b"new"), 3)
-    new = directory.write().cid
-    engine = KuboEngine(rpc, jobs, cars(store))
+def test_new_index_root_replaces_the_old_one(rpc: Kubo) -> None:
+    store, shared = MemoryBlockstore(), os.urandom(100)
+    old, new = directory(store, shared), directory(store, shared, b"new")
+    engine = KuboEngine(rpc, store, "publisher")
     for head in (old, new, new):
-        jobs.put("mount", "test", str(head).encode())
-        assert engine.step()
-        assert jobs.waiting() == []
+        engine.sync(Holdings([head], {"test": [head]}))
         assert rpc.files_stat("/dpip/test").cid == head
         assert rpc.is_pinned(head)
+        # It must not be sent again.
+        store.delete([CID.of(shared)])
     assert not rpc.is_pinned(old)
-    rpc.files_rm("/dpip")
+    engine.sync(Holdings())
+    assert "test" not in rpc.files_ls("/dpip")
 
 
-def test_jobs_wait_while_the_daemon_is_down(rpc: Kubo, tmp_path: Path) -> None:
-    store = MemoryBlockstore()
-    root = add(store, os.urandom(100_000))
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        dead = Kubo(f"http://127.0.0.1:{free.getsockname()[1]}")
-    before = JobQueue(tmp_path / "jobs")
-    engine = KuboEngine(dead, before, cars(store))
-    before.put("import", str(root))
-    assert engine.step()
-    assert "cannot reach Kubo" in (before.waiting()[0].problem or "")
-    before.close()
-    after = JobQueue(tmp_path / "jobs")
-    resumed = KuboEngine(rpc, after, cars(store))
-    resumed.start()
-    try:
-        for _ in range(200):
-            if not after.waiting():
-                break
-            import time
-
-            time.sleep(0.02)
-    finally:
-        resumed.stop()
-    assert rpc.is_pinned(root)
-    after.close()
+def test_part_of_an_index_survives_garbage_collection(rpc: Kubo, kubo: scratch.Kubo) -> None:
+    store, page, archive = MemoryBlockstore(), os.urandom(100), os.urandom(1_500_000)
+    root, pinned = directory(store, page, archive, b"never used"), add(store, archive)
+    engine, parts = KuboEngine(rpc, store, "follower"), [root, CID.of(page)]
+    for pins in ([pinned], []):
+        engine.sync(Holdings(pins, {"part": [root]}, parts, {pinned}))
+        kubo.rpc("repo/gc")
+        expected = {*parts, *(block.cid for pin in pins for block in walk(store, pin))}
+        found = {block.cid for block in walk(store, root) if block.cid.multihash in held(rpc)}
+        assert found == expected
+    engine.sync(Holdings())
+    kubo.rpc("repo/gc")
+    assert root.multihash not in held(rpc)
 
 
-def test_incomplete_dag_does_not_block_other_jobs(rpc: Kubo, jobs: JobQueue) -> None:
+def test_incomplete_dag_does_not_block_others(rpc: Kubo) -> None:
     store = MemoryBlockstore()
     holed, whole = add(store, os.urandom(3_000_000)), add(store, b"whole")
-    leaf = next(block.cid for block in walk(store, holed) if block.cid != holed)
-    lost = store.get(leaf)
-    store.delete([leaf])
-    now = 100.0
-    engine = KuboEngine(rpc, jobs, cars(store), clock=lambda: now)
-    jobs.put("import", str(holed))
-    jobs.put("import", str(whole))
-    assert engine.step()
-    assert engine.step()
-    assert rpc.is_pinned(whole)
-    assert len(jobs.waiting()) == 1
+    leaf = next(block for block in walk(store, holed) if block.cid != holed)
+    store.delete([leaf.cid])
+    engine = KuboEngine(rpc, store, "holes")
     with pytest.raises(NotFound):
-        store.get(leaf)
-    from dpip.ipfs.blockstore import Block
-
-    store.put([Block(leaf, lost)])
-    now += 10
-    assert engine.step()
+        engine.sync(Holdings([holed, whole]))
+    assert rpc.is_pinned(whole)
+    store.put([leaf])
+    engine.sync(Holdings([holed]))
     assert rpc.is_pinned(holed)
 
 
 @pytest.mark.slow
-def test_import_is_repeated_after_the_daemon_was_killed(
-    tmp_path: Path,
-) -> None:
-    """The job stays in the queue if the daemon is killed during an import, and is repeated."""
+def test_import_is_repeated_after_the_daemon_was_killed(tmp_path: Path) -> None:
     store = MemoryBlockstore()
-    root, other = add(store, os.urandom(20_000_000)), add(store, b"another")
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    root = add(store, os.urandom(20_000_000))
     daemon = scratch.create(programs.require("kubo"), tmp_path / "kubo")
-    address = f"/ip4/127.0.0.1/tcp/{port}"
-    daemon.configure({"Addresses": {"API": address, "Swarm": ["/ip4/127.0.0.1/tcp/0"]}})
-    streamed = 0
+    fatal = list(walk(store, root))[5].cid
 
-    def killing(cid: CID, held: CID | None) -> Iterator[bytes]:
-        nonlocal streamed
-        for number, piece in enumerate(cars(store)(cid, held)):
-            if number == 5 and streamed == 0 and cid == root:
-                streamed = number
+    class Killing(BlockstoreWrapper):
+        def get(self, cid: CID) -> bytes:
+            if cid == fatal and daemon.keeper is not None:
                 kill(daemon)
-            yield piece
+            return super().get(cid)
 
-    daemon.start()
-    now, queue = 0.0, JobQueue(tmp_path / "jobs")
-    with Kubo(daemon.api) as client:
-        engine = KuboEngine(client, queue, killing, clock=lambda: now)
-        queue.put("import", str(root))
-        queue.put("import", str(other))
-        try:
-            assert engine.step()
-            assert streamed == 5
-            assert engine.step()
-            assert len(queue.waiting()) == 2
-            assert "Kubo" in (queue.waiting()[0].problem or "")
-            (daemon.repo / "api").unlink(missing_ok=True)
-            (daemon.repo / "gateway").unlink(missing_ok=True)
-            daemon.start()
-            now += 60
-            while engine.step():
-                pass
-            assert queue.waiting() == []
+    try:
+        daemon.start()
+        with Kubo(daemon.api) as client, pytest.raises(Unavailable, match="Kubo"):
+            KuboEngine(client, Killing(store), "one").sync(Holdings([root]))
+        daemon.start()
+        with Kubo(daemon.api) as client:
+            KuboEngine(client, store, "one").sync(Holdings([root]))
             assert client.is_pinned(root)
-            assert client.is_pinned(other)
-            assert sum(1 for _ in client.refs_local()) >= 20
-        finally:
-            queue.close()
-            daemon.stop()
+    finally:
+        daemon.stop()
 
 
 def kill(daemon: scratch.Kubo) -> None:

@@ -69,7 +69,7 @@ def from_the_mirror_and_from_who_follows_it(home: Path, tmp_path: Path) -> str:
         second = {"DPIP_HOME": str(tmp_path / "second")}
         assert dpip("index", "use", f"{name}@{mirror.url}", **second).returncode == 0
         refreshed = dpip("index", "refresh", "--wait", "--json", **second)
-        assert json.loads(refreshed.stdout)[0]["sequence"] == 1, refreshed.stderr
+        assert json.loads(refreshed.stdout)[0]["root"], refreshed.stderr
         with node(tmp_path / "second", "--index-url", NOWHERE) as follower:
             everybody_installs(follower.simple, tmp_path / "from-follower")
             mirror.stop()

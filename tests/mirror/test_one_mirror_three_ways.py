@@ -29,7 +29,7 @@ def travels(home: Path, folder: Path) -> None:
         install(first.simple, "from-the-mirror")
         dpip("index", "use", f"{name}@{first.url}", DPIP_HOME=str(follower))
         found = dpip("index", "refresh", "--wait", "--json", DPIP_HOME=str(follower))
-        assert json.loads(found.stdout)[0]["sequence"] == 1
+        assert json.loads(found.stdout)[0]["root"]
         with node(follower, "--index-url", NOWHERE) as second:
             install(second.simple, "from-the-name")
         with fetching_kubo(folder / "kubo", first.url) as daemon:

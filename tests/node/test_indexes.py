@@ -67,7 +67,7 @@ def test_a_node_that_knows_only_the_name_installs_with_upstream_cut_off(
     used = dpip("index", "use", f"{name}@{running.url}", **home)
     assert used.returncode == 0, used.stderr
     refreshed = dpip("index", "refresh", "--wait", "--json", **home)
-    assert json.loads(refreshed.stdout)[0]["sequence"] == 1
+    assert json.loads(refreshed.stdout)[0]["root"]
     with node(tmp_path / "follower", "--index-url", NOWHERE) as follower:
         done = pip(follower.simple, tmp_path / "into", "demo")
         assert done.returncode == 0, done.stderr
@@ -85,11 +85,12 @@ def test_later_publication_writes_only_the_changes(
     index.add("later", wheel("later", "1.0"))
     assert pip(running.simple, tmp_path / "x", "later").returncode == 0
     second = json.loads(dpip("index", "publish", "--json", **home).stdout)
-    assert (second["name"], second["sequence"], second["projects"]) == (name, 2, 1)
+    assert (second["name"], second["projects"]) == (name, 1)
     third = json.loads(dpip("index", "publish", "--json", **home).stdout)
-    assert (third["root"], third["sequence"], third["projects"]) == (second["root"], 3, 0)
+    assert (third["root"], third["projects"]) == (second["root"], 0)
+    assert third["sequence"] > second["sequence"]
     listed = json.loads(dpip("index", "list", "--json", **home).stdout)
-    assert (listed[0]["kind"], listed[0]["sequence"]) == ("published", 3)
+    assert (listed[0]["kind"], listed[0]["sequence"]) == ("published", third["sequence"])
     assert pip(f"{running.url}/ipns/{name}/", tmp_path / "y", "later").returncode == 0
 
 
@@ -111,7 +112,7 @@ def test_one_background_refresh_finds_the_head(
         [head] = json.loads(dpip("index", "list", "--json", **follower).stdout)
         if head["sequence"] is not None:
             break
-    assert (head["kind"], head["sequence"]) == ("followed", 1)
+    assert (head["kind"], head["root"][:6]) == ("followed", "/ipfs/")
 
 
 def test_indexes_that_are_followed_have_an_order(tmp_path: Path) -> None:

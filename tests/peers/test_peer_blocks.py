@@ -10,7 +10,7 @@ from dpip.peers import peer_blocks
 from dpip.peers.peer_blocks import PeerBlockstore
 
 if TYPE_CHECKING:
-    from dpip.ipfs.connections import Dial
+    from dpip.ipfs.gateway.client import DirectHttp
 
 DATA = b"a block"
 BLOCK = CID.of(DATA)
@@ -21,22 +21,20 @@ class FakeGateway:
 
     made: ClassVar[list[str]] = []
 
-    def __init__(self, url: str, *, timeout: float, dial: Dial | None) -> None:
-        assert timeout <= 10
-        assert dial is None
-        self.url = url
-        self.made.append(url)
+    def __init__(self, connection: DirectHttp) -> None:
+        self.url = connection.url
+        self.made.append(self.url)
 
     def close(self) -> None:
         """Nothing is open."""
 
-    def block(self, cid: CID) -> bytes:
+    def get(self, cid: CID) -> bytes:
         if "has" in self.url:
             return DATA
         raise NotFound(str(cid))
 
     def size(self, cid: CID) -> int:
-        return len(self.block(cid))
+        return len(self.get(cid))
 
 
 @pytest.fixture(autouse=True)

@@ -83,7 +83,7 @@ def head(upstream: FixtureIndex, tmp_path: Path) -> Any:
 
 def test_mirror_publishes_only_rounds_that_changed_something(head: Any, tmp_path: Path) -> None:
     rounds = [ask(tmp_path / "mirror", "mirror", "sync")["published"] for _ in range(2)]
-    assert [one["sequence"] for one in (head, *rounds)] == [1, 2, 2]
+    assert head["sequence"] < rounds[0]["sequence"] == rounds[1]["sequence"]
     assert f"published as {head['name']}, " in run(tmp_path / "mirror", "mirror", "status")
     run(tmp_path / "other", "mirror", "init", "--allow", "demo", "--publish", "team")
     assert ask(tmp_path / "other", "mirror", "sync")["published"]["name"] != head["name"]
@@ -179,6 +179,15 @@ def test_verify_finds_forged_metadata() -> None:
     for listed in (genuine, forged, unhashed):
         report.add([listed], [genuine])
     assert [one.name for one in report.findings] == [f"{LISTED.filename}.metadata"] * 2
+
+
+def test_verify_finds_a_yank_that_the_index_lacks() -> None:
+    listed, yanked = (File(LISTED.filename, "", {"sha256": "a"}, yanked=why) for why in (None, ""))
+    report = IndexComparison(index="", root="", total=1)
+    report.add([yanked], [listed])
+    assert report.findings == []
+    report.add([listed], [yanked])
+    assert [one.name for one in report.findings] == [LISTED.filename]
 
 
 def test_outage_of_upstream_leaves_what_can_be_installed(

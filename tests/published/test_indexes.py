@@ -201,17 +201,19 @@ def test_killed_publication_is_resumed(tmp_path: Path) -> None:
     assert pending(tmp_path) == 40
     done = published(tmp_path)
     assert pending(tmp_path) == 0
-    assert done.head.record.sequence == 1
+    assert done.head.record.sequence == NOW // 10**6
     assert_whole(tmp_path, done, 70)
 
 
-def test_concurrent_publications_are_refused(tmp_path: Path) -> None:
+def test_concurrent_publications_are_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(indexes, "LOCK_TIMEOUT", 0)
     fill(tmp_path, 1)
     done = published(tmp_path)
     with FileLock(state_path(tmp_path, KEY).with_suffix(".lock")):
         with pytest.raises(AlreadyRunning):
             published(tmp_path)
-        with opened(tmp_path) as archives:
-            record = done.head.record
-            assert renew_head(tmp_path, archives.store, KEY, record, NOW) is None
-    assert published(tmp_path).head.record.sequence == 2
+        with opened(tmp_path) as archives, pytest.raises(AlreadyRunning):
+            renew_head(tmp_path, archives.store, KEY, done.head.record, NOW)
+    assert published(tmp_path).head.record.sequence == done.head.record.sequence + 1

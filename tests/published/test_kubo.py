@@ -23,11 +23,14 @@ from tests import programs
 from tests.ipfs import kubo as scratch
 from tests.ipfs.swarms import pair
 from tests.node.nodes import NodeProcess, dpip, node
+from tests.published.test_following import ask, run
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.kubo.rpc import Kubo
+from dpip.store.content_store import opened
+from dpip.store.owner_files import OwnerFiles
 
 pytestmark = pytest.mark.slow
 
@@ -207,3 +210,42 @@ def page(url: str) -> bytes:
             return bytes(response.read())
     except urllib.error.HTTPError:
         return b""
+
+
+def test_daemon_holds_what_the_home_holds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No more: nothing private or deleted. No less: also after its repository is replaced."""
+    home, api = tmp_path / "home", free_port()
+    monkeypatch.setenv("DPIP_ENGINE", "kubo")
+    monkeypatch.setenv("DPIP_KUBO_API", f"/ip4/127.0.0.1/tcp/{api}")
+    public, private = wheel("demo", "1.0"), wheel("secret", "1.0")
+
+    @contextmanager
+    def daemon(name: str) -> Iterator[Kubo]:
+        made = scratch.create(programs.require("kubo"), tmp_path / name)
+        made.configure({"Addresses": {"API": f"/ip4/127.0.0.1/tcp/{api}"}})
+        try:
+            made.start()
+            with Kubo(made.api) as rpc:
+                yield rpc
+        finally:
+            made.stop()
+
+    def pins(rpc: Kubo) -> set[str]:
+        return {str(cid) for cid, name in rpc.pins().items() if name}
+
+    with daemon("first") as rpc:
+        OwnerFiles(home).add(private.sha256)
+        with opened(home) as archives:
+            for file in (public, private):
+                (part := archives.files.scratch / "part").write_bytes(file.content)
+                archives.files.put(part, file.sha256, file.filename)
+        run(home, "pin", "add", private.sha256)
+        (root,) = ask(home, "pin", "add", public.sha256)["pinned"]
+        assert pins(rpc) == {root}
+    with node(home, "--offline") as running:
+        until(lambda: not page(f"{running.url}/readyz"))
+        with daemon("second") as rpc:
+            until(lambda: pins(rpc) == {root} and bool(page(f"{running.url}/readyz")))
+            run(home, "pin", "rm", root)
+            run(home, "gc", "--cache", "--grace", "0")
+            assert pins(rpc) == set()

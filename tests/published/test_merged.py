@@ -72,6 +72,19 @@ def test_index_decides_about_its_files_and_upstream_adds_the_others(both: BothSi
     assert list(both.saved.refused()) == [CONFLICTING]
 
 
+@pytest.mark.parametrize(
+    ("ours", "theirs", "merged"),
+    [(None, "bad", "bad"), (None, "", ""), ("", None, ""), (None, None, None)],
+)
+def test_yank_by_either_side_counts(
+    ours: str | None, theirs: str | None, merged: str | None
+) -> None:
+    listed, upstream = (
+        Project("demo", (File(SHARED, "", {}, yanked=why),)) for why in (ours, theirs)
+    )
+    assert merge(listed, upstream, {})[0].files[0].yanked == merged
+
+
 def test_hashes_of_any_algorithm_can_conflict() -> None:
     listed, upstream = (
         Project("demo", (File(SHARED, "", hashes),))

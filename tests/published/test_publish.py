@@ -15,11 +15,13 @@ from dpip.ipfs.unixfs import files
 from dpip.ipfs.unixfs.dag import resolve
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.published import publish
-from dpip.published.publish import LIFETIME, ProjectChange, Publisher
+from dpip.published.publish import ProjectChange, Publisher
 from dpip.published.tree import PublishedFile, put_file
 from dpip.simple.model import File, Project
 
+LIFETIME = ipns.DEFAULT_LIFETIME
 NOW = 1_800_000_000 * ipns.SECOND
+FIRST = NOW // 10**6
 
 
 class Counting(MemoryBlockstore):
@@ -63,7 +65,7 @@ def test_published_index_is_readable_from_its_head(store: Counting, publisher: P
     assert publisher.head() is None
     head = publisher.publish([change(store, "flask"), change(store, "click")], NOW)
     assert head.record.value == f"/ipfs/{head.root}"
-    assert ipns.verify(head.record.raw, publisher.name, NOW).sequence == 1
+    assert ipns.verify(head.record.raw, publisher.name, NOW).sequence == FIRST
     assert read(store, head.root, "flask/flask-1-py3-none-any.whl") == b"flask 1"
     assert b"click-1-py3-none-any.whl" in read(store, head.root, "click/index.html")
     listing = read(store, head.root, "index.html")
@@ -77,7 +79,7 @@ def test_update_and_remove_a_project(store: Counting, publisher: Publisher) -> N
     head = publisher.publish([change(store, "flask", "2")], NOW)
     assert publisher.published_state("flask") == "2"
     assert b"flask-2-" in read(store, head.root, "flask/index.html")
-    assert head.record.sequence == 2
+    assert head.record.sequence == FIRST + 1
     head = publisher.publish(
         [ProjectChange("flask", "", None, {}), ProjectChange("never", "", None, {})], NOW
     )
@@ -148,7 +150,7 @@ def test_failed_publication_keeps_the_last_head(
             publisher.publish([bad], NOW)
     assert publisher.head() == head
     assert publisher.published_state("click") is None
-    assert publisher.publish([bad], NOW).record.sequence == 2
+    assert publisher.publish([bad], NOW).record.sequence == FIRST + 1
 
 
 def test_killed_publication_is_resumed(
@@ -215,16 +217,45 @@ def test_heads_are_stored_and_renewed_before_expiry(
     renewed = publisher.renew(NOW + 3 * LIFETIME // 4)
     assert renewed is not None
     assert renewed.root == first.root
-    assert renewed.record.sequence == 2
+    assert renewed.record.sequence == first.record.sequence
     again = Publisher(tmp_path / "state", store, PrivateKey.from_seed(bytes(32)))
     assert again.head() == renewed
+    again.close()
+
+
+def test_later_publication_on_a_new_machine_wins_over_renewals(tmp_path: Path) -> None:
+    key, store = PrivateKey.from_seed(bytes(32)), Counting()
+    old, new = (Publisher(tmp_path / name, store, key) for name in ("old", "new"))
+    for version in "123":
+        old.publish([change(store, "demo", version)], NOW)
+    moved = new.publish([change(store, "demo", "4")], NOW + ipns.SECOND).record
+    renewed = old.renew(NOW + LIFETIME)
+    unchanged = old.publish([], NOW + 2 * LIFETIME, only_changed=True)
+    assert renewed is not None
+    assert unchanged.record.expires == NOW + 3 * LIFETIME
+    assert ipns.best([renewed.record, unchanged.record, moved]) is moved
+    old.close()
+    new.close()
+
+
+def test_lifetime_is_remembered_for_renewals(tmp_path: Path) -> None:
+    key, year = PrivateKey.from_seed(bytes(32)), 365 * 86400 * ipns.SECOND
+    first = Publisher(tmp_path / "state", Counting(), key)
+    first.lifetime = year
+    assert first.publish([], NOW).record.expires == NOW + year
+    first.close()
+    again = Publisher(tmp_path / "state", Counting(), key)
+    assert again.renew(NOW + year // 3) is None
+    renewed = again.renew(NOW + 2 * year // 3)
+    assert renewed is not None
+    assert renewed.record.expires == NOW + 5 * year // 3
     again.close()
 
 
 def test_two_homes_with_the_same_key(tmp_path: Path) -> None:
     key, stores = PrivateKey.from_seed(bytes(32)), (Counting(), Counting())
     homes = [Publisher(tmp_path / f"state{n}", store, key) for n, store in enumerate(stores)]
-    known, roots = 0, set()
+    known, roots = 2 * FIRST, set()
     for _ in range(2):
         for home, store in zip(homes, stores, strict=True):
             head = home.publish([change(store, "demo"), change(store, "other")], NOW, above=known)

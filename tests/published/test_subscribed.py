@@ -10,9 +10,8 @@ from dpip.errors import DpipError
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.names.records import MemoryRecords
 from dpip.published.publish import ProjectChange, PublishedHead, Publisher
-from dpip.published.subscribed import SubscribedIndex
+from dpip.published.subscribed import PublishedIndex
 from dpip.published.tree import PublishedFile, put_file
 from dpip.simple.model import File, Project
 from dpip.simple.repository import (
@@ -27,14 +26,12 @@ KEY = PrivateKey.from_seed(bytes(32))
 WHEEL = "thing-1-py3-none-any.whl"
 
 
-class Brought:
-    """A finder that returns given records."""
+class Index(PublishedIndex):
+    """An index at the head that it was given last."""
 
-    def __init__(self, *records: bytes) -> None:
-        self.found = list(records)
-
-    def records(self, name: str) -> list[bytes]:
-        return self.found
+    def __init__(self, store: MemoryBlockstore) -> None:
+        self.head: PublishedHead | None = None
+        super().__init__("name", store, lambda: self.head.record.value if self.head else None)
 
 
 def publish(folder: Path, store: MemoryBlockstore, content: bytes) -> PublishedHead:
@@ -47,7 +44,7 @@ def publish(folder: Path, store: MemoryBlockstore, content: bytes) -> PublishedH
     return head
 
 
-async def whole(index: SubscribedIndex, url: str, offset: int = 0) -> bytes:
+async def whole(index: PublishedIndex, url: str, offset: int = 0) -> bytes:
     async with index.open_file(url, offset=offset) as stream:
         return b"".join([chunk async for chunk in stream.chunks])
 
@@ -56,10 +53,10 @@ def test_read_an_index_from_its_head(tmp_path: Path) -> None:
     async def story() -> None:
         store, content = MemoryBlockstore(), os.urandom(5_000_000)
         head = publish(tmp_path, store, content)
-        index = SubscribedIndex(KEY.name, store, MemoryRecords())
+        index = Index(store)
         with pytest.raises(UpstreamUnavailable):
             await index.fetch("thing")
-        assert index.refresh(Brought(b"garbage", head.record.raw)) == head.record
+        index.head = head
         fetched = await index.fetch("thing")
         assert fetched.project is not None
         (file,) = fetched.project.files
@@ -82,26 +79,15 @@ def test_read_an_index_from_its_head(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_older_and_foreign_heads_are_refused(tmp_path: Path) -> None:
-    store = MemoryBlockstore()
-    old = publish(tmp_path, store, b"old")
-    new = publish(tmp_path, store, b"new")
-    foreign = ipns.create(PrivateKey.generate(), "/ipfs/bafkqaaa", sequence=9, expires=NOW + 10**18)
-    index = SubscribedIndex(KEY.name, store, MemoryRecords())
-    index.refresh(Brought(new.record.raw))
-    assert index.refresh(Brought(old.record.raw, foreign.raw)) == new.record
-    asyncio.run(index.aclose())
-
-
 def test_file_url_stays_valid_after_a_new_head(tmp_path: Path) -> None:
     async def story() -> None:
         store = MemoryBlockstore()
         old = publish(tmp_path, store, b"old")
-        index = SubscribedIndex(KEY.name, store, MemoryRecords())
-        index.refresh(Brought(old.record.raw))
+        index = Index(store)
+        index.head = old
         page = (await index.fetch("thing")).project
         assert page is not None
-        index.refresh(Brought(publish(tmp_path, store, b"new").record.raw))
+        index.head = publish(tmp_path, store, b"new")
         assert await whole(index, page.files[0].url) == b"old"
         await index.aclose()
 
@@ -112,8 +98,8 @@ def test_missing_or_malformed_content(tmp_path: Path) -> None:
     async def story() -> None:
         store = MemoryBlockstore()
         head = publish(tmp_path, store, os.urandom(3_000_000))
-        index = SubscribedIndex(KEY.name, store, MemoryRecords())
-        index.refresh(Brought(head.record.raw))
+        index = Index(store)
+        index.head = head
         page = (await index.fetch("thing")).project
         assert page is not None
         store.delete([put_file(MemoryBlockstore(), b"").cid, head.root])

@@ -103,14 +103,11 @@ def several(home: Path, count: int) -> dict[str, bytes]:
     return kept
 
 
-def test_archives_are_split_in_parallel_and_reported_in_order(tmp_path: Path) -> None:
-    kept, told = several(tmp_path, 9), []
+def test_archives_are_split_in_parallel(tmp_path: Path) -> None:
+    kept = several(tmp_path, 9)
     with opened(tmp_path) as archives:
-        assert (
-            maintain(archives, hot_size=10**9, on_added=lambda one: told.append(one.sha256)).taken
-            == 9
-        )
-        assert told == sorted(kept)
+        assert maintain(archives, hot_size=10**9).taken == 9
+        assert {archive.sha256 for archive in archives.listing()} == set(kept)
         assert all(archive.recipe for archive in archives.listing())
         assert list(check(archives)) == []
         for archive in archives.listing():

@@ -48,7 +48,9 @@ class HostLookup:
                 answer = self._answers[host] = _Answer()
         if is_due:
             try:
-                found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+                # RFC 6761, which not every system follows. IPFS gateways redirect to such names.
+                name = "localhost" if host.lower().endswith(".localhost") else host
+                found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
                 answer.addresses = [(each[0], str(each[4][0]), _scope(each[4])) for each in found]
                 answer.until = time.monotonic() + LIFETIME
             except BaseException as error:  # noqa: BLE001 - raised below, for all who wait

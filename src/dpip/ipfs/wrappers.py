@@ -123,8 +123,9 @@ class FailoverBlockstore(BlockstoreWrapper):
         for store in self._stores:
             try:
                 return verify(cid, store.get(cid)) if store is not self.inner else store.get(cid)
-            except NotFound:
-                continue
+            except NotFound as error:
+                if store is not self.inner and isinstance(failure, NotFound):
+                    failure = NotFound(f"no block {cid}: {error}")
             except IpfsError as error:
                 failure = error
         raise failure

@@ -36,6 +36,7 @@ from dpip.mirror.sync.sync import Sync, SyncLimits, SyncRound
 from dpip.mirror.sync_peers import open_peers
 from dpip.output import OutputFile
 from dpip.published.followed import open_followed_indexes
+from dpip.published.kubo import KuboUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store import content_store
 from dpip.store.content_store import open_archives
@@ -329,7 +330,7 @@ async def _with_followed(
         yield upstream, upstream
         return
     with content_store.opened(settings.home) as contents:
-        following = open_followed_indexes(settings, ArchiveBlockstore(contents), lambda _: ())
+        following = open_followed_indexes(settings, ArchiveBlockstore(contents))
         try:
             # Pages that were stored before this time do not count.
             following.closed_since()
@@ -365,6 +366,8 @@ def sync(
     if key := configured.selection.publish:
         try:
             publish_mirror(settings, key)
+        except KuboUnavailable as error:
+            done.problems.append(error.message)
         except DpipError as error:
             done.problems.append(f"cannot publish the mirror: {error.message}")
     return done, covered

@@ -16,8 +16,7 @@ from dpip.mirror.check.verify import Report
 from dpip.published import ipfs_content, kubo, refresh_heads
 from dpip.published.followed import open_followed_indexes
 from dpip.published.indexes import Subscription, publish_changes
-from dpip.published.publish import LIFETIME
-from dpip.published.subscribed import NoHead, PublishedIndex
+from dpip.published.subscribed import PublishedIndex
 from dpip.simple.names import normalize
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -39,8 +38,13 @@ WORKERS = 6
 DISAGREE = "the hashes disagree"
 
 
-def publish(settings: Settings, key: PrivateKey, *, only_changed: bool = False) -> Publication:
-    """Publish the stored packages. With `only_changed`, an unchanged index keeps its head."""
+def publish(
+    settings: Settings, key: PrivateKey, *, only_changed: bool = False, lifetime: int | None = None
+) -> Publication:
+    """Publish the stored packages. With `only_changed`, an unchanged index keeps its head.
+
+    `lifetime` is that of this and later heads, in nanoseconds. Raises KuboUnavailable.
+    """
     with Databases(settings.home) as databases, opened(settings.home) as archives:
         done = publish_changes(
             home=settings.home,
@@ -50,11 +54,10 @@ def publish(settings: Settings, key: PrivateKey, *, only_changed: bool = False) 
             key=key,
             now=time.time_ns(),
             only_changed=only_changed,
+            lifetime=lifetime,
             hidden={*OwnerFiles(settings.home), *databases.private.listed_hashes()},
         )
-    if kubo.is_chosen(settings):
-        with kubo.jobs(settings) as queue:
-            kubo.queue_head(queue, key.name.encode("k"), done.head)
+    kubo.update_daemon(settings, f"the index {key.name.encode('k')} is published in this home")
     return done
 
 
@@ -79,7 +82,8 @@ def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:
             head = ipfs_content.records(settings).get(name)
         except NotFound:
             return None
-    age = max(0, time.time_ns() - head.expires + LIFETIME) // 10**9
+    # The sequence is the time of the publication.
+    age = max(0, time.time_ns() // 10**6 - head.sequence) // 1000
     return {"name": name.encode("k"), "root": head.value, "sequence": head.sequence, "age": age}
 
 
@@ -110,6 +114,9 @@ class IndexComparison(Report):
             elif theirs[name] != sha256:
                 self.findings.append(FileFinding("different", name, DISAGREE, hashes))
         self._compare_metadata(listed, upstream)
+        yanked = {file.filename for file in upstream if file.yanked is not None}
+        for name in sorted(yanked & {file.filename for file in listed if file.yanked is None}):
+            self.findings.append(FileFinding("different", name, "only upstream has yanked it"))
         names = {name for name, _ in ours}
         self.projects += 1
         self.files += len(names)
@@ -181,14 +188,10 @@ async def _open_newest(
         wanted = replace(wanted, gateways=followed[0].gateways if followed else ())
     blocks = stack.enter_context(ipfs_content.opened(settings))
     settings = replace(settings, index=(str(refresh_heads.with_key(settings, wanted)),))
-    following = open_followed_indexes(settings, blocks, lambda _: ())
+    following = open_followed_indexes(settings, blocks)
     stack.push_async_callback(following.aclose)
     await following.refresh()
-    try:
-        root = following.indexes[0].root()
-    except NoHead as error:
-        hint = f"name a running gateway that has the index: {wanted.label}@URL"
-        raise NoHead(error.message, hint=hint) from None
+    root = following.indexes[0].root()
     index = PublishedIndex(wanted.label, following.blocks, lambda: f"/ipfs/{root}")
     stack.push_async_callback(index.aclose)
     return index

@@ -222,7 +222,7 @@ def _routes(
 def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
     """Build the index, the rules about who gets what, and the node's part in the network."""
     save_index_url(settings, stored.catalog)
-    kubo = KuboConnection(settings, stored.leaves) if is_chosen(settings) else None
+    kubo = KuboConnection(settings, stored, stored.contents) if is_chosen(settings) else None
     koi = KoiConnection()
     listed = Trust.from_settings(settings.trusted_nodes, settings.private_nodes)
     graph = PeerGraph(
@@ -238,7 +238,6 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         stored,
         graph.peers_for_heads,
         PeerPrivatePages(koi.get_cache, private_names),
-        kubo.remote_blocks if kubo else None,
         dial=graph.dial,
     )
     network = peer_config(settings, index, stored.state, private_names)

@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from dpip.index.files.files import Files
     from dpip.index.pages.available import PeerFiles
     from dpip.index.protocols import FileFetcher, PageFetcher
-    from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.connections import Dial
     from dpip.ipfs.unixfs.files import Extent
     from dpip.peers.news.private import PeerPrivatePages
@@ -67,15 +66,13 @@ class Index:
         stored: Stores,
         peer_urls: Urls,
         peer_pages: PeerPrivatePages,
-        remote_blocks: Blockstore | None = None,
         *,
         dial: Dial | None = None,
     ) -> None:
         """Raises UsageError for an invalid followed index.
 
         Blocks of followed indexes may also come from peers, whose URLs `peer_urls` returns and
-        which `dial` connects to, and from `remote_blocks`. `peer_pages` are the pages of private
-        packages of peers.
+        which `dial` connects to. `peer_pages` are the pages of private packages of peers.
         """
         self._settings = settings
         self._stored = stored
@@ -88,7 +85,6 @@ class Index:
             open_followed_indexes,
             blocks=stored.leaves,
             urls=peer_urls,
-            remote_blocks=remote_blocks,
             dial=dial,
         )
         self.following = self._open_following(settings)

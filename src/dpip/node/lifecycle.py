@@ -6,6 +6,7 @@ import asyncio
 import logging
 import time
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.node.http import server
@@ -13,6 +14,8 @@ from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL, StoreMaintenanc
 from dpip.node.monitoring.status import CHECK_INTERVAL
 from dpip.published import ipfs_content
 from dpip.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
+from dpip.published.keeping import KEEP_INTERVAL, Keeping
+from dpip.published.kubo import SYNC_INTERVAL
 from dpip.published.republish import RENEWAL_INTERVAL, renew
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.totals import totals
@@ -42,7 +45,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 RELOAD_INTERVAL = 2.0
 """Seconds between checks for changes by other processes."""
-KUBO_HINT = "Start the IPFS daemon, or check the setting kubo_api. Its jobs stay in the queue."
+FOLLOWED_HINT = "Run `dpip index refresh --wait`, or name another gateway with `dpip index use`."
 SAVE_INTERVAL = 3.0
 """Seconds between writes of statistics to disk."""
 TRAFFIC_MARK = "traffic"
@@ -80,6 +83,7 @@ class Node:
     readiness: Readiness
     web: LazyWebApplication
     kubo: KuboConnection | None = None
+    keeping: Keeping = field(default_factory=Keeping)
     versions: DiskVersions = field(default_factory=DiskVersions)
 
     def set_port(self, port: int) -> None:
@@ -120,11 +124,15 @@ class Node:
         if not self.settings.offline:
             start("upstream", index.upstream.watch)
         index.following.start_search()
+        self.downloader.after_storing(self.keeping.note_download)
+        self.supervisor.include(
+            lambda: {"followed indexes": index.following.problem()}, FOLLOWED_HINT
+        )
         self._watch_followed_indexes()
-        if self.kubo is not None:
-            kubo = self.kubo
-            start("IPFS daemon", lambda: asyncio.to_thread(kubo.start))
-            self.supervisor.include(lambda: {"IPFS daemon": kubo.problem}, KUBO_HINT)
+        if (kubo := self.kubo) is not None:
+            sync = partial(asyncio.to_thread, kubo.sync, if_due=True)
+            start("IPFS daemon", sync, every=SYNC_INTERVAL)
+            self.supervisor.include(lambda: {"IPNS over PubSub": kubo.problem})
 
     async def aclose(self) -> None:
         """Stop all tasks and transfers, then close connections and stores."""
@@ -135,6 +143,7 @@ class Node:
         await self.peers.aclose()
         self.recipes.close()
         await self._save_traffic()
+        await asyncio.to_thread(self.keeping.close)
         await self.index.aclose()
         await self.relay.aclose()
         if self.kubo is not None:
@@ -151,6 +160,12 @@ class Node:
         pages = index.sources.pages[DEFAULT_SOURCE]
         start("changes of indexes", lambda: index.following.compare(pages), every=HEAD_INTERVAL)
         start("index heads", self._refresh_heads, every=REFRESH_INTERVAL)
+        for name, keep, every in (
+            ("used projects of indexes", self.keeping.keep_used, KEEP_INTERVAL),
+            ("whole indexes", self.keeping.keep_whole, RELOAD_INTERVAL),
+        ):
+            work = partial(keep, lambda: index.following)
+            start(name, work, every=every, longest_pause=REFRESH_INTERVAL)
 
     async def _refresh_heads(self) -> None:
         if not self.settings.offline:

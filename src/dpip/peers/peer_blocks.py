@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING, NoReturn
 
 from dpip.ipfs.errors import InvalidArgument, NotFound
-from dpip.ipfs.gateway.client import GatewayBlockstore, GatewayClient
+from dpip.ipfs.gateway.client import DirectHttp, GatewayBlockstore, GatewayClient
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -93,5 +93,7 @@ class PeerBlockstore:
             return
         # Running requests to the old peers are finished, and then their threads end.
         self._asked = urls
-        gateways = [GatewayClient(url, timeout=TIMEOUT, dial=self._dial) for url in urls]
+        gateways = [
+            GatewayClient(DirectHttp(url, timeout=TIMEOUT, dial=self._dial)) for url in urls
+        ]
         self._gateways = GatewayBlockstore(gateways) if gateways else None

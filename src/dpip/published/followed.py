@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING
 from dpip.errors import DpipError
 from dpip.index.pages.sources import FilesByScheme
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.gateway.client import GatewayBlockstore, GatewayClient
-from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.gateway.client import GatewayBlockstore, in_thread
 from dpip.ipfs.traverse import changed_entries
 from dpip.ipfs.wrappers import CachedBlockstore, FailoverBlockstore, SingleFlight
 from dpip.peers.peer_blocks import PeerBlockstore
 from dpip.published import merged
 from dpip.published.indexes import ONLY, Subscription
-from dpip.published.ipfs_content import records
-from dpip.published.refresh_heads import linked_root, refresh
-from dpip.published.subscribed import SCHEME, OrderedIndexes, PublishedIndex, SubscribedIndex
+from dpip.published.keep import Keeper
+from dpip.published.refresh_heads import refresh
+from dpip.published.remotes import open_remotes
+from dpip.published.subscribed import SCHEME, OrderedIndexes, PublishedIndex
 from dpip.simple.repository import ProjectNotFound
-from dpip.store.content_store import ipfs_errors
+from dpip.store.content_store import splits_archives
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.cid import CID
     from dpip.ipfs.connections import Dial
+    from dpip.ipfs.disk.leaves import ArchiveBlockstore
     from dpip.ipfs.unixfs.files import Extent
     from dpip.published.merged import MergedFiles
     from dpip.settings import Settings
@@ -58,7 +59,7 @@ class FollowedIndexes:
     settings: Settings
     indexes: tuple[PublishedIndex, ...]
     blocks: Blockstore
-    gateways: GatewayBlockstore | None = None
+    remotes: GatewayBlockstore | None = None
     peer_blocks: PeerBlockstore | None = None
     roots: dict[str, CID] = field(default_factory=dict)
     """The last known root of each index, by its name."""
@@ -125,11 +126,29 @@ class FollowedIndexes:
 
     async def refresh(self) -> None:
         """Search for new heads once."""
-        await asyncio.to_thread(refresh, self.settings)
+        search = in_thread(partial(refresh, self.settings, self.peer_blocks))
+        failures = await asyncio.wrap_future(search)
         for index in self.indexes:
-            # Peers announce a head only once, perhaps before this node followed the index.
-            if self.peer_blocks and isinstance(index, SubscribedIndex) and index.head() is None:
-                await asyncio.to_thread(index.refresh, self.peer_blocks)
+            failure = index.search_failure = failures.get(index.label)
+            if failure is not None:
+                log.warning("%s", failure, extra={"cause": f"head of {index.label}"})
+            if index.unreadable is not None:
+                with contextlib.suppress(DpipError):
+                    await index.fetch(index.unreadable[0])
+
+    def problem(self) -> str:
+        """Return why pages of followed indexes are missing; empty if none are. Blocks.
+
+        A publisher that is gone is no problem as long as everything can be read without it.
+        """
+        found = []
+        for text, index in zip(self.settings.index, self.indexes, strict=True):
+            unreadable, failure = index.unreadable, index.search_failure
+            if failure is not None and _root(index) is None:
+                found.append(failure.message)
+            elif unreadable is not None and text.startswith(ONLY):
+                found.append(f"{index.label}: {': '.join(unreadable)}")
+        return "; ".join(found)
 
     async def compare(self, pages: Pages) -> None:
         """Expire the pages that a new head has changed since the last call."""
@@ -161,51 +180,46 @@ class FollowedIndexes:
         """Cancel open requests and close connections."""
         for index in self.indexes:
             await index.aclose()
-        for remote in (self.gateways, self.peer_blocks):
-            if remote is not None:
-                await asyncio.to_thread(remote.close)
+        if self.remotes is not None:
+            await asyncio.to_thread(self.remotes.close)
 
 
 def open_followed_indexes(
     settings: Settings,
-    blocks: Blockstore,
-    urls: Urls,
-    remote_blocks: Blockstore | None = None,
+    blocks: ArchiveBlockstore,
+    urls: Urls = lambda _: (),
     *,
     dial: Dial | None = None,
 ) -> FollowedIndexes:
     """Open the indexes in the settings. Raises UsageError for an invalid one.
 
     Missing blocks come from the gateways of the indexes, then from peers (`urls` returns them for
-    the names of the indexes, `dial` connects to them), then from `remote_blocks`.
+    the names of the indexes, `dial` connects to them), then from the IPFS daemon.
     """
     if not settings.index:
-        # Saves most nodes the imports below.
         return FollowedIndexes(settings, (), blocks)
 
     subscriptions = [Subscription.parse(text) for text in settings.index]
-    addresses = dict.fromkeys(url for one in subscriptions for url in one.urls)
-    gateways = peer_blocks = None
+    source: Blockstore = blocks
+    remotes = peers = None
     if not settings.offline:
-        if addresses:
-            gateways = GatewayBlockstore([GatewayClient(url) for url in addresses])
         names = [one.name for one in subscriptions if one.name]
-        peer_blocks = PeerBlockstore(lambda: urls(names), dial)
-        stores = [blocks, gateways, peer_blocks, remote_blocks]
-        found = [store for store in stores if store is not None]
-        blocks = CachedBlockstore(SingleFlight(FailoverBlockstore(found)), CACHE)
-    heads = records(settings)
-    with ipfs_errors(), contextlib.ExitStack() as undo:
-        if gateways is not None:
-            undo.callback(gateways.close)
-        indexes = tuple(
-            SubscribedIndex(parse_name(one.name), blocks, heads)
-            if one.name
-            else PublishedIndex(one.label, blocks, partial(linked_root, settings, one))
-            for one in subscriptions
-        )
-        undo.pop_all()
-    return FollowedIndexes(settings, indexes, blocks, gateways, peer_blocks)
+        peers = PeerBlockstore(lambda: urls(names), dial)
+        gateways = [url for one in subscriptions for url in one.urls]
+        remotes = GatewayBlockstore(open_remotes(settings, gateways, peers))
+        source = CachedBlockstore(SingleFlight(FailoverBlockstore([blocks, remotes])), CACHE)
+    keeper = partial(
+        Keeper,
+        local=blocks,
+        source=source,
+        network=remotes,
+        add_archives=not splits_archives(settings),
+    )
+    indexes = tuple(
+        PublishedIndex(one.label, source, partial(one.path, settings.home), keeper(one.label))
+        for one in subscriptions
+    )
+    return FollowedIndexes(settings, indexes, source, remotes, peers)
 
 
 def _first_use(marker: Path) -> float:

@@ -25,6 +25,7 @@ from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import InvalidArgument, InvalidPath, IpfsError, NotFound
 from dpip.ipfs.names.dnslink import is_domain
 from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.names.records import DiskRecords
 from dpip.published.publish import Publisher, project_changes
 
 if TYPE_CHECKING:
@@ -40,6 +41,15 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 ONLY = "only:"
+KEEP = "keep:"
+PUBLISHED = "index "
+"""Prefix of the names of the pins of published indexes."""
+UNFINISHED = ", being published"
+"""Suffix of those of an unfinished publication."""
+LINK = "dnslink"
+"""File with the last known root of an index that is followed by its domain alone."""
+LOCK_TIMEOUT = 1.0
+"""Seconds to wait for the lock of an index: enough for a node's renewal."""
 CHANGES_AT_ONCE = 500
 """Number of changes read from the catalog per query."""
 
@@ -51,7 +61,7 @@ class Subscription:
     Written as `k51…`, `example.org`, `example.org=k51…` or `bafy…`, optionally followed by
     `@http://host:4747+http://other`. DNS is used only if there is no IPNS name. An index that is
     followed by its root never changes. The prefix `only:` makes the index the only source of its
-    projects.
+    projects; with `keep:` after it, all of the index is stored.
     """
 
     name: str
@@ -60,16 +70,18 @@ class Subscription:
     only: bool = False
     root: str = ""
     """A CIDv1."""
+    keep: bool = False
 
     @classmethod
     def parse(cls, text: str) -> Subscription:
         """Parse the written form, in which the index may be any IPFS address. Raises UsageError."""
         text = text.strip()
-        given, _, gateways = text.removeprefix(ONLY).partition("@")
+        only, keep = text.startswith(ONLY), text.removeprefix(ONLY).startswith(KEEP)
+        given, _, gateways = text.removeprefix(ONLY).removeprefix(KEEP).partition("@")
         try:
             address = parse_address(given)
             urls = (address.gateway, *map(gateway_url, filter(None, gateways.split("+"))))
-            found = cls("", tuple(dict.fromkeys(filter(None, urls))), only=text.startswith(ONLY))
+            found = cls("", tuple(dict.fromkeys(filter(None, urls))), only=only, keep=keep)
             if address.path:
                 raise InvalidPath("it has a path")
             if address.kind == "ipfs":
@@ -103,6 +115,24 @@ class Subscription:
         """Return whether both have the same IPNS name, domain or root."""
         return any({self.name, self.domain, self.root} & {other.name, other.domain, other.root})
 
+    def head(self, home: Path) -> ipns.Record | None:
+        """Return the newest known record of the IPNS name, even if it has expired."""
+        with contextlib.suppress(NotFound):
+            if self.name:
+                return DiskRecords(Home(home).ipns_records).get(parse_name(self.name))
+        return None
+
+    def path(self, home: Path) -> str | None:
+        """Return the last known root of the index, as `/ipfs/…`, or None."""
+        if self.root:
+            return f"/ipfs/{self.root}"
+        if self.name:
+            return head.value if (head := self.head(home)) else None
+        try:
+            return (self.folder(home) / LINK).read_text("utf-8")
+        except (OSError, ValueError):
+            return None
+
     def marker(self, home: Path) -> Path:
         """Return the file with the time at which a node first used this index as a closed one."""
         return self.folder(home) / "closed-since"
@@ -114,7 +144,7 @@ class Subscription:
     def __str__(self) -> str:
         names = "=".join(filter(None, (self.domain, self.name, self.root)))
         gateways = f"@{'+'.join(self.gateways)}" if self.gateways else ""
-        return (ONLY if self.only else "") + names + gateways
+        return ONLY * self.only + KEEP * self.keep + names + gateways
 
 
 def ipns_names(subscriptions: Iterable[str]) -> list[str]:
@@ -147,10 +177,11 @@ def publish_changes(
     now: int,
     only_changed: bool = False,
     hidden: Container[str] = (),
+    lifetime: int | None = None,
 ) -> Publication:
     """Publish the changes since the last head of this key; `now` in nanoseconds since 1970.
 
-    Archives with the `hidden` hashes are left out.
+    Archives with the `hidden` hashes are left out. `lifetime`, in nanoseconds, is remembered.
     Raises AlreadyRunning if another publication of this index is running.
     """
     name, pins, state = key.name.encode("k"), Pins(archives.store), state_path(home, key)
@@ -162,6 +193,8 @@ def publish_changes(
             )
         ) as publisher,
     ):
+        if lifetime is not None:
+            publisher.lifetime = lifetime
         reading = _ChangeReader(catalog, publisher.cursor())
         head = publisher.publish(
             reading.changes(archives, hidden),
@@ -170,7 +203,7 @@ def publish_changes(
             above=_known_sequence(records, key),
             only_changed=only_changed,
         )
-        pins.replace(f"index {name}", head.root)
+        pins.replace(PUBLISHED + name, head.root)
         pins.clear(_temporary_pin(name))
         records.put(key.name, head.record.raw, now)
     return Publication(head, reading.projects)
@@ -180,7 +213,7 @@ def publish_changes(
 def _lock(state: Path) -> Iterator[None]:
     """Lock a published index. Raises AlreadyRunning."""
     try:
-        with FileLock(state.with_suffix(".lock"), timeout=0):
+        with FileLock(state.with_suffix(".lock"), timeout=LOCK_TIMEOUT):
             yield
     except Timeout:
         raise AlreadyRunning(
@@ -198,29 +231,25 @@ def _known_sequence(records: RecordStore, key: PrivateKey) -> int:
 
 def _temporary_pin(name: str) -> str:
     """Return the name of the pins of an unfinished publication."""
-    return f"index {name}, being published"
+    return PUBLISHED + name + UNFINISHED
 
 
 def renew_head(
     home: Path, store: Blockstore, key: PrivateKey, record: ipns.Record, now: int
 ) -> PublishedHead | None:
-    """Renew the head of this key's index if the expiring `record` points at it.
+    """Renew the head of this key's index if it is due, and `record` points at it; return it.
 
-    Returns None if the key publishes no index, or points elsewhere by now.
+    Returns None if the key publishes no index, or points elsewhere by now. Raises AlreadyRunning.
     """
     state = Home(home).published_index(key.name.encode("k"))
     if not state.is_file():
         return None
-    try:
-        with _lock(state), contextlib.closing(Publisher(state, store, key)) as publisher:
-            head = publisher.head()
-            if head is None or head.record.value != record.value:
-                return None
-            # None: an earlier renewal was killed before it stored its record.
-            return publisher.renew(now, above=record.sequence) or head
-    except AlreadyRunning:
-        # The running publication signs a new head anyway.
-        return None
+    with _lock(state), contextlib.closing(Publisher(state, store, key)) as publisher:
+        head = publisher.head()
+        if head is None or head.record.value != record.value:
+            return None
+        # Also if it is not due: a renewal may have been killed before it stored its record.
+        return publisher.renew(now, above=record.sequence) or head
 
 
 class _ChangeReader:

@@ -1,39 +1,72 @@
-"""The engine "kubo": an IPFS daemon (Kubo) gets the node's archives and published indexes.
+"""The engine "kubo": an IPFS daemon (Kubo) holds what the home holds.
 
-Jobs for the daemon are queued in `kubo.sqlite3`, and done when the daemon is reachable. The daemon
-never gets private packages or those of other indexes, because it shares its content with everybody.
+That is its archives, its pins, and its published and followed indexes. The daemon never gets
+private packages or those of other indexes, nor anything that links to one, because it shares its
+content with everybody. Commands update it before they report, and a node whenever the home changes.
 """
 
 from __future__ import annotations
 
 import contextlib
+import sys
+import threading
+import time
 from typing import TYPE_CHECKING
 
+from filelock import FileLock, Timeout
+
+from dpip.errors import DpipError, UsageError
 from dpip.home import Home
-from dpip.ipfs import car
-from dpip.ipfs.errors import IpfsError
+from dpip.index.files.restricted_files import PrivateFiles
+from dpip.ipc.process import read_record
+from dpip.ipfs.addresses import server_url
+from dpip.ipfs.cid import RAW, inline
+from dpip.ipfs.disk.archives import PIN
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
+from dpip.ipfs.disk.pins import PARTIAL, Pins
+from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound
 from dpip.ipfs.kubo.blockstore import KuboBlockstore
-from dpip.ipfs.kubo.engine import JobQueue, KuboEngine
-from dpip.ipfs.kubo.follow import NameFollower, RecordFinder
+from dpip.ipfs.kubo.engine import Holdings, KuboEngine
+from dpip.ipfs.kubo.follow import NameFollower
 from dpip.ipfs.kubo.rpc import Kubo
-from dpip.ipfs.traverse import difference, walk
+from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.names.keystore import SELF
+from dpip.ipfs.unixfs import dag
 from dpip.ipfs.wrappers import FailoverBlockstore
-from dpip.published.indexes import ipns_names
-from dpip.published.ipfs_content import records
-from dpip.store.content_store import ipfs_errors
+from dpip.published.indexes import PUBLISHED, UNFINISHED, Subscription, ipns_names
+from dpip.published.ipfs_content import keys, records
+from dpip.published.keep import WHOLE
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.content_store import ipfs_errors, opened
+from dpip.store.databases import Databases
+from dpip.store.owner_files import OwnerFiles
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable
 
-    from dpip.index.files.restricted_files import PrivateFiles
-    from dpip.ipfs.blockstore import Block, Blockstore
+    from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archives import Archive
-    from dpip.published.publish import PublishedHead
-    from dpip.published.subscribed import HeadFinder
+    from dpip.ipfs.disk.archives import Archives
     from dpip.settings import Settings
 
 KUBO = "kubo"
+SYNC_INTERVAL = 1.0
+"""Seconds between a node's checks whether the home or the daemon's repository has changed."""
+FULL_INTERVAL = 3600.0
+"""Seconds after which everything is compared anyway, and IPNS records are published again."""
+REST = 5
+"""After a sync, a node rests for this many times its duration, but at most `LONGEST_REST`."""
+LONGEST_REST = 30.0
+
+
+class KuboUnavailable(DpipError):
+    """The IPFS daemon does not answer, or does not accept the content of the home."""
+
+    slug = "kubo-unavailable"
+    side = "theirs"
+    default_hint = (
+        "start the IPFS daemon, or check the setting kubo_api; a running node then updates it"
+    )
 
 
 def is_chosen(settings: Settings) -> bool:
@@ -41,95 +74,211 @@ def is_chosen(settings: Settings) -> bool:
     return settings.engine == KUBO
 
 
-@contextlib.contextmanager
-def jobs(settings: Settings) -> Iterator[JobQueue]:
-    """Open the job queue of a home."""
-    with ipfs_errors():
-        opened = JobQueue(Home(settings.home).kubo_jobs)
-    try:
-        yield opened
-    finally:
-        opened.close()
-
-
 def client(settings: Settings) -> Kubo:
-    """Return a client for the daemon. Raises BadContent for an invalid address."""
-    with ipfs_errors():
-        return Kubo(settings.kubo_api, authorization=settings.kubo_authorization or None)
+    """Return a client for the daemon. Raises UsageError for an invalid address."""
+    try:
+        url = server_url(settings.kubo_api).removesuffix("/api/v0")
+    except InvalidArgument as error:
+        raise UsageError(f"setting kubo_api: {error}") from None
+    return Kubo(url, authorization=settings.kubo_authorization or None)
 
 
-def queue_archive(queue: JobQueue, archive: Archive, private_files: PrivateFiles) -> None:
-    """Queue the import of an archive, unless it is private."""
-    if not private_files.is_private(archive.sha256):
-        queue.put("import", str(archive.root))
+def update_daemon(settings: Settings, done: str) -> None:
+    """Bring the daemon up to date after a command, if there is one. The home must not be open.
 
-
-def queue_head(queue: JobQueue, name: str, head: PublishedHead) -> None:
-    """Queue the publication of an index: mount, pin, IPNS record."""
-    queue.put("mount", name, str(head.root).encode())
-    queue.put("record", name, head.record.raw)
+    `done` says what the command did in the home. Raises KuboUnavailable, unless a node is running
+    and will catch up: then it is a warning.
+    """
+    if not is_chosen(settings):
+        return
+    with Databases(settings.home) as databases, opened(settings.home) as archives:
+        try:
+            with contextlib.closing(KuboConnection(settings, databases, archives)) as daemon:
+                daemon.sync()
+        except KuboUnavailable as error:
+            error.message = f"{done}, but {error.message}"
+            if read_record(settings.home) is None:
+                raise
+            sys.stderr.write(f"warning: {error.message}; the node keeps trying\n")
 
 
 class KuboConnection:
-    """The connection of a running node to the daemon: job queue, and the daemon's blocks."""
+    """The connection of a home to the daemon."""
 
-    def __init__(self, settings: Settings, blocks: Blockstore) -> None:
+    def __init__(self, settings: Settings, databases: Databases, archives: Archives) -> None:
+        self._settings = settings
+        self._databases = databases
+        self._archives = archives
         self._kubo = client(settings)
-        self._names = ipns_names(settings.index)
-        self._follower = NameFollower(self._kubo, self._names, records(settings))
-        self._stack = contextlib.ExitStack()
-        self._jobs = self._stack.enter_context(jobs(settings))
-        self._engine = KuboEngine(
-            self._kubo,
-            self._jobs,
-            lambda root, stored: car.write([root], _blocks(blocks, root, stored)),
-        )
-        self.remote_blocks: Blockstore = KuboBlockstore(self._kubo, offline=False)
-        """Blocks that the daemon has or fetches, which may take long."""
+        with ipfs_errors():
+            owner = keys(settings).get(SELF).name.encode("k")[-12:]
+        self._engine = KuboEngine(self._kubo, ArchiveBlockstore(archives), owner)
+        self._names: list[str] = []
+        self._follower = NameFollower(self._kubo, (), records(settings))
+        self._syncing = threading.Lock()
+        self._is_closed = False
+        self._synced: object = None
+        self._rest_until = self._full_at = 0.0
 
     def with_fallback(self, blocks: Blockstore) -> Blockstore:
         """Return a blockstore that also reads from the daemon."""
         return FailoverBlockstore([blocks, KuboBlockstore(self._kubo)])
 
-    def start(self) -> None:
-        """Start to process the queue, and to follow IPNS names over PubSub."""
-        self._engine.start()
-        self._follower.start()
-
     def follow(self, settings: Settings) -> None:
-        """Follow other IPNS names if the settings have changed."""
+        """Follow the IPNS names of these settings over PubSub."""
+        self._settings = settings
         if self._names != (names := ipns_names(settings.index)):
             self._follower.stop()
             self._names, self._follower = names, NameFollower(self._kubo, names, records(settings))
             self._follower.start()
 
-    def waiting(self) -> int:
-        """Return the number of queued jobs."""
-        return len(self._jobs.waiting())
-
     @property
     def problem(self) -> str:
-        """Why jobs fail; empty if they do not."""
-        return self._engine.problem or self._follower.problem
+        """Why names cannot be followed; empty if they can."""
+        return self._follower.problem
+
+    def sync(self, *, if_due: bool = False) -> None:
+        """Make the daemon hold what the home holds. Raises KuboUnavailable.
+
+        With `if_due`, only if something has changed and no command is at it.
+        """
+        lock = FileLock(Home(self._settings.home).kubo_lock, timeout=0 if if_due else -1)
+        try:
+            with self._syncing, contextlib.suppress(Timeout), lock:
+                if not self._is_closed and (not if_due or self._is_due()):
+                    self._sync()
+        except IpfsError as error:
+            raise KuboUnavailable(f"the IPFS daemon is not up to date: {error}") from None
 
     def close(self) -> None:
-        """Stop after the current job; the others stay in the queue."""
-        self._follower.stop()
+        """Stop a running sync, and wait for its end."""
         self._engine.stop()
-        self._stack.close()
-        with contextlib.suppress(IpfsError):
-            self._kubo.close()
+        self._follower.stop()
+        with self._syncing:
+            self._is_closed = True
+        self._kubo.close()
+
+    def _is_due(self) -> bool:
+        if time.monotonic() < self._rest_until:
+            return False
+        if not self._engine.is_known() or time.monotonic() > self._full_at:
+            self._engine.forget()
+            self._synced, self._full_at = None, time.monotonic() + FULL_INTERVAL
+        return self._state() != self._synced
+
+    def _sync(self) -> None:
+        began, state = time.monotonic(), self._state()
+        self._engine.sync(self._holdings())
+        self._synced, now = state, time.monotonic()
+        self._rest_until = now + min(LONGEST_REST, REST * (now - began))
+
+    def _state(self) -> object:
+        """Return a value that is cheap to get, and changes whenever the holdings do."""
+        store = self._archives.store
+        return store.version(), self._records(), self._databases.routes(), self._settings.index
+
+    def _records(self) -> tuple[dict[str, bytes], dict[str, bytes]]:
+        """Return the valid IPNS records of the home's keys, and of followed indexes."""
+
+        def valid(names: Iterable[str]) -> dict[str, bytes]:
+            found = {}
+            for name in names:
+                with contextlib.suppress(NotFound):
+                    record = records(self._settings).get(parse_name(name))
+                    if record.expires > time.time_ns():
+                        found[name] = record.raw
+            return found
+
+        own = (key.name.encode("k") for _, key in keys(self._settings))
+        return valid(own), valid(ipns_names(self._settings.index))
+
+    def _holdings(self) -> Holdings:
+        content = _PublicContent(self._databases, self._archives)
+        pins: list[CID] = []
+        indexes: dict[str, list[CID]] = {}
+        for pin in Pins(self._archives.store):
+            if pin.name == PIN or pin.name.endswith(UNFINISHED):
+                continue
+            if pin.name.startswith(PARTIAL):
+                if content.add_part(pin.cid):
+                    indexes.setdefault(pin.name.removeprefix(PARTIAL), []).append(pin.cid)
+            elif pin.name.startswith(PUBLISHED):
+                # A publication leaves out private packages itself.
+                pins.append(pin.cid)
+                indexes.setdefault(pin.name.removeprefix(PUBLISHED), []).insert(0, pin.cid)
+            elif content.is_shareable(pin.cid):
+                pins.append(pin.cid)
+                if pin.name.startswith(WHOLE):
+                    indexes.setdefault(pin.name.removeprefix(WHOLE), []).append(pin.cid)
+        for followed in map(Subscription.parse, self._settings.index):
+            head = followed.path(self._settings.home)
+            indexes.get(followed.label, []).sort(key=lambda root: f"/ipfs/{root}" != head)
+        return Holdings(
+            [*pins, *content.archives()],
+            {name: list(dict.fromkeys(roots)) for name, roots in indexes.items()},
+            content.parts,
+            content.linked,
+            *self._records(),
+        )
 
 
-@contextlib.contextmanager
-def finder(settings: Settings) -> Iterator[HeadFinder | None]:
-    """Yield a client that resolves IPNS names through the daemon; None without a daemon."""
-    if not is_chosen(settings):
-        yield None
-        return
-    with client(settings) as kubo:
-        yield RecordFinder(kubo)
+class _PublicContent:
+    """Selects the content of a home that everybody may have."""
 
+    def __init__(self, databases: Databases, archives: Archives) -> None:
+        routes = databases.routes()
+        self._archives = archives
+        self._store = archives.store
+        self._private = PrivateFiles(
+            databases.catalog,
+            archives,
+            lambda name: routes.source_of(name) != DEFAULT_SOURCE,
+            OwnerFiles(databases.home.root),
+        )
+        self._private.add(databases.private.all_hashes())
+        self._private.add_routes(routes)
+        self._private.scan_blocks()
+        self.parts: list[CID] = []
+        self.linked: set[CID] = set()
 
-def _blocks(store: Blockstore, root: CID, stored: CID | None) -> Iterator[Block]:
-    return walk(store, root) if stored is None else difference(store, root, stored)
+    def archives(self) -> list[CID]:
+        """Return the roots of the public archives."""
+        listing = self._archives.listing()
+        return [one.root for one in listing if not self._private.is_private(one.sha256)]
+
+    def add_part(self, root: CID) -> bool:
+        """Add the stored blocks below a root, down to the archives; return whether it is stored."""
+        stack = [root]
+        while stack:
+            cid = stack.pop()
+            if cid in self.linked:
+                continue
+            self.linked.add(cid)
+            if self._is_stored(cid) and not self._archives.published_as(cid):
+                self.parts.append(cid)
+                with contextlib.suppress(IpfsError):
+                    stack += self._children(cid)
+        return self._is_stored(root)
+
+    def is_shareable(self, root: CID) -> bool:
+        """Return whether a DAG is complete, and has nothing private."""
+        stack, seen, leaves = [root], set(), ArchiveBlockstore(self._archives)
+        while stack:
+            cid = stack.pop()
+            if cid in seen:
+                continue
+            seen.add(cid)
+            if archive := self._archives.published_as(cid):
+                if self._private.is_private(archive.sha256):
+                    return False
+            elif self._private.is_private_block(cid) or not (inline(cid) or leaves.has(cid)):
+                return False
+            else:
+                stack += self._children(cid)
+        return True
+
+    def _is_stored(self, cid: CID) -> bool:
+        return self._store.has(cid) and not self._private.is_private_block(cid)
+
+    def _children(self, cid: CID) -> list[CID]:
+        return [] if cid.codec == RAW else dag.children(cid, dag.get(self._store, cid))

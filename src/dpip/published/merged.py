@@ -2,8 +2,9 @@
 
 A published index lists only the files that its publisher has stored. So its page is merged with
 upstream's: the index decides about the files that it lists, upstream adds the others, and a file
-with two different hashes is refused. A file on both pages keeps upstream's URL, which is the one
-for lock files; its bytes come from whichever of the two answers.
+with two different hashes is refused. A yank by either side counts, or a stale index would bring
+back bad releases. A file on both pages keeps upstream's URL, which is the one for lock files; its
+bytes come from whichever of the two answers.
 
 Either side may be down. An outage must not undo what is known, so the last page of the index and
 the refused files are saved (`SavedListings`), and stand in for the side that does not answer.
@@ -76,7 +77,7 @@ def merge(
                 hashes=ours.hashes | theirs.hashes,
                 size=theirs.size or ours.size,
                 requires_python=ours.requires_python,
-                yanked=ours.yanked,
+                yanked=theirs.yanked if ours.yanked is None else ours.yanked,
             )
     versions = dict.fromkeys([*upstream.versions, *versions_of(files.values())])
     page = replace(upstream, files=tuple(files.values()), versions=tuple(versions))
@@ -187,7 +188,11 @@ class MergedPages:
             fetched = await self._upstream.fetch(name, _upstream_validators(known, listing))
         except (ProjectNotFound, UpstreamUnavailable) as error:
             # Only the index can help now, however long it takes.
-            listing = listing or await self._listing(name)
+            try:
+                listing = listing or await self._listing(name)
+            except NoHead as no_head:
+                error.message += f"; and {no_head.message}"
+                error.hint, error.args = no_head.hint, (error.message,)
             if listing is None:
                 raise
             fetched = Fetched(Project(name), Validators())
@@ -222,15 +227,17 @@ class MergedPages:
         try:
             async with self._timeout():
                 return await self._listing(name)
+        except NoHead:
+            return None
         except (UpstreamUnavailable, UpstreamInvalid) as error:
             extra = {"cause": f"followed index: {error.slug}"}
             log.warning("cannot read %s from a followed index: %s", name, error, extra=extra)
             return await asyncio.to_thread(self._saved.get, name)
 
     async def _listing(self, name: str) -> IndexListing | None:
-        """Read and save the page of the index; None if it has no such project."""
+        """Read and save the page of the index; None if it has no such project. Raises NoHead."""
         saved, listing = await asyncio.to_thread(self._saved.get, name), None
-        with contextlib.suppress(ProjectNotFound, NoHead):
+        with contextlib.suppress(ProjectNotFound):
             fetched = await self._index.fetch(name, Validators(saved.etag) if saved else None)
             if fetched.project is None:
                 return saved

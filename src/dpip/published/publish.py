@@ -10,7 +10,8 @@ broken head, and the first publication of a large index can be resumed. Names ar
 in the order of their hash, some thousands at a time: each part of the HAMT is loaded only once, and
 memory does not grow with the index.
 
-The sequence is stored before a record is published, so that no two records share one.
+The sequence is stored before a record is published, so that no two roots share one. A renewal keeps
+it: a machine that was left running must not undo a later publication on another one.
 """
 
 from __future__ import annotations
@@ -46,7 +47,6 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 
-LIFETIME = ipns.DEFAULT_LIFETIME
 TTL = 60 * ipns.SECOND
 STEP = 1000
 """Changes per transaction."""
@@ -66,8 +66,11 @@ CREATE TABLE IF NOT EXISTS head (
   cursor TEXT NOT NULL
 );
 INSERT OR IGNORE INTO head VALUES (1, NULL, 0, NULL, '');
+CREATE TABLE IF NOT EXISTS lifetime (
+  one INTEGER PRIMARY KEY CHECK (one = 1), seconds REAL NOT NULL
+);
 """
-FORMAT = DatabaseFormat(1, lambda _, __: _DDL + tree.DDL)
+FORMAT = DatabaseFormat(2, lambda _, __: _DDL + tree.DDL)
 
 
 _BY_SLOTS = """
@@ -140,6 +143,16 @@ class Publisher:
             return None
         return PublishedHead(CID(root), ipns.verify(record, self.name))
 
+    @property
+    def lifetime(self) -> int:
+        """Nanoseconds for which a head is valid. Once set, it applies to all later heads."""
+        (seconds,) = self._row("SELECT max(seconds) FROM lifetime")
+        return ipns.DEFAULT_LIFETIME if seconds is None else int(seconds * ipns.SECOND)
+
+    @lifetime.setter
+    def lifetime(self, nanoseconds: int) -> None:
+        self._database.execute("REPLACE INTO lifetime VALUES (1, ?)", (nanoseconds / ipns.SECOND,))
+
     def cursor(self) -> str:
         """Return the cursor of the last committed change."""
         return str(self._row("SELECT cursor FROM head")[0])
@@ -185,11 +198,10 @@ class Publisher:
     def renew(self, now: int, above: int = 0) -> PublishedHead | None:
         """Sign the head again if less than half of its lifetime is left, else return None."""
         head = self.head()
-        if head is None or not ipns.republish_due(head.record, now, LIFETIME):
+        if head is None or not ipns.republish_due(head.record, now, self.lifetime):
             return None
-        with self._transaction():
-            # Pending changes of a killed publication wait for the next one.
-            return self._sign(head.root, now, above)
+        # Pending changes of a killed publication wait for the next one.
+        return self._sign(head.root, now, max(head.record.sequence, above))
 
     def _step(self, changes: Iterator[ProjectChange], cursor: Callable[[], str] | None) -> bool:
         """Process a batch of changes; return whether there may be more."""
@@ -229,14 +241,13 @@ class Publisher:
         (raw,) = self._row("SELECT root FROM head")
         pending = self._database.execute("SELECT 1 FROM pending LIMIT 1").fetchone()
         if raw is not None and pending is None:
-            head = self.head() if only_changed else None
-            if head is not None and not ipns.republish_due(head.record, now, LIFETIME):
-                return head
-            return self._sign(CID(raw), now, above)
+            if only_changed and (head := self.head()):
+                return self.renew(now) or head
+            return self._sign(CID(raw), now, self._next_sequence(now, above))
         root = self._write_root(CID(raw) if raw is not None else None)
         self._database.execute("DELETE FROM pending")
         self._flush_and_pin(root)
-        return self._sign(root, now, above)
+        return self._sign(root, now, self._next_sequence(now, above))
 
     def _write_root(self, before: CID | None) -> CID:
         directory = Directory(self._blocks, PROFILE)
@@ -262,17 +273,15 @@ class Publisher:
         self._blocks.flush()
         self._pin(root)
 
-    def _sign(self, root: CID, now: int, above: int) -> PublishedHead:
-        sequence = max(self._row("SELECT sequence FROM head")[0], above)
+    def _next_sequence(self, now: int, above: int) -> int:
+        return ipns.next_sequence(max(self._row("SELECT sequence FROM head")[0], above), now)
+
+    def _sign(self, root: CID, now: int, sequence: int) -> PublishedHead:
         record = ipns.create(
-            self._key,
-            f"/ipfs/{root}",
-            sequence=sequence + 1,
-            expires=now + LIFETIME,
-            ttl=TTL,
+            self._key, f"/ipfs/{root}", sequence=sequence, expires=now + self.lifetime, ttl=TTL
         )
         self._database.execute(
-            "UPDATE head SET root=?, sequence=?, record=?", (root.raw, sequence + 1, record.raw)
+            "UPDATE head SET root=?, sequence=?, record=?", (root.raw, sequence, record.raw)
         )
         return PublishedHead(root, record)
 
@@ -334,14 +343,16 @@ def _published_files(
 
 
 def _metadata(file: File, archive: Archive, catalog: Catalog, archives: Archives) -> bytes | None:
-    """Return a wheel's metadata: the stored one if the index gives a hash, else from the wheel."""
-    whole = archives.whole(archive)
-    if file.core_metadata or whole is None:
-        return catalog.metadata(archive.sha256)
+    """Return a wheel's metadata: the stored one if the index gives a hash, else the wheel's."""
+    whole, stored = archives.whole(archive), catalog.metadata(archive.sha256)
+    if whole is None or (file.core_metadata and stored is not None):
+        return stored
     try:
-        return read_wheel_metadata(archive.filename, whole)
+        data = read_wheel_metadata(archive.filename, whole)
     except NotAWheel:
         return None
+    is_listed = (file.core_metadata or {}).get("sha256") == hashlib.sha256(data).hexdigest()
+    return data if is_listed or not file.core_metadata else None
 
 
 def _archive(

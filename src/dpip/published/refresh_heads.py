@@ -7,11 +7,12 @@ verified and stored in the home, where a running node finds them.
 from __future__ import annotations
 
 import contextlib
-import logging
 import os
 import subprocess
 import sys
+import time
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -20,26 +21,23 @@ from filelock import FileLock, Timeout
 from dpip import settings
 from dpip.errors import DpipError
 from dpip.home import Home, disk_errors, prepare
+from dpip.http.urls import without_credentials
 from dpip.ipfs.cid import CID
-from dpip.ipfs.errors import IpfsError, NotFound
-from dpip.ipfs.gateway.client import GatewayBlockstore, GatewayClient
+from dpip.ipfs.errors import IpfsError
+from dpip.ipfs.gateway.client import in_thread
+from dpip.ipfs.names import ipns
 from dpip.ipfs.names.dnslink import DnsLinks
 from dpip.ipfs.names.keys import parse_name
 from dpip.ipfs.names.records import write_atomically
-from dpip.published.indexes import Subscription
+from dpip.published.indexes import LINK, Subscription
 from dpip.published.ipfs_content import records
-from dpip.published.kubo import finder
 from dpip.published.merged import SavedListings
-from dpip.published.subscribed import store_newest_head
-from dpip.store.content_store import ipfs_errors
+from dpip.published.remotes import open_remotes
+from dpip.published.subscribed import NoHead
 
 if TYPE_CHECKING:
-    from dpip.published.subscribed import HeadFinder
+    from dpip.ipfs.gateway.client import Remote
     from dpip.settings import Settings
-
-log = logging.getLogger(__name__)
-LINK = "dnslink"
-"""File with the last known root of an index that is followed by its domain alone."""
 
 
 class NoDnsLink(DpipError):
@@ -48,6 +46,12 @@ class NoDnsLink(DpipError):
     slug = "no-dnslink"
     side = "theirs"
     default_hint = "check the name; it needs a TXT record `dnslink=/ipns/k51…` at _dnslink.DOMAIN"
+
+
+class IndexExpired(NoHead):
+    """The newest record of an index has expired, because its publisher no longer renews it."""
+
+    slug = "index-expired"
 
 
 def with_key(settings: Settings, wanted: Subscription) -> Subscription:
@@ -70,19 +74,6 @@ def _read_link(settings: Settings, domain: str) -> tuple[str, CID]:
         raise NoDnsLink(f"no index found at {domain}: {error}") from None
 
 
-def linked_root(settings: Settings, followed: Subscription) -> str | None:
-    """Return the path of an index without an IPNS name, or None.
-
-    That is its root, or what its domain pointed to at the last refresh.
-    """
-    if followed.root:
-        return f"/ipfs/{followed.root}"
-    try:
-        return (followed.folder(settings.home) / LINK).read_text("utf-8")
-    except (OSError, ValueError):
-        return None
-
-
 def start(settings: Settings) -> bool:
     """Start a refresh in the background; False if one is already running."""
     prepare(settings.home)
@@ -102,45 +93,84 @@ def start(settings: Settings) -> bool:
     return True
 
 
-def refresh(settings: Settings) -> list[dict[str, Any]]:
-    """Request the head of each followed index once; return all known heads.
+def refresh(settings: Settings, peers: Remote | None = None) -> dict[str, DpipError]:
+    """Request the head of each followed index once; return why some have none, by their labels.
 
-    They come from the gateways of the index and, if configured, from the IPFS daemon.
+    Heads come from the gateways of the index, from `peers` and from the IPFS daemon. A failure does
+    not change the head that is known.
     """
-    with ipfs_errors(), finder(settings) as daemon:
-        for followed in map(Subscription.parse, settings.index):
-            if followed.root:
-                continue
-            if followed.name:
-                _refresh_name(settings, parse_name(followed.name), followed.urls, daemon)
-                continue
-            try:
-                _refresh_domain(settings, followed, daemon)
-            except (NoDnsLink, NotFound) as error:
-                log.warning("%s", error)
-    return [_row(settings, "followed", Subscription.parse(text)) for text in settings.index]
+    followed = list(map(Subscription.parse, settings.index))
+    searches = [in_thread(partial(_search, settings, one, peers)) for one in followed]
+    failures: dict[str, DpipError] = {}
+    for one, search in zip(followed, searches, strict=True):
+        try:
+            search.result()
+        except (NoHead, NoDnsLink) as error:
+            failures[one.label] = error
+    return failures
 
 
-def _refresh_name(
-    settings: Settings, name: CID, urls: tuple[str, ...], daemon: HeadFinder | None
-) -> None:
-    if daemon is not None:
-        store_newest_head(records(settings), name, daemon)
-    if urls:
-        gateways = GatewayBlockstore([GatewayClient(url) for url in urls])
-        with contextlib.closing(gateways):
-            store_newest_head(records(settings), name, gateways)
+def _search(settings: Settings, followed: Subscription, peers: Remote | None) -> None:
+    if followed.name:
+        _search_name(settings, followed, peers)
+    elif followed.domain and not settings.offline:
+        kind, target = _read_link(settings, followed.domain)
+        root = f"/ipfs/{target}"
+        if kind == "ipns":
+            root = _search_name(settings, replace(followed, name=target.encode("k")), peers).value
+        if root != followed.path(settings.home):
+            with disk_errors(settings.home):
+                write_atomically(followed.folder(settings.home) / LINK, root.encode())
 
 
-def _refresh_domain(settings: Settings, followed: Subscription, daemon: HeadFinder | None) -> None:
-    kind, target = _read_link(settings, followed.domain)
-    root = f"/ipfs/{target}"
-    if kind == "ipns":
-        _refresh_name(settings, target, followed.urls, daemon)
-        root = records(settings).get(target).value
-    if root != linked_root(settings, followed):
-        with disk_errors(settings.home):
-            write_atomically(followed.folder(settings.home) / LINK, root.encode())
+def _search_name(settings: Settings, followed: Subscription, peers: Remote | None) -> ipns.Record:
+    """Store the records of all sources, each as it arrives; return the best. Raises NoHead."""
+    name, now = parse_name(followed.name), time.time_ns()
+
+    def ask(remote: Remote) -> list[ipns.Record]:
+        found = [ipns.verify(raw, name) for raw in remote.records(followed.name)]
+        for record in found:
+            if record.expires > now:
+                with disk_errors(settings.home):
+                    records(settings).put(name, record.raw, now)
+        return found
+
+    known, found, reasons = followed.head(settings.home), [], []
+    # Peers announce each head, but only once: perhaps before this home followed the index.
+    more = [peers] if peers is not None and (known is None or known.expires <= now) else []
+    remotes = open_remotes(settings, followed.urls)
+    for answer in [in_thread(partial(ask, remote)) for remote in (*remotes, *more)]:
+        try:
+            found += answer.result()
+        except IpfsError as error:
+            reasons.append(str(error))
+    for remote in remotes:
+        remote.close()
+    best = ipns.best([*found, *filter(None, [followed.head(settings.home)])])
+    if best is not None and best.expires <= now and followed.head(settings.home) in {None, known}:
+        raise _expired(followed, best, is_in_use=known is not None)
+    if best is not None and (found or not remotes):
+        return best
+    why = "; ".join(reasons) or ("dpip is offline" if settings.offline else "it has no gateway")
+    raise NoHead(
+        f"cannot get the head of the index {followed.label}: {why}",
+        hint=f"name a running gateway that has the index: `dpip index use {followed.label}@URL`",
+    )
+
+
+def _expired(followed: Subscription, head: ipns.Record, *, is_in_use: bool) -> IndexExpired:
+    ended = ipns.format_time(head.expires)[:16].replace("T", " ")
+    message = f"the head of the index {followed.label} expired on {ended} UTC"
+    hint = "ask its publisher to run `dpip index publish`"
+    if is_in_use:
+        return IndexExpired(message, hint=f"its last state is still in use; {hint}")
+    with contextlib.suppress(IpfsError):
+        root = str(CID.parse(head.value.removeprefix("/ipfs/")))
+        gateways = tuple(map(without_credentials, followed.urls))
+        last = replace(followed, name="", domain="", root=root, gateways=gateways)
+        commands = f"`dpip index drop {followed.label}` and `dpip index use {last}`"
+        hint += f", or use its last state, which may be outdated: {commands}"
+    return IndexExpired(message, hint=hint)
 
 
 def heads(settings: Settings) -> list[dict[str, Any]]:
@@ -154,14 +184,19 @@ def heads(settings: Settings) -> list[dict[str, Any]]:
 
 
 def _row(settings: Settings, kind: str, index: Subscription) -> dict[str, Any]:
-    row: dict[str, Any] = {"kind": kind, "name": index.label, "gateways": list(index.urls)}
-    row |= {"domain": index.domain or None, "only": index.only, "root": None, "sequence": None}
-    if not index.name:
-        return row | {"root": linked_root(settings, index)}
-    with ipfs_errors(), contextlib.suppress(NotFound):
-        head = records(settings).get(parse_name(index.name))
-        row |= {"root": head.value, "sequence": head.sequence}
-    return row
+    head = index.head(settings.home)
+    return {
+        "kind": kind,
+        "name": index.label,
+        "gateways": list(map(without_credentials, index.urls)),
+        "domain": index.domain or None,
+        "only": index.only,
+        "keep": index.keep,
+        "root": index.path(settings.home),
+        "sequence": head and head.sequence,
+        "expires": head and ipns.format_time(head.expires),
+        "expired": head is not None and head.expires <= time.time_ns(),
+    }
 
 
 def main(home: Path) -> int:

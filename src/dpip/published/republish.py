@@ -10,11 +10,10 @@ import logging
 import sqlite3
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError
-from dpip.home import Home
+from dpip.errors import AlreadyRunning, DpipError
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.names import ipns
-from dpip.published import ipfs_content, kubo
+from dpip.published import ipfs_content
 from dpip.published.indexes import renew_head
 from dpip.store.content_store import ipfs_errors
 
@@ -24,8 +23,8 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
-RENEWAL_INTERVAL = 3600.0
-"""Seconds between calls of `renew`; records are renewed a day before they expire."""
+RENEWAL_INTERVAL = 600.0
+"""Seconds between calls of `renew`; records are renewed when half of their lifetime is left."""
 
 
 def renew(settings: Settings, blocks: Blockstore, now: int) -> list[ipns.Record]:
@@ -35,11 +34,13 @@ def renew(settings: Settings, blocks: Blockstore, now: int) -> list[ipns.Record]
         try:
             with ipfs_errors():
                 record = _renewed(settings, blocks, key, now)
+        except AlreadyRunning:
+            # The running publication signs a new head anyway.
+            continue
         except (DpipError, sqlite3.Error) as error:
             log.warning("renewing the IPNS record of %s: %s", key.name.encode("k"), error)
             continue
         if record is not None:
-            _queue_for_kubo(settings, key.name.encode("k"), record)
             renewed.append(record)
     return renewed
 
@@ -52,18 +53,8 @@ def _renewed(
         kept = records.get(key.name)
     except NotFound:
         return None
-    if not ipns.republish_due(kept, now):
-        return None
-    if Home(settings.home).published_indexes.is_dir():
-        head = renew_head(settings.home, blocks, key, kept, now)
-        if head is not None:
-            return records.put(key.name, head.record.raw, now)
-    record = ipns.renew(key, kept, now)
-    return records.put(key.name, record.raw, now)
-
-
-def _queue_for_kubo(settings: Settings, name: str, record: ipns.Record) -> None:
-    """Queue the record for the IPFS daemon if one is configured."""
-    if kubo.is_chosen(settings):
-        with kubo.jobs(settings) as queue:
-            queue.put("record", name, record.raw)
+    if head := renew_head(settings.home, blocks, key, kept, now):
+        record = head.record
+    else:
+        record = ipns.renew(key, kept, now) if ipns.republish_due(kept, now) else kept
+    return None if ipns.best([kept, record]) is kept else records.put(key.name, record.raw, now)

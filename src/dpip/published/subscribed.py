@@ -2,7 +2,7 @@
 
 The head is an IPNS record signed by the index's key, so it can come from anywhere: a gateway, a
 peer, or the local disk. Everything below the head is addressed by hash. Requests always use the
-current head; `refresh` looks for a newer one in the background.
+current head; `refresh_heads.py` looks for a newer one in the background.
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, unquote
 
 from msgspec import structs
 
 from dpip.index.protocols import PageFilter
 from dpip.ipfs.cid import RAW
-from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, NotFound, Unavailable
+from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
 from dpip.ipfs.unixfs import dag, files
-from dpip.published.tree import JSON_PAGE, PAGE
+from dpip.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.simple import html_codec, json_codec, root
 from dpip.simple.client.upstream import Fetched, FileStream, Range, Validators
 from dpip.simple.model import is_valid_name
@@ -40,8 +40,7 @@ if TYPE_CHECKING:
     from dpip.index.protocols import PageFetcher
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.cid import CID
-    from dpip.ipfs.names.ipns import Record
-    from dpip.ipfs.names.records import RecordStore
+    from dpip.published.keep import Keeper
     from dpip.simple.model import File, ProjectEntry
 
 
@@ -49,7 +48,7 @@ T = TypeVar("T")
 READ_AHEAD = 8
 """Blocks of a file that are fetched in parallel."""
 HEAD_TIMEOUT = 10.0
-MAX_PAGE = 64 * 2**20
+HEAD_POLL = 0.05
 MAX_PROJECTS = 5_000_000
 MAX_LEAF_SIZE = 2**21
 MAX_LEAVES = 2**16
@@ -60,37 +59,41 @@ class NoHead(UpstreamUnavailable):
     """No head of a subscribed index is known yet."""
 
     slug = "no-index-head"
-    default_hint = "run `dpip index refresh`"
+    default_hint = "run `dpip index refresh --wait`"
 
 
-class HeadFinder(Protocol):
-    """Finds IPNS records on gateways or peers."""
+class IndexUnavailable(UpstreamUnavailable):
+    """No gateway, peer or IPFS daemon sends the content of a followed index."""
 
-    def records(self, name: str) -> list[bytes]:
-        """Return unverified records in any order. Waits for the network; never raises."""
-        ...
-
-
-def store_newest_head(heads: RecordStore, name: CID, finder: HeadFinder) -> None:
-    """Store the best valid record that a finder returns."""
-    for raw in finder.records(name.encode("k")):
-        with contextlib.suppress(IpfsError):
-            heads.put(name, raw, time.time_ns())
+    slug = "index-unavailable"
+    default_hint = "name a gateway that has it: `dpip index use INDEX@URL`"
 
 
 class PublishedIndex:
     """A published index as a PageFetcher and FileFetcher.
 
     `store` reads missing blocks from the network. `target` returns the current path of the root,
-    `/ipfs/…`, or None. `label` names the index in messages.
+    `/ipfs/…`, or None. `label` names the index in messages. A `keeper` stores the pages that are
+    read.
     """
 
-    def __init__(self, label: str, store: Blockstore, target: Callable[[], str | None]) -> None:
+    def __init__(
+        self,
+        label: str,
+        store: Blockstore,
+        target: Callable[[], str | None],
+        keeper: Keeper | None = None,
+    ) -> None:
+        self.keeper = keeper
         self.label = label
         self._store = store
         self._target = target
         self.first_search: asyncio.Future[Any] | None = None
         """The first search for a head. Without a head, requests for pages wait for it."""
+        self.search_failure: DpipError | None = None
+        """Why the last search found no head."""
+        self.unreadable: tuple[str, str] | None = None
+        """The project that was requested last and the reason, if its page could not be read."""
         self.was_missed = False
         """Whether a page was requested while no head was known."""
         self._threads = ThreadPoolExecutor(2 * READ_AHEAD, thread_name_prefix="subscribed")
@@ -103,6 +106,8 @@ class PublishedIndex:
         """Return the current root directory. Raises NoHead and UpstreamInvalid."""
         target = self._target()
         if target is None:
+            if why := self.search_failure:
+                raise NoHead(why.message, hint=why.hint, retry_after=0)
             raise NoHead(f"no head is known for the index {self.label}", retry_after=0)
         with _map_errors(UpstreamInvalid):
             cid, segments = dag.split(target)
@@ -136,11 +141,23 @@ class PublishedIndex:
         """Return a project's page from the current head."""
         if await self._run(self._target) is None:
             try:
-                if self.first_search is not None:
-                    await asyncio.wait([self.first_search], timeout=HEAD_TIMEOUT)
+                await self._wait_for_head()
             finally:
                 self.was_missed = self.was_missed or self._target() is None
-        return await self._run(lambda: self._page(name, known), missing=ProjectNotFound)
+        self.unreadable = None
+        try:
+            return await self._run(lambda: self._page(name, known), missing=ProjectNotFound)
+        except IndexUnavailable as error:
+            self.unreadable = name, error.message
+            raise
+
+    async def _wait_for_head(self) -> None:
+        """Wait for the first head, not for the slowest gateway."""
+        search, deadline = self.first_search, time.monotonic() + HEAD_TIMEOUT
+        while search and not search.done() and time.monotonic() < deadline:
+            await asyncio.wait([search], timeout=HEAD_POLL)
+            if await self._run(self._target) is not None:
+                return
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the names on the root page."""
@@ -173,7 +190,8 @@ class PublishedIndex:
         cid = await self._run(lambda: self._resolve(url))
         if await self._run(lambda: files.size(self._store, cid)) > limit:
             raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
-        return await self._run(lambda: b"".join(files.read(self._store, cid)))
+        store = self.keeper.blocks if self.keeper and url.endswith(".metadata") else self._store
+        return await self._run(lambda: b"".join(files.read(store, cid)))
 
     async def read_tail(self, url: str, length: int) -> Range:
         """Return the last bytes of a file."""
@@ -205,7 +223,10 @@ class PublishedIndex:
         return Range(data, start, size)
 
     def _page(self, name: str, known: Validators | None) -> Fetched:
-        project_root = f"{self.root()}/{name}"
+        current = self.root()
+        project_root = f"{current}/{name}"
+        if self.keeper is not None:
+            self.keeper.keep_pages(current, name)
         cid = self._resolve(f"{SCHEME}{project_root}/{JSON_PAGE}")
         validators = Validators(etag=f'"{cid}"')
         if known is not None and known.etag == validators.etag:
@@ -258,29 +279,6 @@ class PublishedIndex:
             return await asyncio.get_running_loop().run_in_executor(self._threads, work)
 
 
-class SubscribedIndex(PublishedIndex):
-    """The index at the newest record of an IPNS name in `heads`."""
-
-    def __init__(self, name: CID, store: Blockstore, heads: RecordStore) -> None:
-        super().__init__(
-            name.encode("k"), store, lambda: head.value if (head := self.head()) else None
-        )
-        self.name = name
-        self._heads = heads
-
-    def head(self) -> Record | None:
-        """Return the newest known head, even if it is expired, or None."""
-        try:
-            return self._heads.get(self.name)
-        except NotFound:
-            return None
-
-    def refresh(self, finder: HeadFinder) -> Record | None:
-        """Look for a newer head and store it; return the newest one."""
-        store_newest_head(self._heads, self.name, finder)
-        return self.head()
-
-
 @contextlib.contextmanager
 def _map_errors(missing: type[DpipError] = FileNotFound) -> Iterator[None]:
     """Map errors of the block store to those of an index."""
@@ -288,8 +286,8 @@ def _map_errors(missing: type[DpipError] = FileNotFound) -> Iterator[None]:
         yield
     except (InvalidPath, NoLink) as error:
         raise missing(str(error)) from None
-    except (NotFound, Unavailable) as error:
-        raise UpstreamUnavailable(f"content is unavailable: {error}", retry_after=0) from None
+    except (NotFound, Unavailable, ContentMismatch) as error:
+        raise IndexUnavailable(f"a followed index is unavailable: {error}", retry_after=0) from None
     except IpfsError as error:
         raise UpstreamInvalid(f"the published index is malformed: {error}") from None
 

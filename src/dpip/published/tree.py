@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 PROFILE = UNIXFS_V1_2025
 PAGE = "index.html"
 JSON_PAGE = "index.json"
+MAX_PAGE = 64 * 2**20
 HEAD = b"""<!DOCTYPE html>
 <html>
   <head>

@@ -209,6 +209,11 @@ def rebuild_archive(archives: Archives, sha256: str) -> StoredArchive | None:
     return None
 
 
+def splits_archives(config: settings.Settings) -> bool:
+    """Return whether new archives are split into chunks: only mirrors do that by default."""
+    return config.deduplicate or Home(config.home).mirror_config.is_file()
+
+
 @dataclass(frozen=True, slots=True)
 class MaintenanceResult:
     """The result of one round: archives added, complete files deleted, bytes freed.
@@ -269,20 +274,17 @@ def maintain(
     limit: Limit | None = None,
     split: bool = True,
     stop: Callable[[], bool] = lambda: False,
-    on_added: Callable[[Archive], None] = lambda _: None,
 ) -> MaintenanceResult:
     """Add new archives, keep at most `hot_size` bytes of complete files, and compact the packs.
 
     If the store exceeds `limit`, the least recently used archives are deleted. With `split=False`,
     new archives stay complete, whatever `hot_size` is.
 
-    `stop` is checked between archives, and `on_added` is called for each. This may take long, so
-    run it in the background.
+    `stop` is checked between archives. This may take long, so run it in the background.
     """
     taken, removed = 0, 0
     with ipfs_errors():
-        for archive in _add_new(archives, Search(), stop, split=split):
-            on_added(archive)
+        for _ in _add_new(archives, Search(), stop, split=split):
             taken += 1
         if isinstance(archives.files, SharedArchiveStore):
             archives.files.catch_up(stop)

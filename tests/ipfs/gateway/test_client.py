@@ -13,7 +13,6 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import (
@@ -24,8 +23,7 @@ from dpip.ipfs.errors import (
     NotFound,
     Unavailable,
 )
-from dpip.ipfs.gateway.client import MAX_BLOCK, GatewayBlockstore, GatewayClient
-from dpip.ipfs.traverse import walk
+from dpip.ipfs.gateway.client import MAX_BLOCK, DirectHttp, GatewayBlockstore, GatewayClient
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import FileHasher
 from dpip.ipfs.unixfs.profiles import UNIXFS_V1_2025
@@ -65,7 +63,7 @@ class Scripted:
         form = parse_qs(parts.query)["format"][0]
         self.asked.append(f"{request.command} {form}")
         time.sleep(self.delay)
-        body = b"" if self.status else self.body(parts.path, form)
+        body = b"" if self.status else self.body(parts.path)
         status = self.status or (404 if body is None else 200)
         body = body or b""
         request.send_response(status)
@@ -75,22 +73,13 @@ class Scripted:
             request.wfile.write(body if self.cut is None else body[: self.cut])
             request.close_connection = self.cut is not None
 
-    def body(self, path: str, form: str) -> bytes | None:
+    def body(self, path: str) -> bytes | None:
         if path.startswith("/ipns/"):
             return b"record"
         cid = CID.parse(path.split("/")[2])
-        if form == "raw":
-            if not self.store.has(cid):
-                return None
-            return self.store.get(cid) + (b"lie" if self.lies else b"")
-        found = []
-        try:
-            for block in walk(self.store, cid):
-                found += [Block(block.cid, b"lie") if self.lies else block]
-        except NotFound:
-            if not found:
-                return None
-        return b"".join(car.write([cid], found))
+        if not self.store.has(cid):
+            return None
+        return self.store.get(cid) + (b"lie" if self.lies else b"")
 
     def close(self) -> None:
         self.server.shutdown()
@@ -126,7 +115,7 @@ def serve(stack: ExitStack, store: MemoryBlockstore, count: int = 1) -> list[Scr
 
 def client(stack: ExitStack, *servers: Scripted, hedge_after: float = 5) -> GatewayBlockstore:
     gateways = GatewayBlockstore(
-        [GatewayClient(s.url, timeout=5) for s in servers], hedge_after=hedge_after
+        [GatewayClient(DirectHttp(s.url, timeout=5)) for s in servers], hedge_after=hedge_after
     )
     stack.callback(gateways.close)
     return gateways
@@ -188,43 +177,25 @@ def test_unreachable_gateway_is_not_reported_as_not_found(
 ) -> None:
     (empty,) = serve(stack, MemoryBlockstore())
     with socket.create_server(("127.0.0.1", 0)) as free:
-        dead = GatewayClient(f"http://127.0.0.1:{free.getsockname()[1]}", timeout=1)
-    gateways = GatewayBlockstore([GatewayClient(empty.url), dead], hedge_after=0.01)
+        dead = GatewayClient(DirectHttp(f"http://127.0.0.1:{free.getsockname()[1]}"))
+    gateways = GatewayBlockstore([GatewayClient(DirectHttp(empty.url)), dead], hedge_after=0.01)
     stack.callback(gateways.close)
     with pytest.raises(Unavailable):
         gateways.get(content[1])
 
 
-@pytest.mark.parametrize("fault", ["none", "cut", "lies", "hole", "refuses", "dead"])
-def test_fetch_completes_dag_in_spite_of_faulty_gateway(
-    fault: str, stack: ExitStack, content: tuple[MemoryBlockstore, CID]
-) -> None:
-    store, root = content
-    partial = MemoryBlockstore(walk(store, root))
-    if fault == "hole":
-        partial.delete([next(b.cid for b in walk(store, root) if b.cid.codec_name == "raw")])
-    (first,) = serve(stack, partial)
-    (second,) = serve(stack, store)
-    first.cut = 1_500_000 if fault == "cut" else None
-    first.lies = fault == "lies"
-    first.status = 503 if fault == "refuses" else 0
-    gateways = client(stack, first, second, hedge_after=0.1)
-    if fault == "dead":
-        first.server.socket.close()
-    into = MemoryBlockstore()
-    came = gateways.fetch(root, into)
-    assert [b.cid for b in walk(into, root)] == [b.cid for b in walk(store, root)]
-    assert came >= sum(len(b.data) for b in walk(store, root))
-    assert gateways.fetch(root, into) == 0, "what is there is not fetched again"
-
-
-def test_fetch_of_incomplete_dag_raises_not_found(
+def test_gateway_that_answered_is_asked_first(
     stack: ExitStack, content: tuple[MemoryBlockstore, CID]
 ) -> None:
     store, root = content
-    store.delete([next(b.cid for b in walk(store, root) if b.cid.codec_name == "raw")])
-    with pytest.raises(NotFound):
-        client(stack, *serve(stack, store)).fetch(root, MemoryBlockstore())
+    failing, good = serve(stack, store, 2)
+    failing.status = 502
+    gateways = client(stack, failing, good, hedge_after=60)
+    assert gateways.get(root) == gateways.get(root)
+    assert (len(failing.asked), len(good.asked)) == (1, 2)
+    good.cut = 3
+    with pytest.raises(Unavailable, match=f"{good.url}.*truncated; {failing.url}.*502"):
+        gateways.get(root)
 
 
 def test_gateways_are_read_only(stack: ExitStack) -> None:

@@ -13,6 +13,7 @@ from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import PIN
 from dpip.ipfs.disk.collect import GRACE, collect
 from dpip.ipfs.disk.compact import compact
+from dpip.published import kubo
 from dpip.store import disk_reserve
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.content_store import delete_partial_downloads, limit_of, opened
@@ -95,6 +96,8 @@ def _collect(args: argparse.Namespace) -> int:
         if not args.dry_run:
             answer["freed"] += _enforce(archives, limit, grace) + compact(archives.store).freed
         answer["size"] = size_limit.store_size(archives)
+    if not args.dry_run:
+        kubo.update_daemon(config, "garbage is collected in this home")
     would = "would remove" if args.dry_run else "removed"
     print_result(
         answer,

@@ -17,21 +17,31 @@ import os
 import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.config import apply, change
+from dpip.cli.output import Progress
+from dpip.client import control
+from dpip.errors import DpipError, UsageError
 from dpip.home import Home, prepare
+from dpip.ipc.process import read_record
+from dpip.ipfs.names import ipns
 from dpip.mirror.published_index import publish
+from dpip.published import kubo, reading
 from dpip.published import refresh_heads as refresh
 from dpip.published.indexes import Subscription
 from dpip.published.ipfs_content import keys
+from dpip.published.keep import release
 from dpip.published.refresh_heads import with_key
-from dpip.store.content_store import ipfs_errors
+from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
+
+MAX_LIFETIME = 5200 * 7 * 86400
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -39,6 +49,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
     publish = actions.add_parser("publish", help="Publish all stored packages as an index")
     publish.add_argument("--key", default="self", help="Key to sign with (default: self)")
+    publish.add_argument(
+        "--lifetime",
+        metavar="DURATION",
+        help="How long newcomers accept the index after your node was last running, such as"
+        " '52 weeks'; remembered for the key (default: 48h)",
+    )
     use = actions.add_parser("use", help="Use a published index before upstream")
     use.add_argument(
         "index", metavar="INDEX", help="k51…, a CID or a domain name, optionally with @GATEWAY-URL"
@@ -49,6 +65,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     use.add_argument(
         "--first", action="store_true", help="Give it priority over the other published indexes"
     )
+    use.add_argument(
+        "--keep", action="store_true", help="Store all of the index, now and after each update"
+    )
+    for serving in (publish, use):
+        serving.add_argument(
+            "--serve",
+            metavar="HOST[:PORT]",
+            help="Start the node as a gateway for others, who reach it at this address",
+        )
     drop = actions.add_parser("drop", help="Stop using a published index")
     drop.add_argument("index", metavar="INDEX", help="k51…, a CID or a domain name")
     refresh = actions.add_parser(
@@ -63,36 +88,101 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     config = settings.load()
+    if getattr(args, "serve", None):
+        _address(args.serve)
     answer, lines = _ACTIONS[args.action](config, args)
     text = json.dumps(answer) if args.json else "\n".join(lines)
     sys.stdout.write(f"{text}\n" if text else "")
-    return 0
+    return int(args.action == "refresh" and args.wait and any(row["error"] for row in answer))
 
 
 def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
     prepare(config.home)
     with ipfs_errors():
         key = keys(config).find(args.key)
-    name, done = key.name.encode("k"), publish(config, key)
+    name, done = key.name.encode("k"), publish(config, key, lifetime=_lifetime(args.lifetime))
     answer = {
         "name": name,
         "root": str(done.head.root),
         "sequence": done.head.record.sequence,
+        "expires": ipns.format_time(done.head.record.expires),
         "projects": done.projects,
     }
-    about = f"sequence {answer['sequence']}, {done.projects} projects checked"
+    until = ipns.format_time(done.head.record.expires)[:10]
+    about = f"valid until {until}, {done.projects} projects checked"
+    _serve(config, args.serve, name)
     return answer, [name, f"root {answer['root']}, {about}"]
+
+
+def _lifetime(text: str | None) -> int | None:
+    if text is None:
+        return None
+    if not 0 < (seconds := settings.parse_duration(text)) <= MAX_LIFETIME:
+        raise UsageError(f"invalid lifetime: {text!r}", hint="use one up to '5200 weeks'")
+    return int(seconds * ipns.SECOND)
+
+
+def _address(text: str) -> tuple[str, int | None]:
+    """Parse the value of `--serve`."""
+    try:
+        return settings.cluster_address(text)
+    except UsageError:
+        raise UsageError(f"invalid address: {text!r}", hint="use HOST or HOST:PORT") from None
+
+
+def _serve(config: settings.Settings, address: str | None, label: str) -> None:
+    """Make the node listen for other machines, start it, and say how they follow the index."""
+    if address is None:
+        return
+    host, port = _address(address)
+    port = port or config.port or settings.Settings(home=config.home).port
+    url = f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
+    before = change(config.home, "public_url", url)
+    change(config.home, "port", str(port))
+    if not _is_loopback(host) and _is_loopback(config.host):
+        change(config.home, "host", "::" if ":" in host else "0.0.0.0")
+    apply(config.home, "port", before)
+    node = read_record(config.home) or control.start(settings.load())
+    if urlsplit(node.url).port != port:
+        raise UsageError(
+            f"the node runs at {node.url}, not at port {port}",
+            hint="run `dpip node stop` and `dpip node start`, without DPIP_PORT",
+        )
+    sys.stderr.write(f"others follow it with: dpip index use {label}@{url}\n")
+
+
+def _is_loopback(host: str) -> bool:
+    return host in {"localhost", "::1"} or host.startswith("127.")
 
 
 def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
     wanted = with_key(config, Subscription.parse(args.index))
-    wanted = replace(wanted, only=wanted.only or args.only)
+    wanted = replace(wanted, only=wanted.only or args.only, keep=wanted.keep or args.keep)
     if wanted.domain and not wanted.name:
         sys.stderr.write(f"warning: {wanted.domain} is not signed: its content depends on DNS\n")
+    if wanted.keep:
+        _keep(config, wanted)
     if str(wanted) not in config.index:
         wanted.marker(config.home).unlink(missing_ok=True)
     others = [str(s) for s in map(Subscription.parse, config.index) if not s.is_same(wanted)]
-    return _save(config, [str(wanted), *others] if args.first else [*others, str(wanted)])
+    saved = _save(config, [str(wanted), *others] if args.first else [*others, str(wanted)])
+    _serve(config, args.serve, wanted.label)
+    return saved
+
+
+def _keep(config: settings.Settings, wanted: Subscription) -> None:
+    """Store all of an index. One without a source here is left to the node and its peers."""
+    config, progress = replace(config, index=(str(wanted),)), Progress("fetching", unit="MB")
+    if not (wanted.urls or kubo.is_chosen(config)):
+        sys.stderr.write("the node fetches what is missing from its peers: see `dpip status`\n")
+        return
+    prepare(config.home)
+    if (failure := refresh.refresh(config).get(wanted.label)) and not wanted.path(config.home):
+        raise failure
+    try:
+        reading.keep_index(config, wanted, progress.show)
+    finally:
+        progress.clear()
 
 
 def _drop(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
@@ -112,6 +202,18 @@ def _save(config: settings.Settings, followed: list[str]) -> tuple[Any, list[str
     if "DPIP_INDEX" in os.environ:
         sys.stderr.write("warning: this has no effect while DPIP_INDEX is set\n")
     apply(config.home, "index", before)
+    now = {one.label: one for one in map(Subscription.parse, followed)}
+    ended = [
+        one
+        for one in map(Subscription.parse, config.index)
+        if one.label not in now or (one.keep and not now[one.label].keep)
+    ]
+    if ended:
+        with opened(config.home) as archives:
+            for one in ended:
+                release(archives, one.label, only_whole=one.label in now)
+    if ended or any(one.keep for one in now.values()):
+        kubo.update_daemon(replace(config, index=tuple(followed)), "the setting is saved")
     return followed, followed
 
 
@@ -120,8 +222,21 @@ def _refresh(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, 
         started = refresh.start(config)
         text = "refreshing in the background" if started else "a refresh is already running"
         return {"started": started}, [text]
-    heads = refresh.refresh(config)
-    return heads, [f"{row['name']}  {row['root'] or 'not found'}" for row in heads]
+    failures = refresh.refresh(config)
+    for one in map(Subscription.parse, config.index):
+        try:
+            if one.label not in failures:
+                reading.check_root(config, one)
+        except DpipError as error:
+            failures[one.label] = error
+    rows = [row for row in refresh.heads(config) if row["kind"] == "followed"]
+    for row in rows:
+        failure = failures.get(row["name"])
+        row["error"] = failure and failure.as_dict()
+        if failure is not None:
+            hint = f"hint: {failure.hint}\n" if failure.hint else ""
+            sys.stderr.write(f"error: {failure.message}\n{hint}")
+    return rows, [f"{row['name']}  {row['root']}" for row in rows if row["root"]]
 
 
 def _list(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
@@ -132,7 +247,8 @@ def _list(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, lis
     for row in rows:
         domain = row["domain"] if row["domain"] != row["name"] else None
         columns = [f"{row['kind']:<9}", row["name"], row["root"] or "not fetched yet", domain]
-        lines.append("  ".join(filter(None, [*columns, "(only)" if row["only"] else None])))
+        marks = [f"({mark})" for mark in ("only", "keep", "expired") if row[mark]]
+        lines.append("  ".join(filter(None, [*columns, *marks])))
         lines += [f"  refused: {name}: {why}" for name, why in row.get("refused", {}).items()]
     return rows, lines
 

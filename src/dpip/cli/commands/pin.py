@@ -1,25 +1,26 @@
-"""`dpip pin`: protect files from garbage collection."""
+"""`dpip pin`: store files and IPFS content, and protect them from garbage collection."""
 
 from __future__ import annotations
 
+import re
 import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
-from dpip.cli.output import print_result
+from dpip.cli.output import Progress, print_result
 from dpip.client import installed_archives
 from dpip.client.installed_archives import matching_archives
 from dpip.errors import UsageError
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import InvalidCid
+from dpip.published import kubo, reading
 from dpip.store.content_store import opened
 
 if TYPE_CHECKING:
     import argparse
-    from pathlib import Path
 
     from dpip.client.installed_archives import InstalledArchives
     from dpip.ipfs.disk.archives import Archives
@@ -31,9 +32,12 @@ DEFAULT_NAME = "mine"
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the commands."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
-    what = "Package such as flask or flask==3.1.3 (its stored files), file name, SHA-256 or CID"
+    what = (
+        "Package such as flask or flask==3.1.3 (its stored files), file name, SHA-256, CID or"
+        " /ipns/NAME, the last two optionally with @GATEWAY-URL"
+    )
     add = actions.add_parser(
-        "add", help="Pin files, or IPFS content with everything that it links to"
+        "add", help="Pin files, or fetch and pin IPFS content with all that it links to"
     )
     add.add_argument("what", nargs="*", help=what)
     add.add_argument(
@@ -56,15 +60,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     loaded, found = settings.load(), None
-    home = loaded.home
-    with opened(home) as archives:
+    with opened(loaded.home) as archives:
         pins = Pins(archives.store)
         if args.action == "list":
             rows = [{"cid": str(pin.cid), "name": pin.name} for pin in pins]
             print_result(rows, *(f"{row['cid']}  {row['name']}" for row in rows), as_json=args.json)
             return 0
-        roots = [root for what in args.what for root in _roots(home, archives, what)]
-        if args.action == "add":
+        is_add = args.action == "add"
+        roots = [root for what in args.what for root in _roots(loaded, archives, what, is_add)]
+        if is_add:
             if args.installed:
                 found = _installed(loaded, archives)
                 roots += found.roots
@@ -78,7 +82,8 @@ def run(args: argparse.Namespace) -> int:
         else:
             name = None if args.all_names else args.name
             gone = sum(pins.remove(root, name) for root in roots)
-    word = "pinned" if args.action == "add" else "unpinned"
+    word = "pinned" if is_add else "unpinned"
+    kubo.update_daemon(loaded, f"{word} {gone} in this home")
     answer = {word: [str(root) for root in roots]}
     if found is not None:
         answer |= {"taken": found.taken, "missing": found.missing}
@@ -86,19 +91,33 @@ def run(args: argparse.Namespace) -> int:
     return 0 if gone else 1
 
 
-def _roots(home: Path, archives: Archives, what: str) -> list[CID]:
+def _roots(loaded: Settings, archives: Archives, what: str, fetch: bool, /) -> list[CID]:
+    """Return the roots that a word names; with `fetch`, all that is below them is stored."""
     if len(what) == 64 and all(letter in "0123456789abcdef" for letter in what):
         archive = archives.add(what) if archives.files.find(what) else archives.find(what)
     else:
         archive = archives.named(what)
     if archive is not None:
         return [archive.root]
-    with suppress(InvalidCid):
-        return [CID.parse(what.removeprefix("/ipfs/"))]
-
-    if roots := matching_archives(home, archives, what):
+    if _is_address(what):
+        if not fetch:
+            with reading.opened(loaded, what) as store:
+                return [reading.resolve(loaded, store, what)]
+        progress = Progress("fetching", unit="MB")
+        try:
+            return [reading.fetch(loaded, archives, what, progress.show)]
+        finally:
+            progress.clear()
+    if roots := matching_archives(loaded.home, archives, what):
         return roots
     raise UsageError(f"{what!r} is neither a CID nor a stored file or package")
+
+
+def _is_address(what: str) -> bool:
+    """Return whether a word is an IPFS address. A bare domain would be a package."""
+    with suppress(InvalidCid):
+        return bool(CID.parse(re.split("[@/]", what)[0]))
+    return what.startswith(("/ipfs/", "/ipns/", "ipfs://", "ipns://", "http://", "https://"))
 
 
 def _installed(loaded: Settings, archives: Archives) -> InstalledArchives:

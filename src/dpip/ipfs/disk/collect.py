@@ -11,13 +11,15 @@ versa. Other processes can write during a collection. Two rules protect their da
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ..cid import CID, DAG_CBOR, DAG_PB
-from ..errors import NotFound
+from ..errors import InvalidBlock, NotFound
 from ..unixfs.dag import children
 from .index import remove_block as forget_block
+from .pins import PARTIAL
 
 if TYPE_CHECKING:
     import sqlite3
@@ -132,7 +134,7 @@ def _step(
         (last, STEP),
     ).fetchall()
     for multihash, size, touched in rows:
-        if multihash in marks.seen:
+        if multihash in marks.seen or multihash in marks.partial:
             result.kept += 1
         elif is_young(multihash, touched):
             result.young += 1
@@ -164,6 +166,8 @@ class ReachableBlocks:
         self._changes = -1
         self._pinned: set[bytes] = set()
         self.seen: set[bytes] = set()
+        self.partial: set[bytes] = set()
+        """What partial pins reach. This keeps blocks, but no archive."""
         self.missing: set[CID] = set()
 
     def is_current(self) -> bool:
@@ -177,6 +181,9 @@ class ReachableBlocks:
         if now == self._changes:
             return
         for raw, name in index.read("SELECT cid, name FROM pins").fetchall():
+            if name.startswith(PARTIAL):
+                self._keep_stored(CID(raw))
+                continue
             if raw in self._pinned or name in self._ignored or (raw, name) in self._released:
                 continue
             self._pinned.add(raw)
@@ -200,6 +207,16 @@ class ReachableBlocks:
             except NotFound:
                 self.missing.add(cid)
         return new
+
+    def _keep_stored(self, root: CID) -> None:
+        stack = [root]
+        while stack:
+            cid = stack.pop()
+            if cid.multihash not in self.partial and self._store.has(cid):
+                self.partial.add(cid.multihash)
+                # These blocks are anybody's: an invalid one must not stop the collection.
+                with suppress(NotFound, InvalidBlock):
+                    stack += children(cid, self._store.get(cid)) if cid.codec in NODES else ()
 
     def _counterparts(self, cid: CID) -> list[CID]:
         """Return the recipe for an archive's published file, and vice versa."""

@@ -69,6 +69,11 @@ class Journal:
             file.flush()
             os.fsync(file.fileno())
 
+    def size(self) -> int:
+        """Return the size of the file in bytes."""
+        with store_errors(self._path):
+            return self._path.stat().st_size if self._path.exists() else 0
+
     def read(self) -> Iterator[Line]:
         """Yield all lines except incomplete ones."""
         if not self._path.exists():

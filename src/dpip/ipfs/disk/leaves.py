@@ -38,7 +38,7 @@ class ArchiveBlockstore:
     """
 
     def __init__(self, archives: Archives) -> None:
-        self._archives = archives
+        self.archives = archives
         self._store = archives.store
 
     def get(self, cid: CID) -> bytes:
@@ -48,7 +48,7 @@ class ArchiveBlockstore:
         except NotFound:
             for sha256, at, size in self._slices(cid):
                 try:
-                    return verify(cid, _read(self._archives.open(sha256), at, size))
+                    return verify(cid, _read(self.archives.open(sha256), at, size))
                 except OSError as error:
                     # The reason names the store, so it is not for clients.
                     extra = {"cause": "unreadable archive"}
@@ -83,8 +83,8 @@ class ArchiveBlockstore:
     def multihashes(self) -> Iterator[bytes]:
         """Iterate over the multihashes of all blocks and leaves without duplicates."""
         yield from self._store.multihashes()
-        for archive in self._archives.listing():
-            for cid in self._archives.leaf_cids(archive):
+        for archive in self.archives.listing():
+            for cid in self.archives.leaf_cids(archive):
                 first = self._slices(cid)[:1]
                 if first and first[0][0] == archive.sha256 and not self._store.has(cid):
                     yield cid.multihash

@@ -13,6 +13,10 @@ if TYPE_CHECKING:
 
     from .store import DiskBlockstore
 
+PARTIAL = "followed "
+"""Prefix of the names of partial pins: they keep those blocks below a root that are stored, but no
+archive. Their DAG need not be complete."""
+
 # The condition matches that of the partial index, so that SQLite uses it.
 _DROP_NAMED = "DELETE FROM pins WHERE name = ? AND name <> 'archive'"
 
@@ -60,6 +64,11 @@ class Pins:
         with self._index.write() as db:
             if db.execute(_DROP_NAMED, (name,)).rowcount:
                 self._journal.write(Unpinned(None, name))
+
+    def named(self, name: str) -> list[CID]:
+        """Return the roots that are pinned under a name, which is not that of automatic pins."""
+        query = "SELECT cid FROM pins WHERE name = ? AND name <> 'archive' ORDER BY cid"
+        return [CID(raw) for (raw,) in self._index.read(query, name).fetchall()]
 
     def __iter__(self) -> Iterator[ContentPin]:
         rows = self._index.read("SELECT cid, name FROM pins ORDER BY name, cid").fetchall()

@@ -86,6 +86,12 @@ class DiskBlockstore:
             self.close()
             raise Damaged(f"{place} is empty, but there are packs")
 
+    def version(self) -> object:
+        """Return a value that changes when blocks are added, or pins or archives change."""
+        with self.index.write():
+            # A writer adds to the journal before it commits.
+            return self.journal.size(), self.index.read("SELECT max(id) FROM frames").fetchone()
+
     def stray_packs(self) -> set[int]:
         """Return the numbers of pack files that are not in the index."""
         known = {pack for (pack,) in self.index.read("SELECT id FROM packs").fetchall()}

@@ -100,18 +100,24 @@ def archive(source: ContentSource, target: ContentRequest) -> GatewayResponse:
 
 
 def record(source: ContentSource, request: GatewayRequest, path: ContentPath) -> GatewayResponse:
-    """Return the signed IPNS record of a name. Raises Unresolvable or InvalidCid."""
+    """Return the signed IPNS record of a name. Raises Unresolvable or InvalidCid.
+
+    With `expired=true`, which is not in the specification, also an expired one: the signature still
+    proves which root the publisher named last.
+    """
     if not path.mutable or path.segments:
         return error_response(HTTPStatus.BAD_REQUEST, f"{path} is not an IPNS name")
     name = parse_name(path.root)
     now = source.clock()
+    valid_at = None if request.query.get("expired") == "true" else now
     try:
-        found = ipns.verify(source.records.get(name).raw, name, now)
+        found = ipns.verify(source.records.get(name).raw, name, valid_at)
     except IpfsError as error:
         raise Unresolvable(f"no valid IPNS record: {error}") from None
+    age = max(0, min(found.ttl, found.expires - now)) // ipns.SECOND
     headers = {
         "etag": f'"{hashlib.blake2b(found.raw, digest_size=8).hexdigest()}"',
-        "cache-control": f"public, max-age={min(found.ttl, found.expires - now) // ipns.SECOND}",
+        "cache-control": f"public, max-age={age}",
     }
     if etag_matches(request.header("if-none-match"), headers["etag"]):
         return not_modified(headers)

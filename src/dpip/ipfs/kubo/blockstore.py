@@ -42,6 +42,17 @@ class KuboBlockstore:
         """Return the block's length in bytes."""
         return self._kubo.block_size(cid, offline=self._offline)
 
+    def records(self, name: str) -> list[bytes]:
+        """Return the daemon's IPNS record for a name, unverified. It may search the network."""
+        try:
+            return [self._kubo.name_get(name)]
+        except NotFound:
+            raise NotFound("the IPFS daemon finds no record, or only an expired one") from None
+
+    def close(self) -> None:
+        """Close idle connections."""
+        self._kubo.close()
+
     def put(self, blocks: Iterable[Block]) -> None:
         """Store the blocks in the daemon."""
         for block in blocks:

@@ -1,144 +1,186 @@
-"""Export of stored content to a Kubo daemon, by a persistent job queue.
+"""Make a Kubo daemon hold what a store holds.
 
-The node stores content first and adds a job for the daemon. This engine does the jobs one by one in
-its own thread, so a slow or stopped daemon neither blocks users nor loses anything. DAGs are sent
-as CAR files, which preserves their CIDs. Published indexes are added to MFS (`/dpip/<index>`), and
-their IPNS records are signed by the node, so the key never leaves it.
+There is no queue. `sync` compares what is wanted with what the daemon has, and sends or releases
+the difference. So it does not matter what was missed while the daemon was down, or that its
+repository was replaced. DAGs are sent as CAR files, which preserves their CIDs. IPNS records are
+signed already, so keys never reach the daemon.
+
+A daemon may have other users. What belongs to one store is marked with its `owner`, and nothing
+else is ever released:
+
+    pins named "dpip OWNER"
+    /dpip/.held/OWNER/INDEX@ROOT    in MFS, for each root of an index
+    /dpip/INDEX                     in MFS, its current root
+
+Kubo's garbage collection keeps those blocks below MFS that the daemon has, and fetches no others.
+That is how it holds a part of an index.
 """
 
 from __future__ import annotations
 
 import contextlib
-import logging
-import threading
-import time
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from ..cid import CID
-from ..database import DatabaseFormat, connect_or_replace
-from ..disk.index import store_errors
-from ..errors import IpfsError, NotFound, Unavailable
-from .http import RpcError
+from .. import car
+from ..blockstore import Block
+from ..errors import ArchiveUnreadable, IpfsError, NotFound, Unavailable
+from ..traverse import difference, walk
+from .http import RpcError, Unauthorized
 
 if TYPE_CHECKING:
-    import sqlite3
-    from collections.abc import Iterator
-    from pathlib import Path
+    from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
+    from ..blockstore import Blockstore
+    from ..cid import CID
     from .rpc import Kubo
 
-
-log = logging.getLogger(__name__)
 MFS_ROOT = "/dpip"
-POLL_INTERVAL = 1.0
-"""Seconds between two checks for new jobs."""
-CarOf = Callable[[CID, CID | None], Iterable[bytes]]
-"""`car_of(root, base)` returns the chunks of a CAR file with the DAG below `root`, without the
-blocks below `base`, which the daemon has. Raises NotFound if blocks are missing."""
+REMOVED_AT_ONCE = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Holdings:
+    """What a daemon is to hold."""
+
+    pins: Sequence[CID] = ()
+    """Roots of complete DAGs."""
+    indexes: Mapping[str, Sequence[CID]] = field(default_factory=dict)
+    """The roots of each index, the current one first. Those that are not in `pins` are partial."""
+    parts: Sequence[CID] = ()
+    """The blocks below partial roots, without those of `pins`."""
+    linked: Container[CID] = ()
+    """What these blocks link to."""
+    own_records: Mapping[str, bytes] = field(default_factory=dict)
+    """IPNS records by name."""
+    other_records: Mapping[str, bytes] = field(default_factory=dict)
+    """Records of other people's names. The daemon may refuse them, as it may know newer ones."""
 
 
 class KuboEngine:
-    """Sends content to one Kubo daemon. Use `start` and `stop` for its thread, or call `step`."""
+    """Sends the content of `store` to one daemon. Not for concurrent use."""
 
-    def __init__(
-        self,
-        kubo: Kubo,
-        jobs: JobQueue,
-        car_of: CarOf,
-        *,
-        clock: Callable[[], float] = time.time,
-    ) -> None:
+    def __init__(self, kubo: Kubo, store: Blockstore, owner: str) -> None:
         self._kubo = kubo
-        self._jobs = jobs
-        self._car_of = car_of
-        self._clock = clock
-        self._wake = threading.Event()
-        self._stopping = False
-        self._thread: threading.Thread | None = None
-        self._refusal = self._fault = ""
-        self._perform: dict[str, Callable[[KuboJob], None]] = {
-            "import": self._import,
-            "mount": self._mount,
-            "record": self._record,
-        }
-
-    @property
-    def problem(self) -> str:
-        """Why the daemon does not accept jobs, or an empty string."""
-        return self._fault or self._refusal
-
-    def step(self) -> bool:
-        """Do one job that is due. Return whether there was one."""
-        job = self._jobs.next(self._clock())
-        if job is None:
-            return False
-        try:
-            self._perform[job.kind](job)
-        except IpfsError as error:
-            self._refusal = str(error)
-            self._jobs.failed(job, self._refusal, self._clock())
-        else:
-            self._jobs.done(job)
-            self._refusal = ""
-        return True
-
-    def start(self) -> None:
-        """Start the thread. Jobs of an earlier run are retried at once."""
-        self._jobs.retry()
-        self._thread = threading.Thread(target=self._run, name="kubo-engine", daemon=True)
-        self._thread.start()
+        self._store = store
+        self._pin_name = f"dpip {owner}"
+        self._held = f"{MFS_ROOT}/.held/{owner}"
+        self._sent: set[CID | bytes] = set()
+        """Parts and records, which the daemon cannot be asked for cheaply."""
+        self._stopped = False
 
     def stop(self) -> None:
-        """Stop after the current job. The others stay in the queue."""
-        self._stopping = True
-        self._wake.set()
-        if self._thread is not None:
-            self._thread.join()
+        """End a running `sync` soon, with Unavailable. May be called from any thread."""
+        self._stopped = True
 
-    def _run(self) -> None:
-        while not self._stopping:
+    def is_known(self) -> bool:
+        """Return whether the daemon's repository has seen a `sync`. Raises IpfsError."""
+        return self._mounted(self._held) is not None
+
+    def forget(self) -> None:
+        """Send parts and records again in the next `sync`: the network forgets records."""
+        self._sent.clear()
+
+    def sync(self, wanted: Holdings) -> None:
+        """Send what the daemon lacks, and release what is no longer wanted.
+
+        One failure does not keep the rest from being done, unless the daemon is unavailable. Raises
+        IpfsError.
+        """
+        if not self.is_known():
+            self.forget()
+            self._kubo.files_mkdir(self._held)
+        failure: IpfsError | None = None
+        for step in self._steps(wanted):
+            self._check_stopped()
             try:
-                busy = self.step()
-                self._fault = ""
-                if busy:
-                    continue
-            except Exception as error:  # the thread must survive any error
-                log.exception("job for the IPFS daemon failed, retrying")
-                self._fault = str(error) or type(error).__name__
-            # Other processes add jobs too, but cannot wake this thread.
-            self._wake.wait(POLL_INTERVAL)
-            self._wake.clear()
+                step()
+            except IpfsError as error:
+                is_down = isinstance(error, Unavailable | Unauthorized)
+                if is_down and not isinstance(error, ArchiveUnreadable):
+                    raise
+                failure = failure or error
+        if failure is not None:
+            raise failure
 
-    def _import(self, job: KuboJob) -> None:
-        root = CID.parse(job.subject)
-        self._kubo.dag_import(lambda: self._car_of(root, None))
-        if not self._kubo.is_pinned(root):
-            raise Unavailable(f"the daemon did not pin {root}")
+    def _steps(self, wanted: Holdings) -> Iterator[Callable[[], None]]:
+        pinned, held = self._kubo.pins(), set(self._kubo.files_ls(self._held))
+        pins = dict.fromkeys(cid.to_v1() for cid in wanted.pins)
+        names = {roots[0].to_v1(): name for name, roots in wanted.indexes.items()}
+        has = {cid.to_v1() for cid in pinned}
+        for root in pins:
+            if root not in has:
+                yield partial(self._pin, root, names.get(root))
+        for name, roots in wanted.indexes.items():
+            yield partial(self._mount, name, roots, held)
+        yield partial(self._send_parts, wanted.parts)
+        entries = {f"{name}@{root}" for name, roots in wanted.indexes.items() for root in roots}
+        for entry in held - entries:
+            if (name := entry.partition("@")[0]) not in wanted.indexes:
+                yield partial(self._kubo.files_rm, f"{MFS_ROOT}/{name}")
+            yield partial(self._kubo.files_rm, f"{self._held}/{entry}")
+        for root, pin_name in pinned.items():
+            if pin_name == self._pin_name and root not in pins:
+                yield partial(self._unpin, root, is_mounted=root in wanted.linked)
+        for name, record in wanted.own_records.items():
+            yield partial(self._put_record, name, record, is_own=True)
+        for name, record in wanted.other_records.items():
+            yield partial(self._put_record, name, record, is_own=False)
 
-    def _mount(self, job: KuboJob) -> None:
-        head, path = CID.parse(job.body.decode()), f"{MFS_ROOT}/{job.subject}"
-        before = self._mounted(path)
-        self._import_changes(head, before)
-        self._kubo.files_mkdir(MFS_ROOT)
-        self._kubo.files_replace(head, path)
-        self._kubo.files_flush(path)
-        if before is not None and before != head:
+    def _pin(self, root: CID, index: str | None) -> None:
+        """Pin a DAG. Send nothing, or only the changes of an index, if that is enough."""
+        base = self._mounted(f"{MFS_ROOT}/{index}") if index else None
+        with contextlib.suppress(NotFound, RpcError):
+            if base is not None:
+                self._send(root, lambda: difference(self._store, root, base))
+            self._kubo.pin_add(root, self._pin_name, offline=True)
+            return
+        self._send(root, lambda: walk(self._store, root))
+        self._kubo.pin_add(root, self._pin_name, offline=True)
+
+    def _unpin(self, root: CID, *, is_mounted: bool) -> None:
+        """Remove a pin. Blocks that MFS would keep are deleted, unless other pins need them."""
+        blocks = iter([root, *self._kubo.refs(root)] if is_mounted else [])
+        self._kubo.pin_rm(root)
+        while some := list(islice(blocks, REMOVED_AT_ONCE)):
+            self._kubo.block_rm(some)
+
+    def _mount(self, name: str, roots: Sequence[CID], held: Container[str]) -> None:
+        for root in roots:
+            if f"{name}@{root}" not in held:
+                self._send(root, partial(self._blocks, [root]))
+                self._kubo.files_cp(root, f"{self._held}/{name}@{root}")
+        if self._mounted(f"{MFS_ROOT}/{name}") != roots[0]:
+            self._kubo.files_replace(roots[0], f"{MFS_ROOT}/{name}")
+            self._kubo.files_flush(MFS_ROOT)
+
+    def _send_parts(self, parts: Sequence[CID]) -> None:
+        if new := [cid for cid in parts if cid not in self._sent]:
+            self._send(new[0], partial(self._blocks, new))
+        # Parts that are no longer wanted may be collected by the daemon.
+        self._sent = set(chain(parts, (one for one in self._sent if isinstance(one, bytes))))
+
+    def _put_record(self, name: str, record: bytes, *, is_own: bool) -> None:
+        if record not in self._sent:
             try:
-                self._kubo.pin_rm(before)
-            except NotFound:
-                return
+                self._kubo.name_put(name, record)
+            except (RpcError, NotFound) as error:
+                if is_own:
+                    raise RpcError(f"the IPNS record of {name}: {error}", 500) from None
+            self._sent.add(record)
 
-    def _import_changes(self, head: CID, base: CID | None) -> None:
-        """Send only the blocks that are not below `base`; all, if the daemon lacks blocks."""
-        if base is not None:
-            try:
-                self._kubo.dag_import(lambda: self._car_of(head, base))
-            except (NotFound, RpcError):
-                base = None
-        if base is None:
-            self._kubo.dag_import(lambda: self._car_of(head, None))
+    def _blocks(self, cids: Iterable[CID]) -> Iterator[Block]:
+        return (Block(cid, self._store.get(cid)) for cid in cids)
+
+    def _send(self, root: CID, blocks: Callable[[], Iterable[Block]]) -> None:
+        def chunks() -> Iterator[bytes]:
+            for chunk in car.write([root], blocks()):
+                self._check_stopped()
+                yield chunk
+
+        self._kubo.dag_import(chunks, pin=False)
 
     def _mounted(self, path: str) -> CID | None:
         try:
@@ -146,103 +188,6 @@ class KuboEngine:
         except NotFound:
             return None
 
-    def _record(self, job: KuboJob) -> None:
-        self._kubo.name_put(job.subject, job.body)
-
-
-# Persistent job queue. A job is removed only after the daemon has confirmed it, so jobs must be
-# idempotent. A new job replaces an older one with the same subject, because only the newest root of
-# an index matters. Jobs run in order, but failed ones wait and let others pass.
-
-
-MIN_RETRY_DELAY = 1.0
-MAX_RETRY_DELAY = 300.0
-
-_DDL = """
-CREATE TABLE IF NOT EXISTS jobs (
-  id INTEGER PRIMARY KEY AUTOINCREMENT, kind TEXT NOT NULL, subject TEXT NOT NULL,
-  body BLOB NOT NULL, attempts INTEGER NOT NULL DEFAULT 0, due REAL NOT NULL DEFAULT 0,
-  problem TEXT, UNIQUE (kind, subject)
-);
-CREATE INDEX IF NOT EXISTS jobs_by_due ON jobs (due, id);
-"""
-FORMAT = DatabaseFormat(1, lambda _, __: _DDL, ("jobs",))
-
-
-@dataclass(frozen=True, slots=True)
-class KuboJob:
-    """A job in the queue. `problem` is the error of the last attempt; times are seconds."""
-
-    id: int
-    kind: str
-    subject: str
-    body: bytes
-    attempts: int = 0
-    due: float = 0.0
-    problem: str | None = None
-
-
-def retry_delay(attempts: int) -> float:
-    """Return the seconds to wait after this number of failed attempts."""
-    return min(MAX_RETRY_DELAY, MIN_RETRY_DELAY * 2.0 ** min(max(attempts - 1, 0), 16))
-
-
-_COLUMNS = "id, kind, subject, body, attempts, due, problem"
-
-
-class JobQueue:
-    """Persistent queue in an SQLite file. Thread-safe. Raises the same errors as `BlockIndex`."""
-
-    def __init__(self, path: Path) -> None:
-        self._lock = threading.Lock()
-        with store_errors(path):
-            self._database, _ = connect_or_replace(path, FORMAT)
-
-    def close(self) -> None:
-        """Close the file."""
-        with self._lock:
-            self._database.close()
-
-    def put(self, kind: str, subject: str, body: bytes = b"") -> None:
-        """Add a job durably. It replaces a job of the same kind and subject."""
-        with self._writing() as database:
-            database.execute(
-                "REPLACE INTO jobs (kind, subject, body) VALUES (?,?,?)", (kind, subject, body)
-            )
-
-    def next(self, now: float) -> KuboJob | None:
-        """Return the oldest job that is due, or None."""
-        rows = self._rows(f"SELECT {_COLUMNS} FROM jobs WHERE due<=? ORDER BY id LIMIT 1", now)
-        return rows[0] if rows else None
-
-    def done(self, job: KuboJob) -> None:
-        """Remove a finished job. A newer one with the same subject has another ID and stays."""
-        with self._writing() as database:
-            database.execute("DELETE FROM jobs WHERE id=?", (job.id,))
-
-    def failed(self, job: KuboJob, problem: str, now: float) -> None:
-        """Record the error and retry later, after a longer delay each time."""
-        attempts = job.attempts + 1
-        with self._writing() as database:
-            database.execute(
-                "UPDATE jobs SET attempts=?, due=?, problem=? WHERE id=?",
-                (attempts, now + retry_delay(attempts), problem, job.id),
-            )
-
-    def waiting(self) -> list[KuboJob]:
-        """Return all jobs, oldest first."""
-        return self._rows(f"SELECT {_COLUMNS} FROM jobs ORDER BY id")
-
-    def retry(self) -> None:
-        """Make all jobs due now."""
-        with self._writing() as database:
-            database.execute("UPDATE jobs SET due=0")
-
-    def _rows(self, query: str, *values: float) -> list[KuboJob]:
-        with self._lock:
-            return [KuboJob(*row) for row in self._database.execute(query, values)]
-
-    @contextlib.contextmanager
-    def _writing(self) -> Iterator[sqlite3.Connection]:
-        with self._lock:
-            yield self._database
+    def _check_stopped(self) -> None:
+        if self._stopped:
+            raise Unavailable("the node is stopping")

@@ -1,8 +1,8 @@
 """Updates of followed IPNS names through a Kubo daemon.
 
 If the daemon uses IPNS over PubSub, it answers from its own memory within a millisecond, so names
-are checked every second. Otherwise each check would search the network, which only `RecordFinder`
-does, on request.
+are checked every second. Otherwise each check would search the network, which is left to
+the regular search for heads.
 """
 
 from __future__ import annotations
@@ -32,20 +32,6 @@ STOP_TIMEOUT = 2.0
 """Seconds that `stop` waits for the current check, which may search the network."""
 
 
-class RecordFinder:
-    """Finds IPNS records by asking the daemon, which may search the network."""
-
-    def __init__(self, kubo: Kubo) -> None:
-        self._kubo = kubo
-
-    def records(self, name: str) -> list[bytes]:
-        """Return the daemon's record for a name, unverified, or an empty list. Never raises."""
-        try:
-            return [self._kubo.name_get(name)]
-        except IpfsError:
-            return []
-
-
 class NameFollower:
     """Stores new records of some names. Use `start` and `stop` for its thread, or call `step`."""
 
@@ -58,7 +44,6 @@ class NameFollower:
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
         self._kubo = kubo
-        self._finder = RecordFinder(kubo)
         self._last = dict.fromkeys(names, b"")
         self._absent = dict.fromkeys(self._last, 0)
         self._due = dict.fromkeys(self._last, 0)
@@ -105,7 +90,9 @@ class NameFollower:
             self._wake.wait(POLL_INTERVAL)
 
     def _check(self, name: str) -> bool:
-        found = self._finder.records(name)
+        found = []
+        with contextlib.suppress(IpfsError):
+            found.append(self._kubo.name_get(name))
         self._absent[name] = 0 if found else self._absent[name] + 1
         if not found:
             pause = min(MAX_RETRY_DELAY, POLL_INTERVAL * 2.0 ** min(self._absent[name], 10))

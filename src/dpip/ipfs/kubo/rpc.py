@@ -75,14 +75,14 @@ class Kubo:
 
     # Blocks and DAGs
 
-    def dag_import(self, car: Callable[[], Iterable[bytes]]) -> list[CID]:
-        """Import a CAR file and return its roots. `car` is called for the chunks.
+    def dag_import(self, car: Callable[[], Iterable[bytes]], *, pin: bool = True) -> list[CID]:
+        """Import a CAR file and return the roots that were pinned. `car` is called for the chunks.
 
         CIDs do not change. Raises NotFound if a root cannot be pinned, because the CAR file is
         incomplete and the daemon does not have the missing blocks.
         """
         roots: list[CID] = []
-        params = [("pin-roots", "true"), ("stats", "false")]
+        params = [("pin-roots", _flag(pin)), ("stats", "false")]
         for line in self._http.lines(
             "dag/import", params, FilePart(car, "dpip.car"), timeout=TRANSFER_TIMEOUT
         ):
@@ -123,15 +123,21 @@ class Kubo:
             if problem and not problem.startswith("pinned"):
                 raise RpcError(problem, 200)
 
+    def refs(self, root: CID) -> list[CID]:
+        """Return the CIDs of all blocks below a root that the daemon has completely."""
+        flags = [(name, "true") for name in ("recursive", "unique", "offline")]
+        lines = self._http.lines("refs", [("arg", str(root)), *flags])
+        return [CID.parse(line["Ref"]) for line in lines if line.get("Ref")]
+
     def refs_local(self) -> Iterator[CID]:
         """Yield the CIDs of all blocks in the daemon's store."""
         return (CID.parse(line["Ref"]) for line in self._http.lines("refs/local"))
 
     # Pins
 
-    def pin_add(self, cid: CID, name: str = "") -> None:
-        """Pin a DAG recursively; the daemon fetches missing blocks."""
-        params = [("arg", str(cid)), ("recursive", "true"), *_named(name)]
+    def pin_add(self, cid: CID, name: str = "", *, offline: bool = False) -> None:
+        """Pin a DAG recursively; the daemon fetches missing blocks, unless `offline`."""
+        params = [("arg", str(cid)), ("offline", _flag(offline)), *_named(name)]
         self._http.call("pin/add", params, timeout=TRANSFER_TIMEOUT)
 
     def pin_update(self, old: CID, new: CID) -> None:
@@ -143,10 +149,11 @@ class Kubo:
         """Remove a recursive pin. Raises NotFound if there is none."""
         self._http.call("pin/rm", [("arg", str(cid)), ("recursive", "true")])
 
-    def pins(self) -> Iterator[CID]:
-        """Yield all recursive pins."""
-        lines = self._http.lines("pin/ls", [("type", "recursive"), ("stream", "true")])
-        return (CID.parse(line["Cid"]) for line in lines)
+    def pins(self) -> dict[CID, str]:
+        """Return all recursive pins, with their names."""
+        params = [("type", "recursive"), ("stream", "true"), ("names", "true")]
+        lines = self._http.lines("pin/ls", params)
+        return {CID.parse(line["Cid"]): line.get("Name") or "" for line in lines}
 
     def is_pinned(self, cid: CID) -> bool:
         """Return whether a CID is pinned recursively."""
@@ -187,6 +194,11 @@ class Kubo:
     def files_mkdir(self, path: str) -> None:
         """Create an MFS directory and its parents."""
         self._http.call("files/mkdir", [("arg", _mfs(path)), ("parents", "true")])
+
+    def files_ls(self, path: str) -> list[str]:
+        """Return the names in an MFS directory."""
+        found = self._http.call("files/ls", [("arg", _mfs(path))])
+        return [entry["Name"] for entry in found.get("Entries") or ()]
 
     def files_stat(self, path: str) -> FileStat:
         """Return information about an MFS path."""

@@ -87,7 +87,8 @@ def verify(raw: bytes, name: CID, now: int | None = None) -> Record:
         raise InvalidRecord("IPNS record has an invalid signature")
     record = _record(raw, message, data)
     if now is not None and record.expires <= now:
-        raise InvalidRecord(f"IPNS record expired at {format_time(record.expires)}")
+        ended = format_time(record.expires)
+        raise InvalidRecord(f"IPNS record expired at {ended}; it pointed to {record.value[:200]!r}")
     return record
 
 
@@ -96,19 +97,27 @@ def best(records: Iterable[Record]) -> Record | None:
     return max(records, key=lambda found: (found.sequence, found.expires, found.raw), default=None)
 
 
+def next_sequence(known: int, now: int) -> int:
+    """Return the sequence of a new record: the time in milliseconds, or else more than `known`.
+
+    So a later publication wins even if it is made on a machine that has only the key.
+    """
+    return max(known + 1, now // 10**6)
+
+
 def republish_due(record: Record, now: int, lifetime: int = DEFAULT_LIFETIME) -> bool:
     """Return whether less than half of a record's lifetime is left."""
     return record.expires - now < lifetime // 2
 
 
-def renew(key: PrivateKey, record: Record, now: int) -> Record:
+def renew(key: PrivateKey, record: Record, now: int, lifetime: int = DEFAULT_LIFETIME) -> Record:
     """Sign a record again with the same value and sequence, valid from `now` on.
 
     The later expiry wins, so the new record replaces the old one, but not a newer one with another
     value.
     """
     return create(
-        key, record.value, sequence=record.sequence, expires=now + DEFAULT_LIFETIME, ttl=record.ttl
+        key, record.value, sequence=record.sequence, expires=now + lifetime, ttl=record.ttl
     )
 
 

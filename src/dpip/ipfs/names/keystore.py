@@ -51,7 +51,9 @@ class Keystore:
         try:
             write_atomically(self._path(name), key.to_pem(), mode=0o600, only_new=True)
         except FileExistsError:
-            raise InvalidArgument(f"a key named {name!r} already exists") from None
+            raise InvalidArgument(
+                f"a key named {name!r} already exists; choose another name"
+            ) from None
 
     def remove(self, name: str) -> None:
         """Delete a key. Raises NotFound."""

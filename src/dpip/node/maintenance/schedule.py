@@ -11,7 +11,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.home import Home
+from dpip.store.content_store import splits_archives
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -87,10 +87,9 @@ class StoreMaintenance:
 
 
 def arguments(settings: Settings) -> list[str]:
-    """Return the arguments of `maintain_store`: only mirrors split archives by default."""
+    """Return the arguments of the worker."""
     sizes = [str(settings.hot_size), str(settings.store_size)]
-    split = settings.deduplicate or Home(settings.home).mirror_config.is_file()
-    return [str(settings.home), *sizes, *([] if split else ["whole"])]
+    return [str(settings.home), *sizes, *([] if splits_archives(settings) else ["whole"])]
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:

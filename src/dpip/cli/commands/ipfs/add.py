@@ -10,7 +10,7 @@ from dpip.cli.commands.ipfs.output import action, boolean, home_settings, print_
 from dpip.errors import UsageError
 from dpip.ipfs.unixfs.profiles import profile
 from dpip.ipfs.unixfs.tree import Importer
-from dpip.published import ipfs_content
+from dpip.published import ipfs_content, kubo
 
 if TYPE_CHECKING:
     import argparse
@@ -83,6 +83,8 @@ def run(args: argparse.Namespace) -> int:
         for root in _add(args, Importer(store, chosen, hidden=args.hidden)):
             if args.pin:
                 store.pins.add(root.link.cid, args.pin_name)
+    if args.pin:
+        kubo.update_daemon(home_settings(), "added to this home")
     return 0
 
 

@@ -16,7 +16,7 @@ from dpip.cli.commands.ipfs.output import (
     resolve_path,
 )
 from dpip.ipfs import car, traverse
-from dpip.published import ipfs_content
+from dpip.published import ipfs_content, kubo, reading
 
 if TYPE_CHECKING:
     import argparse
@@ -62,6 +62,7 @@ def import_(args: argparse.Namespace) -> int:
             _pin(args, store, roots)
             text = "\n".join(map(str, roots))
             print_value(args, {"Roots": [str(root) for root in roots], "Blocks": count}, text)
+    kubo.update_daemon(home_settings(), "imported into this home")
     return 0
 
 
@@ -89,7 +90,7 @@ def export(args: argparse.Namespace) -> int:
     """Write a CAR file."""
     if args.output is not None:
         output.check(args.output)
-    with ipfs_content.opened(home_settings()) as store:
+    with reading.opened(home_settings(), args.path) as store:
         root = resolve_path(store, args.path)
         pieces = car.write([root], traverse.walk(store, root))
         if args.output is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import sys
 import time
@@ -14,7 +15,7 @@ from dpip.ipfs.errors import NotFound
 from dpip.ipfs.gateway.request import ContentPath
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import parse_name
-from dpip.published import ipfs_content
+from dpip.published import ipfs_content, kubo, reading
 
 if TYPE_CHECKING:
     import argparse
@@ -69,15 +70,15 @@ def publish(args: argparse.Namespace) -> int:
         ipfs_content.keys(home_settings()).find(args.key),
         ipfs_content.records(home_settings()),
     )
-    try:
-        sequence = records.get(key.name).sequence + 1
-    except NotFound:
-        sequence = 0
-    now = time.time_ns()
+    now, known = time.time_ns(), 0
+    with contextlib.suppress(NotFound):
+        known = records.get(key.name).sequence
+    sequence = ipns.next_sequence(known, now)
     expires = now + duration(args.lifetime)
     record = ipns.create(key, path, sequence=sequence, expires=expires, ttl=duration(args.ttl))
     records.put(key.name, record.raw, now)
     name = key.name.encode("k")
+    kubo.update_daemon(home_settings(), f"{name} is published in this home")
     text = name if args.quieter else f"Published to {name}: {path}"
     print_value(args, {"Name": name, "Value": path, "Sequence": sequence}, text)
     return 0
@@ -88,6 +89,9 @@ def put(args: argparse.Namespace) -> int:
     raw = sys.stdin.buffer.read() if args.file == "-" else Path(args.file).read_bytes()
     name = parse_name(args.name)
     record = ipfs_content.records(home_settings()).put(name, raw, time.time_ns())
+    if kubo.is_chosen(home_settings()):
+        with kubo.client(home_settings()) as daemon:
+            daemon.name_put(name.encode("k"), record.raw)
     value = {"Name": name.encode("k"), "Value": record.value, "Sequence": record.sequence}
     print_value(args, value, f"{name.encode('k')}: {record.value}")
     return 0
@@ -95,6 +99,7 @@ def put(args: argparse.Namespace) -> int:
 
 def get(args: argparse.Namespace) -> int:
     """Write the bytes of a record."""
+    reading.look_up(home_settings(), parse_name(args.name).encode("k"))
     sys.stdout.buffer.write(ipfs_content.records(home_settings()).get(parse_name(args.name)).raw)
     return 0
 
@@ -102,6 +107,7 @@ def get(args: argparse.Namespace) -> int:
 def resolve(args: argparse.Namespace) -> int:
     """Show the path that a name points to now."""
     name = parse_name(args.name)
+    reading.look_up(home_settings(), name.encode("k"))
     record = ipns.verify(ipfs_content.records(home_settings()).get(name).raw, name, time.time_ns())
     print_value(args, {"Path": record.value, "Sequence": record.sequence}, record.value)
     return 0

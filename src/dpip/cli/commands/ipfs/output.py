@@ -4,18 +4,13 @@ from __future__ import annotations
 
 import json
 import sys
-import time
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.errors import UsageError
 from dpip.home import prepare
-from dpip.ipfs.gateway.content import ContentSource, resolve_names
-from dpip.ipfs.gateway.request import ContentPath
-from dpip.ipfs.names.dnslink import DnsLinks
-from dpip.ipfs.unixfs import dag
-from dpip.published import ipfs_content
+from dpip.published import reading
 
 if TYPE_CHECKING:
     import argparse
@@ -69,11 +64,5 @@ def format_value(args: argparse.Namespace, value: Any, text: str) -> str:
 
 
 def resolve_path(store: Blockstore, path: str) -> CID:
-    """Resolve `<cid>`, `/ipfs/<cid>/…` or `/ipns/<name>/…` to a CID."""
-
-    full = path if path.startswith("/") else f"/ipfs/{path}"
-    config = home_settings()
-    dns = None if config.offline else DnsLinks(config.dnslink_servers)
-    source = ContentSource(store, ipfs_content.records(config), time.time_ns, dns)
-    root, segments, _ = resolve_names(source, ContentPath.parse(full))
-    return dag.resolve(store, root, segments).cid
+    """Resolve `<cid>`, `/ipfs/<cid>/…`, `/ipns/<name>/…` or another IPFS address to a CID."""
+    return reading.resolve(home_settings(), store, path)

@@ -24,7 +24,7 @@ from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.unixfs import dag, files, tree
 from dpip.ipfs.unixfs.nodes import Kind
 from dpip.ipfs.unixfs.tree import Importer
-from dpip.published import ipfs_content
+from dpip.published import ipfs_content, reading
 
 if TYPE_CHECKING:
     import argparse
@@ -69,7 +69,7 @@ def declare(actions: Actions) -> None:
 
 def cat(args: argparse.Namespace) -> int:
     """Write a file or a part of it to standard output."""
-    with ipfs_content.opened(home_settings()) as store:
+    with reading.opened(home_settings(), args.path) as store:
         stop = None if args.length is None else args.offset + args.length
         for piece in files.read(store, resolve_path(store, args.path), args.offset, stop):
             sys.stdout.buffer.write(piece)
@@ -79,7 +79,7 @@ def cat(args: argparse.Namespace) -> int:
 def get(args: argparse.Namespace) -> int:
     """Write a file or directory to disk, by default into the current directory."""
     target = args.output or Path(args.path.rstrip("/").rpartition("/")[2])
-    with ipfs_content.opened(home_settings()) as store:
+    with reading.opened(home_settings(), args.path) as store:
         cid = resolve_path(store, args.path)
         if output.is_stream(target):
             with output.OutputFile(target) as file:
@@ -92,7 +92,7 @@ def get(args: argparse.Namespace) -> int:
 
 def ls(args: argparse.Namespace) -> int:
     """List a directory: CID, size of everything below, name. Chunks of a file have no name."""
-    with ipfs_content.opened(home_settings()) as store:
+    with reading.opened(home_settings(), args.path) as store:
         entry = dag.load(store, resolve_path(store, args.path))
         pieces = entry.links if entry.kind is Kind.FILE else ()
         for link in pieces or dag.entries(store, entry):
@@ -103,7 +103,7 @@ def ls(args: argparse.Namespace) -> int:
 
 def stat(args: argparse.Namespace) -> int:
     """Print CID, type, sizes and number of blocks."""
-    with ipfs_content.opened(home_settings()) as store:
+    with reading.opened(home_settings(), args.path) as store:
         cid = resolve_path(store, args.path)
         blocks = sizes = 0
         for block in traverse.walk(store, cid):
@@ -151,14 +151,14 @@ def _subject(store: Blockstore, path: str) -> CID:
 
 def block_get(args: argparse.Namespace) -> int:
     """Write the content of a block to standard output."""
-    with ipfs_content.opened(home_settings()) as store:
+    with reading.opened(home_settings(), args.cid) as store:
         sys.stdout.buffer.write(dag.get(store, CID.parse(args.cid)))
     return 0
 
 
 def block_stat(args: argparse.Namespace) -> int:
     """Print CID and size of a block."""
-    with ipfs_content.opened(home_settings()) as store:
+    with reading.opened(home_settings(), args.cid) as store:
         length = store.size(CID.parse(args.cid))
     print_value(args, {"Key": args.cid, "Size": length}, f"Key: {args.cid}\nSize: {length}")
     return 0
