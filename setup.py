@@ -25,6 +25,7 @@ DEPENDENCIES = [
     "prometheus-client>=0.22",
     "pyfastcdc>=0.3.1",
     "python-multipart>=0.0.20",
+    "starlette>=1.0",
     "tomlkit>=0.13",
     "truststore>=0.10",
     "uvloop>=0.22; sys_platform != 'win32'",

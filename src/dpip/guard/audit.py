@@ -15,9 +15,12 @@ from dpip.guard.feeds import export
 from dpip.guard.osv import ECOSYSTEM, OsvPackage
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound
-from dpip.simple.server.asgi import BadRequest, MethodNotAllowed, header, send_error, send_whole
+from dpip.simple.server.asgi import BadRequest, header, send_error, send_whole
+from dpip.simple.server.routes import Router, read_body
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from dpip.guard.osv import Advisory
     from dpip.guard.policy import GuardPolicy
     from dpip.simple.server.asgi import Receive, Scope, Send
@@ -45,6 +48,14 @@ class AuditApplication:
         self._advisories = policy.advisories
         self._working = asyncio.Semaphore(2)
         self._exported = ("", b"")
+        self._router = Router(
+            {
+                "POST /osv/v1/query": self._query,
+                "POST /osv/v1/querybatch": self._query_batch,
+                "GET /osv/v1/vulns/{record_id}": self._record,
+                f"GET /osv/{ECOSYSTEM}/all.zip": self._send_all,
+            }
+        )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -53,30 +64,34 @@ class AuditApplication:
             # An empty answer would mean "no vulnerabilities".
             await send_error(send, NoOsvData("this node has no complete OSV data"), status=503)
             return
-        path = scope["path"].removeprefix("/osv").lstrip("/")
-        if path == f"{ECOSYSTEM}/all.zip":
-            await self._send_all(scope, send)
-            return
-        asked = await _body(receive) if scope["method"] == "POST" else None
+        await self._router(scope, receive, send)
+
+    async def _query(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await self._answer(send, self._records_for, await read_body(scope, receive, MAX_REQUEST))
+
+    async def _query_batch(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await self._answer(send, self._ids_for, await read_body(scope, receive, MAX_REQUEST))
+
+    async def _record(self, _scope: Scope, _receive: Receive, send: Send, record_id: str) -> None:
+        async with self._working:
+            record = await asyncio.to_thread(self._advisories.record, record_id)
+        if record is None:
+            raise FileNotFound("there is no record with this ID")
+        await _send(send, record, b"application/json")
+
+    async def _answer(self, send: Send, find: Callable[[bytes], Any], asked: bytes) -> None:
         try:
             async with self._working:
-                body = msgspec.json.encode(await asyncio.to_thread(self._answer, path, asked))
+                body = msgspec.json.encode(await asyncio.to_thread(find, asked))
         except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
             raise BadRequest(f"invalid query: {error}") from None
         await _send(send, body, b"application/json")
 
-    def _answer(self, path: str, asked: bytes | None) -> Any:
-        if path.startswith("v1/vulns/"):
-            if (record := self._advisories.record(path.removeprefix("v1/vulns/"))) is None:
-                raise FileNotFound("there is no record with this ID")
-            return msgspec.Raw(record)
-        if path not in {"v1/query", "v1/querybatch"}:
-            raise FileNotFound(f"there is nothing at {path[:200]!r}")
-        if asked is None:
-            raise MethodNotAllowed("use POST")
-        if path == "v1/query":
-            found = self._find(msgspec.json.decode(asked, type=_Query))
-            return _vulns([msgspec.Raw(body) for _, body in found])
+    def _records_for(self, asked: bytes) -> dict[str, Any]:
+        found = self._find(msgspec.json.decode(asked, type=_Query))
+        return _vulns([msgspec.Raw(body) for _, body in found])
+
+    def _ids_for(self, asked: bytes) -> dict[str, Any]:
         queries = msgspec.json.decode(asked, type=_Batch).queries
         if len(queries) > MAX_QUERIES:
             raise BadRequest(f"a batch can have at most {MAX_QUERIES} queries")
@@ -102,7 +117,7 @@ class AuditApplication:
         found = self._advisories.about(name)
         return [pair for pair in found if not version or pair[0].affects(name, version)]
 
-    async def _send_all(self, scope: Scope, send: Send) -> None:
+    async def _send_all(self, scope: Scope, _receive: Receive, send: Send) -> None:
         etag = f'"{blake2b(repr(self._advisories.version).encode(), digest_size=12).hexdigest()}"'
         if header(scope, b"if-none-match") == etag:
             await send_whole(send, 304, [(b"etag", etag.encode())])
@@ -122,14 +137,3 @@ def _vulns(found: list[Any]) -> dict[str, Any]:
 async def _send(send: Send, body: bytes, kind: bytes, *more: tuple[bytes, bytes]) -> None:
     headers = [(b"content-type", kind), (b"content-length", b"%d" % len(body)), *more]
     await send_whole(send, 200, [*headers, (b"cache-control", b"no-cache")], body)
-
-
-async def _body(receive: Receive) -> bytes:
-    body = bytearray()
-    while True:
-        message = await receive()
-        body += message.get("body", b"")
-        if len(body) > MAX_REQUEST:
-            raise BadRequest("the request is too large")
-        if not message.get("more_body"):
-            return bytes(body)

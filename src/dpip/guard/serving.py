@@ -14,9 +14,11 @@ import time
 from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from cachetools import LRUCache
 
 from dpip.guard.policy import CHECK_AGE, MAX_REMEMBERED, listed_files
 from dpip.guard.rules import NoticeKind, PackageBlocked, Subject, printable, version_of
@@ -26,7 +28,7 @@ from dpip.ipfs.unixfs.dag import children, get
 from dpip.simple.render import with_content
 from dpip.simple.routing import SupportsValidator
 from dpip.simple.server.asgi import send_error
-from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server.file_responses import METADATA_SUFFIX, requested_file
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
@@ -64,7 +66,7 @@ class _View:
 
     @property
     def size(self) -> int:
-        return VIEW_SIZE + (len(self.page.json) if self.page else 0)
+        return min(VIEW_SIZE + (len(self.page.json) if self.page else 0), MAX_VIEWS)
 
 
 class GuardedPages:
@@ -74,8 +76,7 @@ class GuardedPages:
         self._pages = pages
         self._guard = guard
         self._policy = guard.policy
-        self._views: dict[str, _View] = {}
-        self._size = 0
+        self._views: LRUCache[str, _View] = LRUCache(MAX_VIEWS, attrgetter("size"))
 
     def cached(self, name: str) -> StoredPage | None:
         """Return a page that is in memory, if the rules were applied to it."""
@@ -132,7 +133,7 @@ class GuardedPages:
             else:
                 until, shown = self._filter(page, rules) if rules else (inf, None)
             view = _View(page.etag, version, min(until, self._guard.now() + VIEW_AGE), shown)
-            self._remember(page.name, view)
+            self._views[page.name] = view
         result = self._shown(page, view)
         if page.complete is None:
             return result
@@ -140,14 +141,6 @@ class GuardedPages:
         if rules := self._guard.rules(page.name):
             _, complete = await asyncio.to_thread(self._filter, page.complete, rules)
         return replace(result, complete=complete or page.complete)
-
-    def _remember(self, name: str, view: _View) -> None:
-        if (old := self._views.pop(name, None)) is not None:
-            self._size -= old.size
-        self._views[name] = view
-        self._size += view.size
-        while self._size > MAX_VIEWS:
-            self._size -= self._views.pop(next(iter(self._views))).size
 
     def _filter(self, page: StoredPage, rules: ProjectRules) -> tuple[float, StoredPage | None]:
         """Return until when the result holds, and the page if it differs."""
@@ -209,7 +202,7 @@ class GuardedFiles:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request, and record who got the file."""
-        _, _, key, name = (*scope["path"].split("/", 3), "", "", "")[:4]
+        key, name = requested_file(scope)
         guard, filename = self._guard, name.removesuffix(METADATA_SUFFIX)
         version = guard.policy.version
         try:

@@ -33,7 +33,7 @@ from dpip.node.endpoints.packages import PackageApplications
 from dpip.node.endpoints.relay import Relay
 from dpip.node.endpoints.stored_files import counting_hits
 from dpip.node.guarding import Guarding, PeerQuestions
-from dpip.node.http.mounts import Dispatcher
+from dpip.node.http.mounts import mount
 from dpip.node.index import Index
 from dpip.node.indexes import CachedIndexes
 from dpip.node.lifecycle import TRAFFIC_MARK, Node
@@ -157,7 +157,7 @@ def build(
     return Node(
         settings=settings,
         routes=routes,
-        application=RequestMonitor(AccessControl(Dispatcher(mounts), settings), monitoring.stats),
+        application=RequestMonitor(AccessControl(mount(mounts), settings), monitoring.stats),
         stored=core.stored,
         index=core.index,
         relay=packages.relay,

@@ -16,6 +16,8 @@ import shutil
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from cachetools import LRUCache
+
 from dpip.errors import DpipError
 from dpip.home import disk_errors
 from dpip.index.files.file_transfer import FileTransfer
@@ -101,7 +103,7 @@ class Downloader:
         self._on_invalid = on_invalid
         self._audience = audience
         self.editions = Editions(catalog)
-        self._invalid: dict[str, _InvalidFile] = {}
+        self._invalid: LRUCache[str, _InvalidFile] = LRUCache(MAX_INVALID_FILES)
         self._running: dict[str, PartialDownload] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._none_running = asyncio.Event()
@@ -248,8 +250,6 @@ class Downloader:
         before = self._invalid.pop(_download_id(record), None)
         times = before.times + 1 if before else 1
         self._invalid[_download_id(record)] = _InvalidFile(times, self._now(), error.message)
-        if len(self._invalid) > MAX_INVALID_FILES:
-            del self._invalid[next(iter(self._invalid))]
 
     def _origin_error(self, record: FileRecord) -> DpipError | None:
         """Return the error for a file whose origin is not asked again yet, or None."""

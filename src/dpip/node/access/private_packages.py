@@ -23,7 +23,7 @@ from dpip.node.access.access_control import CROSS_SITE, Readers, offers_token
 from dpip.node.access.sessions import has_session, has_token
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.server.asgi import header, send_error, send_whole
-from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server.file_responses import METADATA_SUFFIX, requested_file
 from dpip.simple.server.page_responses import ONLY_STORED
 
 if TYPE_CHECKING:
@@ -156,7 +156,7 @@ class FileAccessControl:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request. For everybody but readers, private files do not exist."""
-        _, _, key, filename = (*scope["path"].split("/", 3), "", "", "")[:4]
+        key, filename = requested_file(scope)
         if not self._private_files.is_private(key):
             if scope.get(CROSS_SITE):
                 # Otherwise a web page could make the node download gigabytes.

@@ -1,4 +1,4 @@
-"""`/admin/`: HTTP for the operations of the admin API. `client.py` describes the protocol."""
+"""`/admin/`: HTTP for the operations of the admin API. `ipc/admin.py` describes the protocol."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import contextlib
 import inspect
 import json
 from collections.abc import AsyncGenerator
+from functools import partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl
 
@@ -14,7 +15,7 @@ import msgspec
 
 from dpip.errors import DpipError, UsageError
 from dpip.node.http.mounts import send_text
-from dpip.simple.repository import FileNotFound
+from dpip.simple.server.routes import Router, read_body
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -25,38 +26,43 @@ if TYPE_CHECKING:
     """Coroutine functions by name, or asynchronous generators for operations that take long."""
 
 
-class AdminApplication:
+MAX_REQUEST = 2**26
+"""Bytes. The hashes of a very large lock file take a few megabytes."""
+
+
+class AdminApplication(Router):
     """Runs `questions` for GET and `changes` for POST.
 
     An operation gets the address of the caller if it has the parameter `client`.
     """
 
     def __init__(self, questions: Operations, changes: Operations) -> None:
-        self._operations = {"GET": questions, "POST": changes}
+        super().__init__(
+            {
+                f"{method} /admin/{name}": partial(_answer, operation)
+                for method, operations in (("GET", questions), ("POST", changes))
+                for name, operation in operations.items()
+            }
+        )
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        name = scope["path"].removeprefix("/admin/")
-        if (operation := self._operations.get(scope["method"], {}).get(name)) is None:
-            raise FileNotFound(f"there is no operation {scope['method']} {name[:200]!r}")
-        try:
-            running = operation(**await _arguments(operation, scope, receive))
-            if isinstance(running, AsyncGenerator):
-                await _stream(running, receive, send)
-                return
-            status, answer = 200, await running
-        except DpipError as error:
-            status, answer = 400, _described(error)
-        await send_text(send, status, _line(answer), b"application/json")
+
+async def _answer(
+    operation: Callable[..., Any], scope: Scope, receive: Receive, send: Send
+) -> None:
+    try:
+        running = operation(**await _arguments(operation, scope, receive))
+        if isinstance(running, AsyncGenerator):
+            await _stream(running, receive, send)
+            return
+        status, answer = 200, await running
+    except DpipError as error:
+        status, answer = 400, _described(error)
+    await send_text(send, status, _line(answer), b"application/json")
 
 
 async def _arguments(operation: Callable[..., Any], scope: Scope, receive: Receive) -> Any:
     """Return the arguments in a request. Raises UsageError if the operation has others."""
-    body, more = bytearray(), scope["method"] == "POST"
-    while more:
-        message = await receive()
-        body += message.get("body", b"")
-        more = message.get("more_body", False)
+    body = await read_body(scope, receive, MAX_REQUEST) if scope["method"] == "POST" else b""
     query = scope["query_string"].decode("latin-1")
     signature = inspect.signature(operation)
     try:

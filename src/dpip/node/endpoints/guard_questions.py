@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -12,6 +12,7 @@ from dpip.guard.rules import Subject
 from dpip.node.http.mounts import send_text
 from dpip.simple.repository import FileNotFound
 from dpip.simple.server.asgi import BadRequest
+from dpip.simple.server.routes import Router
 
 if TYPE_CHECKING:
     from dpip.node.access.private_packages import PackageAccess
@@ -19,34 +20,32 @@ if TYPE_CHECKING:
     from dpip.simple.server.asgi import Receive, Scope, Send
 
 
-class GuardApplication:
+class GuardApplication(Router):
     """`/guard/popular` and `/guard/has/<subject>`: the questions of peers."""
 
     def __init__(self, guarding: Guarding, access: PackageAccess) -> None:
         self._guarding = guarding
         self._access = access
+        super().__init__(
+            {"GET /guard/popular": self._popular, "GET /guard/has/{text:rest}": self._holdings}
+        )
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        del receive
-        question, _, argument = scope["path"].removeprefix("/guard/").partition("/")
+    async def _popular(self, _scope: Scope, _receive: Receive, send: Send) -> None:
+        await self._guarding.review()
+        await _send(send, await asyncio.to_thread(self._guarding.watch.most_requested))
+
+    async def _holdings(self, scope: Scope, _receive: Receive, send: Send, text: str) -> None:
+        guarding, access = self._guarding, self._access
+        if not access.is_trusted_peer(scope):
+            raise FileNotFound("only trusted nodes can read this")
         try:
-            found = await self._answer(scope, question, argument)
+            subject = Subject.parse(text)
         except UsageError as error:
             raise BadRequest(error.message) from None
-        if found is None:
-            raise FileNotFound("only trusted nodes can read this")
-        await send_text(send, 200, msgspec.json.encode(found), b"application/json")
+        is_private = await asyncio.to_thread(guarding.is_private, subject)
+        is_hidden = is_private and not access.readers.is_allowed_by_credential(scope)
+        await _send(send, [] if is_hidden else await guarding.holdings(subject))
 
-    async def _answer(self, scope: Scope, question: str, argument: str) -> Any:
-        guarding, access = self._guarding, self._access
-        if question == "popular":
-            await guarding.review()
-            return await asyncio.to_thread(guarding.watch.most_requested)
-        if question == "has" and access.is_trusted_peer(scope):
-            subject = Subject.parse(argument)
-            is_private = await asyncio.to_thread(guarding.is_private, subject)
-            if is_private and not access.readers.is_allowed_by_credential(scope):
-                return []
-            return await guarding.holdings(subject)
-        return None
+
+async def _send(send: Send, found: object) -> None:
+    await send_text(send, 200, msgspec.json.encode(found), b"application/json")

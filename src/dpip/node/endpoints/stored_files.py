@@ -11,7 +11,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.simple.server.asgi import header, send_whole
-from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server.file_responses import METADATA_SUFFIX, requested_file
 from dpip.simple.server.page_responses import ONLY_STORED
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ class StoredFiles:
         if ONLY_STORED not in (header(scope, b"cache-control") or ""):
             await self._serve(scope, receive, send)
             return
-        _, _, key, filename = (*scope["path"].split("/", 3), "", "", "")[:4]
+        key, filename = requested_file(scope)
         if filename.endswith(METADATA_SUFFIX):
             is_stored = await asyncio.to_thread(self._has_metadata, key, filename)
         else:
@@ -76,7 +76,7 @@ def counting_hits(serve: Application, traffic: Traffic) -> Application:
                 headers = dict(message["headers"])
                 # A file that is passed on without being stored has no ranges.
                 if b"accept-ranges" in headers:
-                    key = scope["path"].split("/")[2]
+                    key, _ = requested_file(scope)
                     traffic.count_response(key, int(headers[b"content-length"]), time.time())
             await send(message)
 

@@ -1,16 +1,12 @@
-"""Routing of requests to ASGI applications by the first part of the path.
-
-As in `Dispatcher({"simple": simple_app, "ipfs": gateway, "": page})`. Applications get the whole
-path.
-"""
+"""Mounts ASGI applications by the first segment of the path. They get the whole path."""
 
 from __future__ import annotations
 
 import json
 from typing import TYPE_CHECKING, Any
 
-from dpip.simple.repository import FileNotFound
-from dpip.simple.server.asgi import send_error, send_whole
+from dpip.simple.server.asgi import send_whole
+from dpip.simple.server.routes import Router
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
@@ -20,26 +16,18 @@ if TYPE_CHECKING:
     Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 
-class Dispatcher:
-    """Routes requests by their first path segment.
+def mount(applications: Mapping[str, Application]) -> Application:
+    """Return the router for `{"simple": simple, "ipfs": gateway, "": page}`.
 
-    `RequestMonitor` answers the errors that applications raise.
+    `RequestMonitor` answers the errors that it and the applications raise.
     """
-
-    def __init__(self, mounts: Mapping[str, Application]) -> None:
-        self._mounts = dict(mounts)
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        if scope["type"] != "http":
-            return
-        path: str = scope["path"]
-        end = path.find("/", 1)
-        application = self._mounts.get(path[1:] if end < 0 else path[1:end])
-        if application is None:
-            await send_error(send, FileNotFound(f"there is nothing at {path[:200]!r}"))
-            return
-        await application(scope, receive, send)
+    return Router(
+        {
+            f"/{segment}{below}": application
+            for segment, application in applications.items()
+            for below in ("", "/{_:rest}")
+        }
+    )
 
 
 class LazyApplication:

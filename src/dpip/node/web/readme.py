@@ -14,6 +14,8 @@ import sys
 from contextlib import suppress
 from importlib.util import find_spec
 
+from cachetools import LRUCache
+
 TIMEOUT = 10.0
 MAX_CACHED = 16
 _FORMATS = frozenset({"text/markdown", "text/x-rst"})
@@ -27,7 +29,7 @@ class ReadmeRenderer:
     def __init__(self, timeout: float = TIMEOUT) -> None:
         self._timeout = timeout
         self._lock = asyncio.Lock()
-        self._cache: dict[tuple[str, str], str] = {}
+        self._cache: LRUCache[tuple[str, str], str] = LRUCache(MAX_CACHED)
 
     async def render(self, text: str, content_type: str) -> str:
         """Return HTML that can be put into a page as it is."""
@@ -36,8 +38,6 @@ class ReadmeRenderer:
             async with self._lock:
                 if key not in self._cache:
                     self._cache[key] = await asyncio.to_thread(self._convert, *key)
-                if len(self._cache) > MAX_CACHED:
-                    del self._cache[next(iter(self._cache))]
         return self._cache.get(key, "")
 
     def _convert(self, text: str, content_type: str) -> str:

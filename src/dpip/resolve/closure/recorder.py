@@ -8,8 +8,10 @@ solver reads, because the client's solver will read the same ones.
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
-from typing import TYPE_CHECKING, Generic, TypeVar
+from operator import attrgetter
+from typing import TYPE_CHECKING, NamedTuple
+
+from cachetools import LRUCache
 
 from dpip.http.errors import BadAnswer
 from dpip.resolve.closure import protocol
@@ -45,6 +47,12 @@ BASE = "http://node.invalid/simple/"
 NEEDS_BUILD = "source archives are the client's to build"
 
 
+class _Parsed(NamedTuple):
+    etag: str
+    page: ProjectPage | UnavailableFact
+    size: int
+
+
 class NodeFacts:
     """Facts from the node's own pages and files, cached for all requests."""
 
@@ -58,9 +66,7 @@ class NodeFacts:
         self._read_page = read_page
         self._files = files
         self._limit = asyncio.Semaphore(MAX_CONCURRENT)
-        self.projects: LRUCache[str, tuple[str, ProjectPage | UnavailableFact]] = LRUCache(
-            MAX_PAGE_BYTES
-        )
+        self.projects: LRUCache[str, _Parsed] = LRUCache(MAX_PAGE_BYTES, attrgetter("size"))
         self.records: LRUCache[str, Dependencies | UnavailableFact] = LRUCache(MAX_RECORDS)
         """By `key_of`, because two files may have the same name."""
 
@@ -71,22 +77,22 @@ class NodeFacts:
     async def load_page(self, name: str) -> str:
         """Put a page into `projects`; return its ETag. Raises DpipError if upstream fails."""
         cached = self.projects.get(name)
-        if cached is not None and self._validator and await self._validator(name) == cached[0]:
-            return cached[0]
+        if cached is not None and self._validator and await self._validator(name) == cached.etag:
+            return cached.etag
         async with self._limit:
             try:
                 stored = await self._read_page(name)
             except ProjectNotFound:
                 missing = UnavailableFact("not-found", f"no index has a project {name}")
-                self.projects.put(name, ("", missing), PAGE_OVERHEAD)
+                self.projects[name] = _Parsed("", missing, PAGE_OVERHEAD)
                 return ""
-        if cached is None or cached[0] != stored.etag:
+        if cached is None or cached.etag != stored.etag:
             url = f"{BASE}{name}/"
             page = await asyncio.to_thread(
                 page_parser.parse, stored.json, "application/json", name, url, BASE
             )
-            weight = sum(map(len, page.files)) + PAGE_OVERHEAD
-            self.projects.put(name, (stored.etag, page_parser.project(page)), weight)
+            size = min(sum(map(len, page.files)) + PAGE_OVERHEAD, MAX_PAGE_BYTES)
+            self.projects[name] = _Parsed(stored.etag, page_parser.project(page), size)
         return stored.etag
 
     async def load_record(self, file: CandidateFile) -> UnavailableFact | None:
@@ -98,7 +104,7 @@ class NodeFacts:
                 found = await self._read(file)
         except (FileNotFound, UpstreamInvalid) as error:
             return UnavailableFact("broken", error.message)
-        self.records.put(key_of(file), found)
+        self.records[key_of(file)] = found
         return None
 
     async def _read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
@@ -191,7 +197,7 @@ class RecordingFacts:
             cached = self._sources.projects.get(name)
             if cached is None:
                 return None
-            self.etags[name], found = cached
+            self.etags[name], found, _ = cached
             if isinstance(found, ProjectPage):
                 self._files[name] = RecordedFiles(found.files)
                 found = ProjectPage(found.name, found.versions, self._files[name])
@@ -302,37 +308,3 @@ def _row(file: CandidateFile) -> FileRow:
         None if file.upload_time is None else page_parser.moment(file.upload_time),
         file.metadata_sha256,
     )
-
-
-Key = TypeVar("Key")
-Value = TypeVar("Value")
-
-
-class LRUCache(Generic[Key, Value]):
-    """Dictionary with a size limit that removes the least recently used items.
-
-    `size` limits the sum of the items' weights.
-    """
-
-    def __init__(self, size: int) -> None:
-        self._size = size
-        self._items: OrderedDict[Key, Value] = OrderedDict()
-        self._weights: dict[Key, int] = {}
-        self._weight = 0
-
-    def get(self, key: Key) -> Value | None:
-        """Return a value and mark it as used."""
-        if key not in self._items:
-            return None
-        self._items.move_to_end(key)
-        return self._items[key]
-
-    def put(self, key: Key, value: Value, weight: int = 1) -> None:
-        """Add a value, and remove the oldest others if there is no room."""
-        self._weight += weight - self._weights.get(key, 0)
-        self._weights[key] = weight
-        self._items[key] = value
-        self._items.move_to_end(key)
-        while self._weight > self._size and len(self._items) > 1:
-            oldest, _ = self._items.popitem(last=False)
-            self._weight -= self._weights.pop(oldest)

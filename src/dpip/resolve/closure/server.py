@@ -12,20 +12,22 @@ import asyncio
 import contextlib
 import gzip
 import time
+from functools import cached_property
 from hashlib import blake2b
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import msgspec
+from cachetools import LRUCache
 
 from dpip.errors import DpipError
 from dpip.resolve.closure import protocol
-from dpip.resolve.closure.recorder import LRUCache, NodeFacts, PendingFacts, RecordingFacts
+from dpip.resolve.closure.recorder import NodeFacts, PendingFacts, RecordingFacts
 from dpip.resolve.search.result import NeedMore, Solution
 from dpip.resolve.search.session import Session
-from dpip.simple.repository import FileNotFound
-from dpip.simple.server.asgi import BadRequest, MethodNotAllowed, send_error, send_whole
+from dpip.simple.server.asgi import BadRequest, send_error, send_whole
 from dpip.simple.server.page_responses import reader_for
+from dpip.simple.server.routes import Router, read_body
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Set
@@ -38,7 +40,6 @@ if TYPE_CHECKING:
 MAX_CACHED_RESPONSES = 256
 MAX_CONFIRMING = 8
 """Pages that are confirmed at once. Those that pip is waiting for must not queue behind them."""
-_PATHS = {protocol.PATH, protocol.ORIGINS_PATH, protocol.MISSING_PATH, protocol.UPSTREAM_PATH}
 
 
 class ClosureApplication:
@@ -74,30 +75,36 @@ class ClosureApplication:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
         try:
-            path = scope["path"]
-            if path not in _PATHS:
-                raise FileNotFound(f"there is nothing at {path[:200]!r}")
-            if scope["method"] != "POST":
-                raise MethodNotAllowed("use POST")
-            asked = await _body(receive)
-            if path == protocol.PATH:
-                encoding, body = await self._for(scope).respond(asked, _accepted(scope))
-            elif path == protocol.MISSING_PATH:
-                encoding, body = "identity", protocol.encode(await self._missing(asked))
-            elif path == protocol.UPSTREAM_PATH:
-                encoding, body = "identity", protocol.encode(self._plain_upstream())
-            else:
-                encoding, body = "gzip", await asyncio.to_thread(self._origins, asked)
+            await self._router(scope, receive, send)
         except DpipError as error:
             await send_error(send, error)
-            return
-        headers = [
-            (b"content-type", b"application/json"),
-            (b"content-encoding", encoding.encode()),
-            (b"content-length", b"%d" % len(body)),
-            (b"cache-control", b"no-store"),
-        ]
-        await send_whole(send, 200, headers, body)
+
+    @cached_property
+    def _router(self) -> Router:
+        return Router(
+            {
+                f"POST {protocol.PATH}": self._answer_closure,
+                f"POST {protocol.MISSING_PATH}": self._answer_missing,
+                f"POST {protocol.ORIGINS_PATH}": self._answer_origins,
+                f"POST {protocol.UPSTREAM_PATH}": self._answer_upstream,
+            }
+        )
+
+    async def _answer_closure(self, scope: Scope, receive: Receive, send: Send) -> None:
+        asked = await read_body(scope, receive, protocol.MAX_REQUEST)
+        await _send(send, *await self._for(scope).respond(asked, _accepted(scope)))
+
+    async def _answer_missing(self, scope: Scope, receive: Receive, send: Send) -> None:
+        asked = await read_body(scope, receive, protocol.MAX_REQUEST)
+        await _send(send, "identity", protocol.encode(await self._missing(asked)))
+
+    async def _answer_origins(self, scope: Scope, receive: Receive, send: Send) -> None:
+        asked = await read_body(scope, receive, protocol.MAX_REQUEST)
+        await _send(send, "gzip", await asyncio.to_thread(self._origins, asked))
+
+    async def _answer_upstream(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await read_body(scope, receive, protocol.MAX_REQUEST)
+        await _send(send, "identity", protocol.encode(self._plain_upstream()))
 
     def _origins(self, body: bytes) -> bytes:
         """Return the origins of files."""
@@ -151,7 +158,7 @@ class ClosureApplication:
         if cached is None or await self._sources.etags(cached.etags) != cached.etags:
             cached = await self._solve(resolve_request)
             if cached.cacheable:
-                self._responses.put(key, cached)
+                self._responses[key] = cached
         if request.state == _state(cached.etags):
             same = protocol.ClosureResponse(request.state, same=True)
             return "gzip", gzip.compress(protocol.encode(same), 1)
@@ -232,15 +239,11 @@ def _state(etags: dict[str, str]) -> str:
     return blake2b(repr(sorted(etags.items())).encode(), digest_size=16).hexdigest()
 
 
-async def _body(receive: Receive) -> bytes:
-    parts: list[bytes] = []
-    size = 0
-    while True:
-        message = await receive()
-        part = message.get("body", b"")
-        size += len(part)
-        if size > protocol.MAX_REQUEST:
-            raise BadRequest("the request is too large")
-        parts.append(part)
-        if not message.get("more_body"):
-            return b"".join(parts)
+async def _send(send: Send, encoding: str, body: bytes) -> None:
+    headers = [
+        (b"content-type", b"application/json"),
+        (b"content-encoding", encoding.encode()),
+        (b"content-length", b"%d" % len(body)),
+        (b"cache-control", b"no-store"),
+    ]
+    await send_whole(send, 200, headers, body)

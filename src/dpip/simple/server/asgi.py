@@ -37,7 +37,7 @@ class BadRequest(DpipError):
 
 
 class MethodNotAllowed(DpipError):
-    """The resource is read-only."""
+    """The path does not take this method."""
 
     slug = "method-not-allowed"
 
@@ -116,7 +116,7 @@ async def send_error(send: Send, error: DpipError, *, status: int | None = None)
         (b"x-content-type-options", b"nosniff"),
     ]
     if isinstance(error, MethodNotAllowed):
-        headers.append((b"allow", b"GET, HEAD"))
+        headers.append((b"allow", error.context.get("allowed", "GET, HEAD").encode()))
     if error.retry_after is not None:
         headers.append((b"retry-after", b"%d" % max(1, math.ceil(error.retry_after))))
     start = {"status": status or status_of(error), "headers": headers, "error": error}

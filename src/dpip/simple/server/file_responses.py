@@ -41,6 +41,15 @@ UNSURE = (b"cache-control", b"no-cache")
 BRIEFLY = (b"cache-control", b"max-age=600")
 
 
+def requested_file(scope: Scope) -> tuple[str, str]:
+    """Return key and file name of `/<route>/<key>/<filename>`; empty where the path has none.
+
+    Access control, the guard and the server all use this, so that they mean the same file.
+    """
+    _, _, key, filename = (*scope["path"].split("/", 3), "", "", "")[:4]
+    return key, filename
+
+
 class FileResponses:
     """Handles `/files/<key>/<filename>` and `/files/<key>/<filename>.metadata`."""
 

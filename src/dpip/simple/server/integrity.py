@@ -13,7 +13,9 @@ import msgspec
 
 from dpip.simple.render import is_file_key
 from dpip.simple.repository import FileNotFound
-from dpip.simple.server.asgi import send_error, send_whole
+from dpip.simple.server.asgi import send_whole
+from dpip.simple.server.file_responses import requested_file
+from dpip.simple.server.routes import Router
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -23,7 +25,7 @@ if TYPE_CHECKING:
 MEDIA_TYPE = b"application/vnd.pypi.integrity.v1+json"
 
 
-class IntegrityApplication:
+class IntegrityApplication(Router):
     """ASGI application for `/integrity/`.
 
     `find` returns an uploaded file's attestations as a JSON list, or None. `find_stored` returns
@@ -35,21 +37,24 @@ class IntegrityApplication:
     ) -> None:
         self._find = find
         self._find_stored = find_stored
+        super().__init__(
+            {
+                "GET /integrity/{filename}": self._of_upload,
+                "GET /integrity/{_:rest}": self._of_download,
+            }
+        )
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle one request."""
-        del receive
-        # The path is already decoded. Access control has checked the same text.
-        filename: str = scope["path"].removeprefix("/integrity/")
-        key, slash, name = filename.partition("/")
-        if slash and is_file_key(key):
-            body = await self._find_stored(key, name)
-            await send_whole(send, 200, [(b"content-type", MEDIA_TYPE)], body)
-            return
+    async def _of_download(self, scope: Scope, _receive: Receive, send: Send) -> None:
+        key, filename = requested_file(scope)
+        if not is_file_key(key):
+            raise FileNotFound(f"no provenance for {filename[:200]!r}")
+        body = await self._find_stored(key, filename)
+        await send_whole(send, 200, [(b"content-type", MEDIA_TYPE)], body)
+
+    async def _of_upload(self, _scope: Scope, _receive: Receive, send: Send, filename: str) -> None:
         attestations = self._find(filename)
         if attestations is None:
-            await send_error(send, FileNotFound(f"no provenance for {filename[:200]!r}"))
-            return
+            raise FileNotFound(f"no provenance for {filename[:200]!r}")
         bundle = {
             "publisher": {"kind": "upload"},
             "attestations": msgspec.json.decode(attestations),

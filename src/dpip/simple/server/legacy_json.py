@@ -21,7 +21,8 @@ from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
 from dpip.simple.render import file_key
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvalid
-from dpip.simple.server.asgi import header, send_error, send_whole
+from dpip.simple.server.asgi import header, send_whole
+from dpip.simple.server.routes import Router
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
@@ -38,7 +39,7 @@ UNKNOWN_TIME = "1970-01-01T00:00:00Z"
 """Used if the upload time is unknown, because clients require one."""
 
 
-class LegacyJsonApplication:
+class LegacyJsonApplication(Router):
     """ASGI application for `/pypi/`, based on rendered pages.
 
     Single versions need `read_metadata`, which returns the metadata of a file by its key and name.
@@ -54,15 +55,15 @@ class LegacyJsonApplication:
         self._pages = pages
         self._read_metadata = read_metadata
         self._view = view
+        versions = {"GET /pypi/{name}/{version}/json": self._answer} if read_metadata else {}
+        super().__init__({"GET /pypi/{name}/json": self._answer, **versions})
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle one request. Raises the errors of PageSource.page."""
-        del receive
-        _, _, name, *version = scope["path"].removesuffix("/json").split("/")
-        is_known = scope["path"].endswith("/json") and len(version) <= bool(self._read_metadata)
-        if not is_known or not is_valid_name(name):
-            await send_error(send, FileNotFound("unknown path, use /pypi/<name>/json"))
-            return
+    async def _answer(
+        self, scope: Scope, _receive: Receive, send: Send, name: str, version: str = ""
+    ) -> None:
+        """Raises the errors of PageSource.page."""
+        if not is_valid_name(name):
+            raise ProjectNotFound(f"invalid project name {name[:200]!r}")
         page = await self._pages.page(normalize(name))
         stored = json_codec.decode_project(page.json)
         if stored.status == "quarantined":
@@ -76,7 +77,7 @@ class LegacyJsonApplication:
         project = stored if linked is page else json_codec.decode_project(linked.json)
         content = legacy(project, _origin(scope), page.last_serial)
         if version:
-            content = await self._release(content, version[0], stored, available)
+            content = await self._release(content, version, stored, available)
         headers = [(b"content-type", b"application/json"), (b"cache-control", b"max-age=10")]
         if page.last_serial is not None:
             headers.append((b"x-pypi-last-serial", b"%d" % page.last_serial))
@@ -103,7 +104,7 @@ class LegacyJsonApplication:
                 file.upload_time or "",
             ),
         )
-        assert self._read_metadata is not None, "checked for each request"
+        assert self._read_metadata is not None, "otherwise there is no such route"
         try:
             body = await self._read_metadata(file_key(found), found.filename)
             raw = await asyncio.to_thread(parse_metadata, body)

@@ -1,7 +1,6 @@
 """ASGI application of the Simple repository API: `/simple/…` and `/files/…`.
 
-Most requests are for pages in memory and files on disk, which are answered without a router. Errors
-are `DpipError`s and become small JSON responses.
+Errors are `DpipError`s and become small JSON responses.
 """
 
 from __future__ import annotations
@@ -19,10 +18,11 @@ from dpip.simple.repository import (
     ProjectNotFound,
     UpstreamUnavailable,
 )
-from dpip.simple.server.asgi import BadRequest, MethodNotAllowed, send_error, send_whole
-from dpip.simple.server.file_responses import METADATA_SUFFIX, FileResponses
+from dpip.simple.server.asgi import BadRequest, send_error, send_whole
+from dpip.simple.server.file_responses import METADATA_SUFFIX, FileResponses, requested_file
 from dpip.simple.server.lock_writers import locks_all_files, same_release
 from dpip.simple.server.page_responses import PageResponses
+from dpip.simple.server.routes import Router
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from dpip.simple.repository import FileSource, PageSource
     from dpip.simple.server.asgi import Message, Receive, Scope, Send
 
-PAGES = "/simple/"
-FILES = "/files/"
 PAGE_MAX_AGE = 10
 """In seconds. Long enough for one install, short enough to see new releases."""
 
@@ -55,8 +53,16 @@ class SimpleApplication:
         self._offline = offline
         self._pages = PageResponses(pages, stored_metadata, max_age=PAGE_MAX_AGE)
         self._files = FileResponses(files)
+        self._router = Router(
+            {
+                "GET /simple": _add_slash,
+                "GET /simple/": self._root,
+                "GET /simple/{name:rest}": self._project,
+                "GET /files/{_:rest}": self._file,
+            }
+        )
 
-    async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request. An error after the start of the response aborts it."""
         if scope["type"] != "http":
             return
@@ -68,34 +74,24 @@ class SimpleApplication:
             await send(message)
 
         try:
-            await self._answer(scope, noting_start)
+            await self._router(scope, receive, noting_start)
         except DpipError as error:
             if started:
                 raise
             await send_error(send, error)
 
-    async def _answer(self, scope: Scope, send: Send) -> None:
-        path: str = scope["path"]
-        if scope["method"] not in {"GET", "HEAD"}:
-            raise MethodNotAllowed(f"method {scope['method'][:20]} is not allowed")
-        if path.startswith(PAGES):
-            if len(path) > len(PAGES):
-                await self._pages.project(scope, send, path[len(PAGES) :])
-            else:
-                await self._pages.root(scope, send)
-        elif path.startswith(FILES):
-            await self._file(scope, send, path[len(FILES) :])
-        elif path == "/simple":
-            await send_whole(send, 301, [(b"location", b"simple/"), (b"content-length", b"0")])
-        else:
-            raise FileNotFound(f"unknown path {path[:200]!r}")
+    async def _root(self, scope: Scope, _receive: Receive, send: Send) -> None:
+        await self._pages.root(scope, send)
 
-    async def _file(self, scope: Scope, send: Send, rest: str) -> None:
-        key, slash, filename = rest.partition("/")
-        if not slash or not filename:
+    async def _project(self, scope: Scope, _receive: Receive, send: Send, name: str) -> None:
+        await self._pages.project(scope, send, name)
+
+    async def _file(self, scope: Scope, _receive: Receive, send: Send) -> None:
+        key, filename = requested_file(scope)
+        if not filename:
             raise FileNotFound("unknown path, use /files/<key>/<filename>")
         if "/" in filename:
-            raise BadRequest("a file name must not contain a path", path=rest)
+            raise BadRequest("a file name must not contain a path", path=f"{key}/{filename}")
         try:
             await self._files.answer(scope, send, key, filename)
         except FileNotListed:
@@ -142,3 +138,7 @@ class SimpleApplication:
         except DpipError:
             return False
         return key.encode() in page.json or (page.stale and not self._offline)
+
+
+async def _add_slash(_scope: Scope, _receive: Receive, send: Send) -> None:
+    await send_whole(send, 301, [(b"location", b"simple/"), (b"content-length", b"0")])
