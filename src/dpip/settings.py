@@ -27,7 +27,7 @@ SELECT_PACKAGES = ("index_url", "offline", "index", "cooldown", "cooldown_except
 
 def default_home() -> Path:
     """Return the home directory that is used if DPIP_HOME is not set."""
-    import platformdirs
+    import platformdirs  # noqa: PLC0415 - slow
 
     return Path(platformdirs.user_data_dir("dpip", appauthor=False))
 
@@ -307,7 +307,7 @@ def from_file(path: Path) -> dict[str, Any]:
     """
     if not path.is_file():
         return {}
-    import tomllib
+    import tomllib  # noqa: PLC0415 - rarely needed
 
     try:
         values = tomllib.loads(path.read_text("utf-8"))
@@ -325,7 +325,7 @@ def check_name(name: str, path: Path | None = None) -> None:
     """
     if name in names():
         return
-    import difflib
+    import difflib  # noqa: PLC0415 - rarely needed
 
     similar = difflib.get_close_matches(name, names(), n=1)
     hint = f"did you mean {similar[0]}?" if similar else "see `dpip config list`"

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.resolve.fetch.cache import CachedAnswer, CachedPage, ResolveCache
+from dpip.resolve.fetch.cache import CachedPage, ResolveCache
 
 pytestmark = pytest.mark.process
 
@@ -20,7 +20,6 @@ def test_cache_persists_between_runs(tmp_path: Path) -> None:
     store.put_page("url", PAGE)
     store.put_metadata("key", b"record")
     store.put_host("host:80", "range", 2, until=10.0)
-    store.put_answer("question", CachedAnswer(9.0, b"reads", "body", "talk"))
     store.refresh_page("url", 99.0)
     store.close()
     again = ResolveCache(path)
@@ -28,7 +27,6 @@ def test_cache_persists_between_runs(tmp_path: Path) -> None:
     assert again.metadata("key") == b"record"
     assert again.host("host:80", "range", now=9.0) == 2
     assert again.host("host:80", "range", now=10.0) is None, "what is known of a host ages"
-    assert again.answer("question") == CachedAnswer(9.0, b"reads", "body", "talk")
     assert again.page("other") is None
     again.close()
 

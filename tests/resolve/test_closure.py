@@ -18,11 +18,10 @@ from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.http.errors import BadAnswer, HttpFailure
 from dpip.http.transport import Transport, get
-from dpip.resolve import saved_answers
 from dpip.resolve.closure import claims, client, protocol
 from dpip.resolve.closure.protocol import ClosureResponse as Sent
 from dpip.resolve.closure.server import ClosureApplication
-from dpip.resolve.fetch.cache import CachedAnswer, ResolveCache
+from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.formats.requirement import parse
 from dpip.resolve.markers.environment import current_target
 from dpip.resolve.metadata.records import DependencyRecord
@@ -281,8 +280,10 @@ def test_version_excluded_by_the_node_is_read_from_the_index(
             resolver = Resolver(
                 IndexConfig((narrowing.url,)), ResolveCache(None), tmp_path, time.time()
             )
+            narrowing.requests.clear()
             assert versions(client.solve(resolver, NODE, asked, answer)) == {"app": "1.0"}
-            assert [read.name for read in resolver.reads] == ["app"]
+            paths = [each.path for each in narrowing.requests]
+            assert [path for path in paths if path.startswith("/simple/")] == ["/simple/app/"]
             resolver.close()
 
 
@@ -348,14 +349,10 @@ def test_one_request_to_a_real_node(
     index.add("src", sdist("src", "1.0", requires=["lib<3"]))
     resolver = Resolver(IndexConfig((running.simple,)), ResolveCache(None), tmp_path, time.time())
     asked = request("app", "src")
-    found = saved_answers.resolve(resolver, asked, running.url)
+    found = client.resolve(resolver, asked, running.url)
     assert versions(found.outcome) == {"app": "1.0", "lib": "2.0", "src": "1.0"}
-    assert resolver.reads == (), "no page was asked for"
-    held = CachedAnswer(0.0, found.reads, "text")
-    again = saved_answers.revalidate(resolver, held, asked, running.url, node_term=5.0)
-    assert again is not None
-    assert again.fresh_until == resolver.now + 5.0
-    assert saved_answers.revalidate(resolver, held, asked, None) is None
+    assert resolver.indexes.fresh_until == float("inf"), "no page was asked for"
+    assert found.fresh_until == resolver.now
     resolver.close()
 
 
@@ -365,7 +362,7 @@ def test_node_without_closure_support_is_used_as_an_index(
     said: list[str] = []
     with index:
         resolver = Resolver(IndexConfig((index.url,)), ResolveCache(None), tmp_path, time.time())
-        found = saved_answers.resolve(resolver, request("app"), index.origin, say=said.append)
+        found = client.resolve(resolver, request("app"), index.origin, warn=said.append)
         assert versions(found.outcome) == {"app": "1.0", "lib": "29.0"}
         resolver.close()
     assert len(said) == 1
@@ -490,12 +487,12 @@ def test_bad_responses_do_not_change_the_lock(
     said: list[str] = []
     with index, Liar(pack(body), packed=packed) as url:
         resolver = Resolver(IndexConfig((index.url,)), ResolveCache(None), tmp_path, time.time())
-        found = saved_answers.resolve(resolver, asked, url, say=said.append)
+        found = client.resolve(resolver, asked, url, warn=said.append)
         resolver.close()
     assert versions(found.outcome) == {"app": "1.0", "gone": "1.0", "lib": "29.0"}
     seen_through = lie not in {nothing_exists, no_specifier}  # else "no answer", found out anew
     assert len(said) == seen_through
-    assert "node" not in found.reads.decode()
+    assert resolver.indexes.fresh_until < float("inf"), "the index was asked"
 
 
 def test_truncated_compressed_response_is_rejected(index: FixtureIndex, tmp_path: Path) -> None:
@@ -519,7 +516,7 @@ def test_unresponsive_node_times_out(
     said: list[str] = []
     with index, Liar(None) as url:
         resolver = Resolver(IndexConfig((index.url,)), ResolveCache(None), tmp_path, time.time())
-        found = saved_answers.resolve(resolver, request("app"), url, say=said.append)
+        found = client.resolve(resolver, request("app"), url, warn=said.append)
         resolver.close()
     assert versions(found.outcome) == {"app": "1.0", "lib": "29.0"}
     assert "did not respond" in said[0]

@@ -12,11 +12,29 @@ from urllib.parse import urlsplit
 import msgspec
 
 from dpip import settings
+from dpip.client import control
+from dpip.client.node_indexes import NodeIndexes
+from dpip.client.target_environment import target_python
 from dpip.errors import DpipError, UsageError
+from dpip.guard.routing_table import is_guarded, routes_at
 from dpip.home import Home
+from dpip.http import pip_config
 from dpip.http.connection_settings import ConnectionSettings
+from dpip.http.pip_config import (
+    command_index,
+    connection_settings,
+    environment_python,
+    extra_index_urls,
+    find_links,
+    upstream_of,
+)
+from dpip.http.transport import Transport, get
 from dpip.http.urls import without_credentials
+from dpip.ipc.owner import readable_url
+from dpip.ipc.process import read_record
+from dpip.resolve.fetch.find_links import local_path
 from dpip.resolve.formats import pyproject, requirement, requirements_txt
+from dpip.resolve.markers.environment import target
 from dpip.resolve.project.files import ProjectFiles
 from dpip.resolve.project.reader import ProjectReader, is_project, is_script, to_request
 from dpip.resolve.resolver import IndexConfig
@@ -107,8 +125,6 @@ def request(words: CommandInputs, args: argparse.Namespace) -> ResolveRequest:
 
 def target_of(args: argparse.Namespace, python: str | None) -> Target:
     """Return the target environment of the command line, for a Python version."""
-    from dpip.resolve.markers.environment import target
-
     system, tags = args.python_platform, args.platform
     return target(python, system, tags, implementation=args.implementation, abis=args.abi)
 
@@ -185,8 +201,6 @@ def _choose(args: argparse.Namespace, inputs: Inputs) -> None:
 
 
 def _check_python(args: argparse.Namespace, path: str, requires_python: str) -> None:
-    from dpip.resolve.markers.environment import target
-
     asked = target(args.python_version, None)
     if not asked.admits_python(requires_python):
         raise UsageError(
@@ -201,9 +215,6 @@ def _bytes(location: str, args: argparse.Namespace) -> bytes:
         return sys.stdin.read().encode()
     if not location.startswith(("http://", "https://")):
         return Path(location).read_bytes()
-    from dpip.http.pip_config import connection_settings
-    from dpip.http.transport import Transport, get
-
     if args.offline:
         raise UsageError(f"cannot read {location} offline")
     transport = Transport(settings=connection_settings().trusting(args.trusted_host))
@@ -257,8 +268,6 @@ def _through_node(places: IndexConfig, node: str | None) -> IndexConfig:
     has_rules = bool(others) and _needs_node(loaded)
     if not (has_rules or (others and places.offline and Home(loaded.home).catalog.is_file())):
         return msgspec.structs.replace(places, home_node=node or "")
-    from dpip.client.node_indexes import NodeIndexes
-
     if not (url := node or _optional_node(loaded)):
         return places
     on_node, indexes = NodeIndexes(loaded, url), list[str]()
@@ -286,8 +295,6 @@ def _without_proxy(connection: ConnectionSettings, node: str | None) -> Connecti
 
 
 def _home_routes() -> Routes:
-    from dpip.guard.routing_table import routes_at
-
     return routes_at(settings.load().home)
 
 
@@ -296,9 +303,7 @@ def _builds(args: argparse.Namespace, inputs: Inputs) -> BuildOptions | None:
     texts = [*inputs.config_settings, *args.config_settings]
     if not (inputs.build_constraints or texts or args.no_build_isolation):
         return None
-    from dpip.client.target_environment import target_python
-    from dpip.http.pip_config import environment_python
-    from dpip.resolve.metadata.isolated_build import BuildOptions
+    from dpip.resolve.metadata.isolated_build import BuildOptions  # noqa: PLC0415 - rarely needed
 
     settings: dict[str, str | list[str]] = {}
     for text in texts:
@@ -344,14 +349,6 @@ def find_default_index(node: str | None) -> DefaultIndex:
 
     Raises PipMissing, HomeNotWritable and the errors of starting a node.
     """
-    from dpip.http.pip_config import (
-        command_index,
-        connection_settings,
-        extra_index_urls,
-        find_links,
-        upstream_of,
-    )
-
     if node:
         return DefaultIndex(f"{node.rstrip('/')}/simple/", node, connection_settings())
     loaded = settings.load()
@@ -369,8 +366,6 @@ def _optional_node(loaded: Settings) -> str | None:
     is_needed = running_node() is not None or _needs_node(loaded)
     if not (is_needed or Home(loaded.home).catalog.is_file()):
         return None
-    from dpip.client import control
-
     try:
         # A running one may have been started with the variables of another command.
         url = control.ensure_running(loaded).url
@@ -384,30 +379,17 @@ def _optional_node(loaded: Settings) -> str | None:
 
 def _needs_node(loaded: Settings) -> bool:
     """Return whether a home has a cooldown, blocks, followed indexes or a mirror's rules."""
-    from dpip.guard.routing_table import is_guarded
-
     return bool(loaded.index) or is_guarded(loaded) or Home(loaded.home).mirror_config.is_file()
-
-
-def own_index(words: CommandInputs, args: argparse.Namespace) -> str:
-    """Return the index that would be used without a node."""
-    from dpip.http.pip_config import upstream_of
-
-    return args.index_url or words.inputs.index_url or upstream_of(settings.load()).index_url
 
 
 def running_node() -> str | None:
     """Return the URL of the running node, with a token if reading requires one."""
-    from dpip.ipc.process import read_record
-
     loaded = settings.load()
     record = read_record(loaded.home)
     if record is None:
         return None
     if loaded.private_readers == settings.THIS_MACHINE:
         return record.url
-    from dpip.ipc.owner import readable_url
-
     return readable_url(loaded, record.url)
 
 
@@ -416,8 +398,6 @@ def watched_files() -> list[str]:
 
     They include the write-ahead log of the catalog.
     """
-    from dpip.http import pip_config
-
     home = settings.load().home
     pip_files = pip_config.configuration(None, os.environ)
     names = [Home.config, Home.node_record, Home.mirror_config, Home.guard, Home.state]
@@ -429,8 +409,6 @@ def local_files(find_links: tuple[str, ...]) -> list[str] | None:
     """Return the paths of --find-links and of the files in them; None if one is a URL."""
     if not find_links:
         return []
-    from dpip.resolve.fetch.find_links import local_path
-
     paths: list[Path] = []
     for place in find_links:
         if place.startswith(("http://", "https://")):

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from dpip.cache_directory import default_directory
 from dpip.client import control
+from dpip.client.installed_archives import import_cached, pip_cache
 from dpip.client.project_indexes import MAX_INDEXES
 from dpip.client.projects import build_requires, read
 from dpip.errors import DpipError
@@ -115,9 +116,6 @@ class StoredIndex:
 
     def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
         """Import the files that pip's cache has; return their names."""
-        # Imported here, because it loads most of a node.
-        from dpip.client.installed_archives import import_cached, pip_cache
-
         folder = pip_cache()
         if folder is None:
             return []

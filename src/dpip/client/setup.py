@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+import platformdirs
+
 from dpip import output
 from dpip.client.config_lines import add, add_line, add_more, is_changed, restore
 from dpip.client.plain_tools import PlainTool, plain_pip, plain_poetry, plain_uv, proxy_problem
@@ -252,8 +254,6 @@ def _for_poetry(environ: Mapping[str, str], url: str) -> Iterator[ConfigChange]:
 
 def poetry_file(environ: Mapping[str, str]) -> Path:
     """Return the configuration file of poetry."""
-    import platformdirs
-
     place = platformdirs.user_config_dir("pypoetry", appauthor=False, roaming=True)
     return Path(environ.get("POETRY_CONFIG_DIR") or place, "config.toml")
 

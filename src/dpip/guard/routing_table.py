@@ -65,7 +65,7 @@ def routes_at(home: Path) -> Routes:
     """Return the routes of a home, which may be empty. Raises the errors of `State`."""
     if not Home(home).has_state():
         return Routes()
-    from dpip.store.state import State
+    from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed
 
     with closing(State(home)) as state:
         return Routes.from_patterns(state.routing_table())
@@ -85,12 +85,12 @@ def is_guarded(settings: Settings) -> bool:
         return True
     if not Home(settings.home).has_state():
         return False
-    from dpip.store.state import State
+    from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed
 
     with closing(State(settings.home)) as state:
         if not state.has_rulings():
             return False
-        from dpip.guard.policy import GuardPolicy
+        from dpip.guard.policy import GuardPolicy  # noqa: PLC0415 - slow, rarely needed
 
         with closing(GuardPolicy(settings, state)) as policy:
             return policy.has_rules

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import errno
+import ipaddress
 import os
+import ssl
 import sys
 import threading
 from functools import cache
@@ -15,7 +17,6 @@ from dpip.http.errors import Unreachable
 from dpip.http.urls import origin, split_credentials
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Iterable, Mapping
 
 _making_context = threading.Lock()
@@ -57,7 +58,7 @@ class ConnectionSettings(NamedTuple):
         if self.bypasses_proxy(url):
             return "", {}
         if not proxy and sys.platform in {"darwin", "win32"}:
-            from urllib.request import getproxies, proxy_bypass
+            from urllib.request import getproxies, proxy_bypass  # noqa: PLC0415 - slow
 
             proxy = "" if proxy_bypass(host) else getproxies().get(scheme, "")
         if proxy and "://" not in proxy:
@@ -120,8 +121,6 @@ def from_environment(environ: Mapping[str, str] | None = None) -> ConnectionSett
 def _matches(rule: str, host: str, port: int) -> bool:
     """Return whether a rule of NO_PROXY, such as `.example:8080` or `10.0.0.0/8`, names a host."""
     if "/" in rule:
-        import ipaddress
-
         try:
             return ipaddress.ip_address(host) in ipaddress.ip_network(rule, strict=False)
         except ValueError:
@@ -136,15 +135,13 @@ def _matches(rule: str, host: str, port: int) -> bool:
 def _context(
     certificates: tuple[str, ...], client_certificate: str, is_trusted: bool, /
 ) -> ssl.SSLContext:
-    import ssl
-
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if is_trusted:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
         certificates = ()
     elif sys.platform in {"darwin", "win32"}:
-        import truststore
+        import truststore  # noqa: PLC0415 - slow
 
         context = truststore.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     path = ""
@@ -169,8 +166,6 @@ def _context(
 
 def _system_certificates() -> list[str]:
     """Return where the system has its certificates; not every Python's OpenSSL knows."""
-    import ssl
-
     known = ssl.get_default_verify_paths()
     found = [path for path in (known.cafile, known.capath) if path]
     if not known.cafile and not any(Path(path).glob("*.0") for path in found):
@@ -180,7 +175,5 @@ def _system_certificates() -> list[str]:
 
 def system_bundle() -> str:
     """Return the file with the system's certificates; "" if it has none."""
-    import ssl
-
     paths = (ssl.get_default_verify_paths().cafile, *_SYSTEM_BUNDLES)
     return next((path for path in paths if path and Path(path).is_file()), "")

@@ -7,8 +7,12 @@ once for each host.
 
 from __future__ import annotations
 
+import json
+import netrc
 import os
+import subprocess
 import threading
+from base64 import b64encode
 from functools import cached_property
 from importlib import import_module
 from pathlib import Path
@@ -18,7 +22,6 @@ from urllib.parse import urlsplit
 from dpip.http.urls import origin, split_credentials
 
 if TYPE_CHECKING:
-    import netrc
     from collections.abc import Iterable, Mapping
 
     Login = tuple[str, str]
@@ -94,8 +97,6 @@ class Credentials:
         path = next(filter(Path.is_file, paths), None)
         if path is None:
             return None
-        import netrc
-
         try:
             return netrc.netrc(str(path))
         except (netrc.NetrcParseError, OSError, UnicodeDecodeError):
@@ -118,8 +119,6 @@ class FixedLogin:
 
 def basic(user: str, password: str) -> str:
     """Return the Authorization value of RFC 7617."""
-    from base64 import b64encode
-
     return "Basic " + b64encode(f"{user}:{password}".encode()).decode()
 
 
@@ -147,9 +146,6 @@ def _of_library(service: str, user: str | None) -> Login | None:
 
 
 def _of_command(service: str, user: str | None) -> Login | None:
-    import json
-    import subprocess
-
     # Before version 25.2, keyring fails if no user name is given.
     words = ["get", service, user] if user else ["--mode=creds", "--output=json", "get", service]
     try:

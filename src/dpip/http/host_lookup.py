@@ -84,7 +84,7 @@ class HostLookup:
 
     async def resolve(self, host: str, port: int = 0, family: int = 0) -> list[dict[str, Any]]:
         """Return a host's addresses as aiohttp's connectors want them."""
-        import asyncio
+        import asyncio  # noqa: PLC0415 - slow
 
         return [
             {

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import importlib.util
 import json
 import os
 import shutil
@@ -106,8 +107,6 @@ PYTHON = ("Scripts", "python.exe") if os.name == "nt" else ("bin", "python")
 def has_pip(python: Path) -> bool:
     """Return whether a Python has pip, if possible without starting it."""
     if python.samefile(sys.executable) and python.parent == Path(sys.executable).parent:
-        import importlib.util
-
         return importlib.util.find_spec("pip") is not None
     if any((python.parent.parent / "lib").glob("python*/site-packages/pip/__main__.py")):
         return True

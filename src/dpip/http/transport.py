@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import http.client
 import io
+import lzma
+import ssl
 import threading
 import time
 import zlib
@@ -347,8 +349,6 @@ def _inflated(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
 
 def _unpacked(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
     """Decompress xz in chunks of limited size, with limited memory."""
-    import lzma
-
     unpack = lzma.LZMADecompressor(format=lzma.FORMAT_XZ, memlimit=XZ_MEMORY)
     try:
         while not unpack.eof:
@@ -371,8 +371,6 @@ def get(transport: Transport, url: str, headers: Mapping[str, str], limit: int) 
 
 
 def _unreachable(url: str, error: Exception) -> Unreachable:
-    import ssl
-
     permanent = isinstance(error, ssl.SSLCertVerificationError | http.client.InvalidURL)
     words = str(error) or type(error).__name__
     return Unreachable(f"cannot reach {without_credentials(url)}: {words}", permanent=permanent)

@@ -12,6 +12,7 @@ import json
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
+from urllib.parse import parse_qs
 
 from .cid import CID, inline
 from .errors import InvalidCid, InvalidRecord, NotFound
@@ -201,8 +202,6 @@ def _options(query: dict[str, list[str]], name: str) -> set[str]:
 
 
 def _query(scope: Message) -> dict[str, list[str]]:
-    from urllib.parse import parse_qs
-
     return parse_qs(scope["query_string"].decode("latin-1"))
 
 

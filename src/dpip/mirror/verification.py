@@ -131,10 +131,11 @@ def attestation_verifier(trusted_root: str) -> Verifier:
     Raises UsageError if the packages are not installed or the file cannot be used.
     """
     try:
-        import pypi_attestations  # noqa: F401 - used later; a long run should not fail half-way
-        from sigstore.errors import Error
-        from sigstore.models import ClientTrustConfig, TrustedRoot
-        from sigstore.verify import Verifier
+        # It is used later; a long run should not fail half-way.
+        import pypi_attestations  # noqa: F401, PLC0415
+        from sigstore.errors import Error  # noqa: PLC0415 - an extra
+        from sigstore.models import ClientTrustConfig, TrustedRoot  # noqa: PLC0415 - an extra
+        from sigstore.verify import Verifier  # noqa: PLC0415 - an extra
     except ImportError as error:
         raise UsageError(
             f"verifying attestations needs packages that are not installed: {error}",

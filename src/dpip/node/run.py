@@ -51,7 +51,7 @@ def run(settings: Settings, launch: Launch) -> int:
 def _run_loop(settings: Settings, launch: Launch) -> None:
     loop_factory = None
     with contextlib.suppress(ImportError):
-        import uvloop
+        import uvloop  # noqa: PLC0415 - not on Windows
 
         loop_factory = uvloop.new_event_loop
     with asyncio.Runner(loop_factory=loop_factory) as runner:

@@ -17,6 +17,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from dpip.errors import DpipError
 from dpip.resolve.errors import CannotWrite
 from dpip.resolve.names import normalize, version, wheel_name
+from dpip.resolve.search.facts import (
+    Dependencies,
+)
 from dpip.resolve.search.requirement_chain import PROJECT_KEY
 
 if TYPE_CHECKING:
@@ -27,7 +30,6 @@ if TYPE_CHECKING:
     from dpip.resolve.metadata.sources import MetadataReader
     from dpip.resolve.search.facts import (
         CandidateFile,
-        Dependencies,
         DirectReference,
         FactRequest,
         FollowUp,
@@ -99,8 +101,6 @@ class FactFetcher:
 
     def records(self) -> list[Dependencies]:
         """Return all dependency records fetched so far, newest versions first."""
-        from dpip.resolve.search.facts import Dependencies
-
         with self._changed:
             found = [each for each in self._facts.values() if isinstance(each, Dependencies)]
         return sorted(found, key=lambda each: version(each.version), reverse=True)
@@ -118,12 +118,6 @@ class FactFetcher:
         for file in request.ahead:
             self._fetch_file(file)
         self._wait_for_any(needed, timeout)
-
-    def run_all(self, calls: Iterable[Callable[[], Result]]) -> list[Result]:
-        """Run calls in parallel and return their results in order. Raises the first error."""
-        keys = [self._start(("call", number), call) for number, call in enumerate(calls)]
-        self._wait_for_all(keys)
-        return [self._facts.pop(key) for key in keys]
 
     def _fetch_page(self, name: str, follow_up: FollowUp | None = None) -> Hashable:
         def then(_page: Any) -> None:
@@ -218,15 +212,6 @@ class FactFetcher:
 
     def _count_pending(self, keys: Iterable[Hashable]) -> int:
         return sum(key in self._pending for key in keys)
-
-    def _wait_for_all(self, needed: Iterable[Hashable]) -> None:
-        with self._changed:
-            for key in needed:
-                while key in self._pending:
-                    self._changed.wait()
-                if key in self._failed:
-                    raise self._failed[key]
-            self._progress(len(self._facts) + len(self._pending), len(self._facts))
 
 
 def _project_of(filename: str) -> str:

@@ -34,7 +34,7 @@ def file_url(path: str | Path) -> str:
 def path_of(url: str) -> Path:
     """Return the path of a `file:` URL."""
     # Imported on demand: it takes as long as a cached resolve.
-    from urllib.request import url2pathname
+    from urllib.request import url2pathname  # noqa: PLC0415 - rarely needed
 
     return Path(url2pathname(urlsplit(url).path))
 

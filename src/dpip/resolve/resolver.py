@@ -6,8 +6,7 @@ files. It also resolves the requirements of isolated builds, see `BuildRequireme
 
 from __future__ import annotations
 
-from contextlib import contextmanager
-from functools import cached_property, partial
+from functools import cached_property
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -16,27 +15,32 @@ import msgspec
 from dpip.errors import DpipError
 from dpip.http.transport import Transport
 from dpip.resolve.errors import BuildFailed
+from dpip.resolve.fetch.downloads import Downloads
+from dpip.resolve.fetch.find_links import FindLinks, with_hashes
+from dpip.resolve.fetch.project_pages import IndexClient, SharedPages
+from dpip.resolve.fetcher import FactFetcher
+from dpip.resolve.markers.environment import current_target
+from dpip.resolve.metadata import records
+from dpip.resolve.metadata.sources import MetadataReader
+from dpip.resolve.search.report import CONCLUSION
+from dpip.resolve.search.request import ResolveRequest, UserRequirement
 from dpip.resolve.search.requirement_chain import with_requirement_chain
+from dpip.resolve.search.result import NeedMore, Solution
+from dpip.resolve.search.session import Session
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
     from pathlib import Path
 
     from dpip.http.connection_settings import ConnectionSettings
     from dpip.resolve.fetch.cache import ResolveCache
-    from dpip.resolve.fetch.downloads import Downloads
-    from dpip.resolve.fetch.find_links import FindLinks
-    from dpip.resolve.fetch.project_pages import IndexClient, PageRead, SharedPages
-    from dpip.resolve.fetcher import FactFetcher
     from dpip.resolve.metadata.direct_url import DirectUrlReader
     from dpip.resolve.metadata.isolated_build import BuildOptions, BuildProcesses
     from dpip.resolve.metadata.sdist import SdistReader
-    from dpip.resolve.metadata.sources import MetadataReader
     from dpip.resolve.search.facts import Facts, PackageSource
     from dpip.resolve.search.report import Explanation
-    from dpip.resolve.search.request import ResolveRequest
-    from dpip.resolve.search.result import Impossible, Pin, Solution
+    from dpip.resolve.search.result import Impossible, Pin
     from dpip.simple.routing import Routes
 
 
@@ -71,7 +75,7 @@ class Resolver:
     """Resolves requests, and fetches or builds the wheels of their pins. Close it after use.
 
     `now` is used as the current time for the whole run, in seconds since the epoch. `progress` is
-    called with the numbers of facts requested and received. Parts are created and imported when
+    called with the numbers of facts requested and received. Parts are created when
     they are first needed, so that the first request is sent early.
     """
 
@@ -116,9 +120,6 @@ class Resolver:
             raise with_requirement_chain(error, request, facts.records()) from error.__cause__
         if not self.config.find_links:
             return outcome
-        from dpip.resolve.fetch.find_links import with_hashes
-        from dpip.resolve.search.result import Solution
-
         return with_hashes(outcome) if isinstance(outcome, Solution) else outcome
 
     def wheel(self, pin: Pin, build_requirements: BuildRequirements | None = None) -> Path:
@@ -134,8 +135,6 @@ class Resolver:
         path, _ = self.downloads.get(file.url, file.filename, file.sha256)
         if file.kind == "wheel":
             return path
-        from dpip.resolve.markers.environment import current_target
-
         built = sorted((path.parent / "built").glob("*.whl"))
         # dpip on another Python may have built one.
         built = [wheel for wheel in built if current_target().rank(wheel.name) is not None]
@@ -145,7 +144,7 @@ class Resolver:
 
     def _build(self, path: Path, filename: str, build_requirements: BuildRequirements) -> Path:
         """Build the wheel of a source archive, and move it into the cache when it is complete."""
-        from dpip.resolve.metadata.sdist import unpack
+        from dpip.resolve.metadata.sdist import unpack  # noqa: PLC0415 - rarely needed
 
         target = path.parent / ("built-otherwise" if self.config.builds else "built")
         target.mkdir(parents=True, exist_ok=True)
@@ -153,25 +152,6 @@ class Resolver:
             tree = unpack(path, directory / "tree", filename)
             wheel = build_requirements.sdist_reader().wheel(tree, directory / "out", filename)
             return wheel.replace(target / wheel.name)
-
-    @property
-    def reads(self) -> tuple[PageRead, ...]:
-        """The index pages that were used so far."""
-        return self.indexes.reads
-
-    def check_pages(self, pages: Iterable[tuple[str, str]]) -> list[PageRead | None]:
-        """Revalidate pages, each given by index and project name, in parallel."""
-        return self.facts.run_all(partial(self.indexes.check, index, name) for index, name in pages)
-
-    @contextmanager
-    def on_index(self, url: str) -> Iterator[Resolver]:
-        """Yield a resolver with the same cache and settings for another index."""
-        config = msgspec.structs.replace(self.config, indexes=(url,))
-        other = Resolver(config, self.cache, self._directory, self.now, self._progress)
-        try:
-            yield other
-        finally:
-            other.stop()
 
     def close(self) -> None:
         """Stop, and write the cache."""
@@ -191,8 +171,6 @@ class Resolver:
     @cached_property
     def facts(self) -> FactFetcher:
         """Fetches the pages and metadata that the solver needs."""
-        from dpip.resolve.fetcher import FactFetcher
-
         return FactFetcher(
             self.indexes, lambda: self.metadata, lambda: self.direct_urls, progress=self._progress
         )
@@ -200,8 +178,6 @@ class Resolver:
     @cached_property
     def indexes(self) -> IndexClient:
         """Reads project pages."""
-        from dpip.resolve.fetch.project_pages import IndexClient
-
         return IndexClient(
             self.config.indexes,
             self.transport,
@@ -218,8 +194,6 @@ class Resolver:
     def _find_links(self) -> FindLinks | None:
         if not self.config.find_links:
             return None
-        from dpip.resolve.fetch.find_links import FindLinks
-
         return FindLinks(self.config.find_links, self.transport)
 
     @cached_property
@@ -229,8 +203,6 @@ class Resolver:
 
     def metadata_reader(self, sdist_reader: Callable[[], SdistReader]) -> MetadataReader:
         """Return a reader that uses `sdist_reader` for source archives."""
-        from dpip.resolve.metadata.sources import MetadataReader
-
         return MetadataReader(
             self.transport,
             self.cache,
@@ -249,7 +221,7 @@ class Resolver:
 
     def direct_url_reader(self, metadata: MetadataReader, sdists: SdistReader) -> DirectUrlReader:
         """Return a reader of direct references that uses these readers."""
-        from dpip.resolve.metadata.direct_url import DirectUrlReader
+        from dpip.resolve.metadata.direct_url import DirectUrlReader  # noqa: PLC0415
 
         offline, no_sources = self.config.offline, self.config.no_sources
         return DirectUrlReader(
@@ -259,29 +231,25 @@ class Resolver:
     @cached_property
     def downloads(self) -> Downloads:
         """Downloads whole files."""
-        from dpip.resolve.fetch.downloads import Downloads
-
         return Downloads(self._directory / "files", self.transport, offline=self.config.offline)
 
     @cached_property
     def sdist_reader(self) -> SdistReader:
         """Reads and builds source archives."""
         if not self.config.may_build:
-            from dpip.resolve.metadata.sdist import UnbuiltSdistReader
+            from dpip.resolve.metadata.sdist import UnbuiltSdistReader  # noqa: PLC0415
 
             return UnbuiltSdistReader()
         return self._build_requirements.sdist_reader()
 
     @cached_property
     def _build_requirements(self) -> BuildRequirements:
-        from dpip.resolve.fetch.project_pages import SharedPages
-
         return BuildRequirements(self, SharedPages(self.indexes))
 
     @cached_property
     def processes(self) -> BuildProcesses:
         """The running builds."""
-        from dpip.resolve.metadata.isolated_build import BuildProcesses
+        from dpip.resolve.metadata.isolated_build import BuildProcesses  # noqa: PLC0415
 
         # Since Python 3.12, several threads may get here, and `stop` must reach all their builds.
         first: BuildProcesses = self.__dict__.setdefault("processes", BuildProcesses())
@@ -309,8 +277,8 @@ class BuildRequirements:
 
     def sdist_reader(self) -> SdistReader:
         """Return a reader of source archives whose builds use these build requirements."""
-        from dpip.resolve.metadata.isolated_build import IsolatedBuilder
-        from dpip.resolve.metadata.sdist import SdistReader
+        from dpip.resolve.metadata.isolated_build import IsolatedBuilder  # noqa: PLC0415
+        from dpip.resolve.metadata.sdist import SdistReader  # noqa: PLC0415 - rarely needed
 
         return SdistReader(
             IsolatedBuilder(self.provide, self._resolver.processes, self._resolver.config.builds)
@@ -320,8 +288,6 @@ class BuildRequirements:
         self, requires: Sequence[str], where: str, sources: Sequence[PackageSource] = ()
     ) -> list[Path]:
         """Return the wheels to install for the build of `where`. Raises BuildFailed."""
-        from dpip.resolve.search.result import Solution
-
         name = _project_of(where)
         if name in self._chain:
             chain = " > ".join((*self._chain, name))
@@ -340,8 +306,6 @@ class BuildRequirements:
 
     def facts(self) -> FactFetcher:
         """Return facts for one resolve. Only the pages are shared."""
-        from dpip.resolve.fetcher import FactFetcher
-
         return FactFetcher(self._pages, self._metadata, self.direct_urls)
 
     def direct_urls(self) -> DirectUrlReader:
@@ -360,8 +324,6 @@ def _project_of(where: str) -> str:
 
 def _reason(line: str) -> str:
     """Return the reason in the last sentence of an explanation, without its standard phrases."""
-    from dpip.resolve.search.report import CONCLUSION
-
     _, _, rest = line.partition(f"({BUILD_ORIGIN})")
     reason = (rest or line).removesuffix(f", {CONCLUSION}.")
     return reason.removeprefix(",").strip().removeprefix("and ").removeprefix("but ")[:MAX_REASON]
@@ -370,10 +332,6 @@ def _reason(line: str) -> str:
 def _build_request(
     requires: Sequence[str], options: BuildOptions | None, sources: Sequence[PackageSource]
 ) -> ResolveRequest:
-    from dpip.resolve.markers.environment import current_target
-    from dpip.resolve.metadata import records
-    from dpip.resolve.search.request import ResolveRequest, UserRequirement
-
     given = tuple(
         UserRequirement(records.parse_requirement(line, BUILD_ORIGIN), BUILD_ORIGIN)
         for line in requires
@@ -398,9 +356,6 @@ def run_session(
 
     `fetch` is called with a FactRequest; for hints, also with the most seconds that it may take.
     """
-    from dpip.resolve.search.result import NeedMore
-    from dpip.resolve.search.session import Session
-
     time = _TimeForHints()
     session = Session(
         request, facts, with_hints=with_hints, is_late=time.is_up, on_conflict=on_conflict

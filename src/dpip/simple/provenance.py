@@ -127,7 +127,7 @@ def check(
 
 def _verified(attestation: msgspec.Raw, verifier: Verifier, policy: _Policy) -> bytes:
     """Verify signature, certificate and log entry of an attestation; return its statement."""
-    from pypi_attestations import Attestation
+    from pypi_attestations import Attestation  # noqa: PLC0415 - an extra
 
     bundle = Attestation.model_validate_json(bytes(attestation)).to_bundle()
     _, statement = verifier.verify_dsse(bundle, policy)
@@ -135,7 +135,7 @@ def _verified(attestation: msgspec.Raw, verifier: Verifier, policy: _Policy) -> 
 
 
 def _check_statement(text: bytes, filename: str, sha256: str) -> None:
-    from pypi_attestations import AttestationType
+    from pypi_attestations import AttestationType  # noqa: PLC0415 - an extra
 
     statement = _statement.decode(text)
     if statement.type != "https://in-toto.io/Statement/v1":

@@ -145,7 +145,7 @@ def open_archives(home: Path) -> ArchiveStore:
 
 def _open_bucket(root: Path, url: str) -> ArchiveStore:
     try:
-        from dpip.ipfs.bucket import BucketArchives
+        from dpip.ipfs.bucket import BucketArchives  # noqa: PLC0415 - an extra
 
         return BucketArchives(root, url)
     except ImportError as error:

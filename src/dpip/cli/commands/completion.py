@@ -15,6 +15,7 @@ import sys
 from dpip import settings
 from dpip.cli.arguments import Parser
 from dpip.cli.commands.packages import pip
+from dpip.client.target_environment import target_python
 from dpip.errors import UsageError
 
 Commands = dict[str, tuple[str, str]]
@@ -135,8 +136,6 @@ def _from_pip(words: list[str], current: str) -> list[str]:
 
 
 def _installed() -> list[str]:
-    from dpip.client.target_environment import target_python
-
     python = target_python(os.environ)
     found = python.parents[1].glob("lib/python*/site-packages/*.dist-info") if python else ()
     names = (path.name.partition("-")[0].lower().replace("_", "-") for path in found)

@@ -11,6 +11,10 @@ from pathlib import Path
 from dpip import output, settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands import status
+from dpip.client import control
+from dpip.errors import AlreadyRunning
+from dpip.ipc.admin import Admin
+from dpip.ipc.process import read_record
 
 _FLAGS = ("home", "host", "port", "index_url", "offline", "name", "first_contact")
 
@@ -52,8 +56,8 @@ def run(args: argparse.Namespace) -> int:
     flags["offline"] = flags["offline"] or None
     config = settings.load(flags)
     if args.action == "run":
-        from dpip.node.admin.settings import Launch
-        from dpip.node.run import run as run_node
+        from dpip.node.admin.settings import Launch  # noqa: PLC0415 - slow
+        from dpip.node.run import run as run_node  # noqa: PLC0415 - slow
 
         return run_node(config, Launch(flags, args.background))
     if args.action == "start":
@@ -68,7 +72,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _recover(home: Path, *, as_json: bool) -> int:
-    from dpip.node.recovery import recover
+    from dpip.node.recovery import recover  # noqa: PLC0415 - slow
 
     if (found := recover(home)) is None:
         _print_result({"recovered": None}, "nothing to recover", as_json=as_json)
@@ -85,7 +89,7 @@ def _recover(home: Path, *, as_json: bool) -> int:
 
 
 def _copy(config: settings.Settings, args: argparse.Namespace) -> int:
-    from dpip.store.backup import backup, restore
+    from dpip.store.backup import backup, restore  # noqa: PLC0415 - slow
 
     if args.action == "backup":
         done = backup(config.home, args.file, packages_only=args.packages_only)
@@ -119,10 +123,6 @@ def _add_settings(command: argparse.ArgumentParser) -> None:
 
 
 def _start(config: settings.Settings, flags: dict[str, object], *, as_json: bool) -> int:
-    from dpip.client import control
-    from dpip.errors import AlreadyRunning
-    from dpip.ipc.process import read_record
-
     found = read_record(config.home)
     if found is not None:
         raise AlreadyRunning(f"a node already runs at {found.url} (process {found.pid})")
@@ -132,9 +132,6 @@ def _start(config: settings.Settings, flags: dict[str, object], *, as_json: bool
 
 
 def _restart(config: settings.Settings, *, as_json: bool) -> int:
-    from dpip.client import control
-    from dpip.ipc.admin import Admin
-
     if (admin := Admin.find(config.home)) is None:
         return _start(config, {}, as_json=as_json)
     start_again = control.relaunch(config.home, admin)
@@ -145,8 +142,6 @@ def _restart(config: settings.Settings, *, as_json: bool) -> int:
 
 
 def _stop(config: settings.Settings, as_json: bool) -> int:
-    from dpip.client import control
-
     node = control.stop(config.home)
     _print_result(
         {"stopped": node.pid}, f"stopped {node.url} (process {node.pid})", as_json=as_json

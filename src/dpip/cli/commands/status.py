@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
+from dpip.client import control
 from dpip.errors import DpipError
 
 if TYPE_CHECKING:
@@ -25,8 +26,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Print the status; returns 0 if the node answers, ready or not. Raises NotRunning."""
-    from dpip.client import control
-
     home = settings.load().home
     node = control.running(home)
     health = control.health(node.url, home)

@@ -37,7 +37,7 @@ Tree = dict[str, "UnixfsFile | Tree"]
 
 def store(content: memoryview, sink: Sink, average: int = AVERAGE) -> UnixfsFile:
     """Store data as a file with content-defined chunks."""
-    import pyfastcdc
+    import pyfastcdc  # noqa: PLC0415 - slow, rarely needed
 
     if len(content) <= average // 4:
         return store_cut(content, (slice(0, len(content)),), sink)

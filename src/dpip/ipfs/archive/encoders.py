@@ -86,7 +86,7 @@ class ZlibNg:
 
     def encode(self, content: memoryview) -> Iterator[bytes]:
         """Yield the compressed stream of `content`."""
-        from zlib_ng import zlib_ng
+        from zlib_ng import zlib_ng  # noqa: PLC0415 - slow, rarely needed
 
         deflater = zlib_ng.compressobj(self.level, zlib.DEFLATED, -zlib.MAX_WBITS)
         for at in range(0, len(content), PIECE):

@@ -17,6 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from ..archive import rebuild
+from ..archive import recipe as published
+from ..archive.importer import take_apart
+from ..archive.parallel import threads
 from ..cid import CID, RAW
 from ..errors import ContentMismatch, InvalidArchive, NotFound
 from ..unixfs.dag import children
@@ -141,9 +145,6 @@ class Archives:
                 if archive.recipe is None:
                     raise NotFound(f"the only copy of {archive.filename} is gone")
                 with self._scratch_file() as part:
-                    # Imported here, so that a node starts faster.
-                    from ..archive import rebuild
-
                     with part.open("wb") as file:
                         about = rebuild.rebuild(self.store.get, archive.recipe, file.write)
                     if about.sha256 != sha256:
@@ -210,10 +211,6 @@ class Archives:
     def _import(
         self, whole: StoredArchive, search: Search | None, *, split: bool = True
     ) -> Archive:
-        from ..archive import recipe as published
-        from ..archive.importer import take_apart
-        from ..archive.parallel import threads
-
         proved = Proved(self.store.index)
         recipe = None
         with whole.as_file() as path, Batch(self.store) as batch:

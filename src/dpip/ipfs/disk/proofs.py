@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import MutableMapping
 from typing import TYPE_CHECKING
 
+from ..archive import encoders, rebuild
 from ..errors import IpfsError
 
 if TYPE_CHECKING:
@@ -60,8 +61,6 @@ def can_rebuild(store: DiskBlockstore, sha256: str, recipe: CID) -> bool:
     The result is cached together with a fingerprint of the encoders, and determined again, by
     rebuilding the archive, when that changes.
     """
-    from ..archive import rebuild
-
     try:
         wanted = _fingerprint(rebuild.read_about(store.get, recipe).encoders)
         known = store.index.read(
@@ -82,7 +81,5 @@ def can_rebuild(store: DiskBlockstore, sha256: str, recipe: CID) -> bool:
 
 
 def _fingerprint(names: tuple[str, ...]) -> bytes:
-    from ..archive import encoders
-
     probes = (name.encode() + encoders.probe(name) for name in sorted(names))
     return hashlib.sha256(b"".join(probes)).digest()[:16]

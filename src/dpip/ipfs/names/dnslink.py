@@ -70,8 +70,8 @@ class DnsLinks:
         raise InvalidPath(f"{domain} starts a chain of more than {MAX_CHAIN} DNSLink records")
 
     def _lookup(self, domain: str) -> DnsLink:
-        from dns.exception import DNSException
-        from dns.resolver import NXDOMAIN, NoAnswer
+        from dns.exception import DNSException  # noqa: PLC0415 - slow, rarely needed
+        from dns.resolver import NXDOMAIN, NoAnswer  # noqa: PLC0415 - slow, rarely needed
 
         missing = InvalidPath(f"{domain} has no DNSLink record")
         try:
@@ -89,9 +89,9 @@ class DnsLinks:
 
 
 def _new_resolver(servers: Sequence[str]) -> Resolver:
-    from dns.inet import is_address
-    from dns.nameserver import Do53Nameserver
-    from dns.resolver import LRUCache, Resolver
+    from dns.inet import is_address  # noqa: PLC0415 - slow, rarely needed
+    from dns.nameserver import Do53Nameserver  # noqa: PLC0415 - slow, rarely needed
+    from dns.resolver import LRUCache, Resolver  # noqa: PLC0415 - slow, rarely needed
 
     def parse(server: str) -> Do53Nameserver:
         if is_address(server):

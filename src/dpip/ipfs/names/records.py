@@ -9,8 +9,11 @@ import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
+from filelock import FileLock
+
 from ..errors import InvalidRecord, NotFound
 from . import ipns
+from .keys import parse_name
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -96,8 +99,6 @@ class DiskRecords:
 
         A guest's record also replaces an older one that is not from a guest.
         """
-        from filelock import FileLock
-
         record = ipns.verify(raw, name, now)
         self._directory.mkdir(parents=True, exist_ok=True)
         own, visiting = self._paths(name)
@@ -115,8 +116,6 @@ class DiskRecords:
 
     def names(self) -> Iterator[CID]:
         """Iterate over the names that have a record."""
-        from .keys import parse_name
-
         paths = [*self._directory.glob(_FILES), *self._guests.glob(_FILES)]
         for name in {path.name for path in paths}:
             yield parse_name(name.removesuffix(".ipns-record"))

@@ -87,7 +87,7 @@ class FastCDC:
     """FastCDC chunker. Chunks are between a quarter of `avg_size` and four times `avg_size`."""
 
     def __init__(self, avg_size: int) -> None:
-        from pyfastcdc import FastCDC as Gear
+        from pyfastcdc import FastCDC as Gear  # noqa: PLC0415 - slow, rarely needed
 
         self.max_size = 4 * avg_size
         self._gear = Gear(avg_size, min_size=avg_size // 4, max_size=4 * avg_size)

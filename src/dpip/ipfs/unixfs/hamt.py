@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from .. import varint
+from ..blockstore import Block
 from ..cid import CID
 from ..codecs import dagpb
 from ..codecs.dagpb import Link
@@ -29,8 +30,6 @@ except ImportError:  # built without a compiler
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
-
-    from ..blockstore import Block
 
     Load = Callable[[CID], nodes.UnixfsEntry]
 
@@ -248,8 +247,6 @@ def _slot(hashed: int, used: int) -> int:
 def _encoded(
     links: list[Link], slots: Iterable[int], cid_version: int, blocks: list[Block]
 ) -> Link:
-    from ..blockstore import Block
-
     bits = sum(1 << slot for slot in slots)
     bitfield = bits.to_bytes((bits.bit_length() + 7) // 8, "big")
     data = nodes.encode(nodes.Data(Kind.HAMT, bitfield, hash_type=MURMUR3_X64_64, fanout=256))

@@ -10,7 +10,7 @@ from dpip.index.pages.uploads import PrivateUploads
 from dpip.node.endpoints.as_upstream import AsUpstream
 from dpip.node.endpoints.stored_files import StoredFiles, counting_hits
 from dpip.resolve.closure.server import ClosureApplication
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
+from dpip.simple.routing import PRIVATE
 from dpip.simple.server.integrity import IntegrityApplication
 from dpip.simple.server.server import SimpleApplication
 from dpip.simple.server.upload import UploadServer
@@ -102,15 +102,9 @@ class PackageApplications:
             validator=view.pages.validator,
             origin=partial(self.index.origin, for_reader=view.is_reader),
             confirmed_at=self.stored.catalog.confirmed_at,
-            plain_upstream=self._plain_upstream,
         )
 
     def _is_unrestricted(self) -> bool:
         # A rule that hides a file also holds for its host.
         has_rules = self.index.filtered.has_rules or self.guard.policy.has_rules
         return not (self.settings.offline or has_rules)
-
-    def _plain_upstream(self) -> str:
-        index = self.index
-        is_only_source = index.routes().sources == {DEFAULT_SOURCE} and not index.following.indexes
-        return index.upstream.url if is_only_source and self._is_unrestricted() else ""

@@ -38,7 +38,7 @@ def raise_file_limit(connections: int) -> int:
     Returns the number of connections that the hard limit allows.
     """
     try:
-        import resource
+        import resource  # noqa: PLC0415 - not on Windows
     except ImportError:
         return connections
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -22,7 +22,7 @@ class LazyWebApplication:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
         if self._application is None:
-            from dpip.node.web.application import WebApplication
+            from dpip.node.web.application import WebApplication  # noqa: PLC0415
 
             self._application = WebApplication(self.site)
         await self._application(scope, receive, send)

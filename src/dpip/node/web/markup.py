@@ -30,11 +30,11 @@ _DOCUTILS = {
 def to_html(text: str, content_type: str) -> str:
     """Return HTML without scripts, styles, forms, images, and links relative to the node."""
     if content_type == "text/markdown":
-        from markdown_it import MarkdownIt
+        from markdown_it import MarkdownIt  # noqa: PLC0415 - an extra
 
         html = MarkdownIt().enable(["table", "strikethrough"]).render(text)
     else:
-        from docutils.core import publish_parts
+        from docutils.core import publish_parts  # noqa: PLC0415 - an extra
 
         html = publish_parts(text, writer="html4css1", settings_overrides=_DOCUTILS)["body"]
     # Badges leave empty links behind, and the page has headings of its own above these.

@@ -28,7 +28,7 @@ ANSWER_DELAY = 1.3
 
 def local_interfaces() -> list[ipaddress.IPv4Interface]:
     """Return the IPv4 addresses of this machine with their networks, without loopback."""
-    import ifaddr
+    import ifaddr  # noqa: PLC0415 - slow, rarely needed
 
     found = (
         ipaddress.IPv4Interface((ip.ip, ip.network_prefix))
@@ -88,8 +88,8 @@ class _Service:
         port: int,
         on_found: Callable[[str, int], None],
     ) -> None:
-        from zeroconf import DNSQuestionType
-        from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf
+        from zeroconf import DNSQuestionType  # noqa: PLC0415 - slow, rarely needed
+        from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf  # noqa: PLC0415
 
         self._on_found = on_found
         self._services: dict[str, list[tuple[str, int]]] = {}
@@ -133,8 +133,8 @@ class _Service:
             task.add_done_callback(self._tasks.discard)
 
     async def _resolve(self, name: str) -> None:
-        from zeroconf import Error
-        from zeroconf.asyncio import AsyncServiceInfo
+        from zeroconf import Error  # noqa: PLC0415 - slow, rarely needed
+        from zeroconf.asyncio import AsyncServiceInfo  # noqa: PLC0415 - slow, rarely needed
 
         try:
             info = AsyncServiceInfo(SERVICE, name)

@@ -2,18 +2,12 @@
 
 The node is trusted as much as an index: it supplies facts, and the local solver decides. Facts
 that it did not send are read from the index. If a response is late, malformed, or contradicts a
-cached fact about the same hash, `saved_answers.resolve` continues without the node.
-
-A cold or busy node must not make a resolve slower. If it is late, the index is asked as well, and
-the first solution wins. This happens only if the node confirms that it passes on that very index
-unchanged: otherwise private names would leak, and its rules would be bypassed.
+cached fact about the same hash, `resolve` continues without the node.
 """
 
 from __future__ import annotations
 
-import contextlib
 import threading
-from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -23,51 +17,75 @@ from dpip.http.errors import BadAnswer, HttpFailure, Unreachable
 from dpip.http.transport import Request as HttpRequest
 from dpip.http.urls import without_credentials
 from dpip.resolve.closure import protocol
+from dpip.resolve.closure.claims import REJECTED_FILE, NotInResponse, ResponseFacts
+from dpip.resolve.resolver import run_session
+from dpip.resolve.search.result import Solution
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from dpip.resolve.closure.protocol import ClosureResponse
     from dpip.resolve.resolver import Resolver
+    from dpip.resolve.search.report import Explanation
     from dpip.resolve.search.request import ResolveRequest
-    from dpip.resolve.search.result import Impossible, Solution
+    from dpip.resolve.search.result import Impossible
 
 
 TIMEOUT = 30.0
 """Seconds to wait for a node: three times the longest recorded resolve without one."""
-HEAD_START = 0.1
-"""Seconds until the index is asked as well. The solver is imported meanwhile."""
-RACE_INTERVAL = 0.05
-"""Seconds between checks whether the node has won."""
 
 
-class NodeResult(NamedTuple):
-    """The outcome, and the state of the node's index that it is based on, if any."""
+class ResolveResult(NamedTuple):
+    """An outcome, and until when it is fresh, in seconds since the epoch."""
 
     outcome: Solution | Impossible
-    state: str
+    fresh_until: float
 
 
-def fetch_closure(
-    resolver: Resolver, node: str, request: ResolveRequest, state: str = ""
-) -> ClosureResponse:
+def resolve(
+    resolver: Resolver,
+    request: ResolveRequest,
+    node: str | None = None,
+    names: Iterable[str] = (),
+    *,
+    node_max_age: float = 0.0,
+    warn: Callable[[str], object] = lambda _line: None,
+    on_conflict: Callable[[Explanation], object] = lambda _first: None,
+) -> ResolveResult:
+    """Resolve a request, with the help of a node if possible.
+
+    A node cannot help with several indexes or with --find-links. Its facts alone do not prove that
+    there is no solution, because the index may have more. A result from them is fresh for
+    `node_max_age` seconds; by default 0, because a node applies uploads and blocks at once.
+
+    `warn` gets one line if a node fails. `names` are pages to prefetch if no node is used. For
+    `on_conflict` see `Resolver.solve`.
+    """
+    single_index = len(resolver.config.indexes) == 1 and not resolver.config.find_links
+    if node is not None and single_index and protocol.is_supported(request):
+        try:
+            outcome = _resolve_through(resolver, node, request)
+        except DpipError as error:
+            warn(f"cannot resolve through the node, using the index: {error.message}")
+        else:
+            if isinstance(outcome, Solution):
+                until = min(resolver.indexes.fresh_until, resolver.now + node_max_age)
+                return ResolveResult(outcome, until)
+    resolver.facts.prefetch(names)
+    outcome = resolver.solve(request, on_conflict=on_conflict)
+    return ResolveResult(outcome, resolver.indexes.fresh_until)
+
+
+def fetch_closure(resolver: Resolver, node: str, request: ResolveRequest) -> ClosureResponse:
     """Request facts from a node. Raises DpipError if there is no valid response in time."""
-    return _request_closure(resolver, node, request, state).closure()
-
-
-def _request_closure(
-    resolver: Resolver, node: str, request: ResolveRequest, state: str = ""
-) -> _PendingPost:
-    body = protocol.encode(protocol.closure_request(request, state))
+    body = protocol.encode(protocol.closure_request(request))
     headers = {"Content-Type": "application/json", "Accept-Encoding": protocol.ENCODINGS}
     if resolver.config.offline:
         headers["Cache-Control"] = "only-if-cached"
     elif resolver.config.refresh:
         headers["Cache-Control"] = "max-age=0"
     url = node.rstrip("/") + protocol.PATH
-    pending = _PendingPost(resolver, HttpRequest(url, headers, "POST", body))
-    _load_solver()
-    return pending
+    return _PendingPost(resolver, HttpRequest(url, headers, "POST", body)).closure()
 
 
 def post(resolver: Resolver, request: HttpRequest) -> bytes:
@@ -79,12 +97,11 @@ def post(resolver: Resolver, request: HttpRequest) -> bytes:
 
 
 class _PendingPost:
-    """A request to a node that runs in a thread."""
+    """A request to a node that runs in a thread, so that a trickling response also times out."""
 
     def __init__(self, resolver: Resolver, request: HttpRequest) -> None:
         self.done = threading.Event()
         self.body: bytes | None = None
-        self.deadline = monotonic() + TIMEOUT
         self._url = without_credentials(request.url)
         self._error: BaseException = Unreachable(
             f"{self._url} did not respond within {TIMEOUT:.0f} s"
@@ -99,7 +116,7 @@ class _PendingPost:
         self.done.set()
 
     def closure(self) -> ClosureResponse:
-        self.done.wait(self.deadline - monotonic())
+        self.done.wait(TIMEOUT)
         if self.body is None:
             raise self._error
         try:
@@ -108,81 +125,26 @@ class _PendingPost:
             raise BadAnswer(f"{self._url}: not a closure response: {error}") from None
 
 
-def _race(
-    resolver: Resolver,
-    node: str,
-    request: ResolveRequest,
-    pending: _PendingPost,
-    own_index: Callable[[], str],
-) -> Solution | None:
-    """Return the solution from the index, unless the node is faster or must not be bypassed."""
-    from dpip.resolve.search.result import NeedMore, Solution
-    from dpip.resolve.search.session import Session
-
-    url, headers = node.rstrip("/") + protocol.UPSTREAM_PATH, {"Content-Type": "application/json"}
-    plain = _PendingPost(resolver, HttpRequest(url, headers, "POST", b"{}"))
-    while not plain.done.wait(RACE_INTERVAL):
-        if pending.done.is_set() or monotonic() > pending.deadline:
-            return None
-    # Errors are for the way through the node to report.
-    with contextlib.suppress(DpipError, msgspec.DecodeError):
-        upstream = msgspec.json.decode(plain.body or b"", type=str)
-        index = own_index() if upstream and pending.body is None else ""
-        if not index or without_credentials(index).rstrip("/") != upstream.rstrip("/"):
-            return None
-        with resolver.on_index(index) as direct:
-            session = Session(request, direct.facts, with_hints=False)
-            while isinstance(outcome := session.run(), NeedMore) and pending.body is None:
-                direct.facts.fetch(outcome.needed, RACE_INTERVAL)
-            return outcome if isinstance(outcome, Solution) else None
-    return None
-
-
-def _load_solver() -> None:
-    """Import the modules that `solve` needs while the request is pending."""
-    from dpip.resolve.closure import claims
-    from dpip.resolve.formats import lockfile
-    from dpip.resolve.search import session
-
-    assert claims
-    assert lockfile
-    assert session
-
-
-def resolve(
-    resolver: Resolver,
-    node: str,
-    request: ResolveRequest,
-    own_index: Callable[[], str] | None = None,
-) -> NodeResult:
+def _resolve_through(
+    resolver: Resolver, node: str, request: ResolveRequest
+) -> Solution | Impossible:
     """Resolve with a node's facts. Raises DpipError if they are unusable.
 
     An invalid version, specifier or marker in them is found only when the solver parses it.
-    `own_index` returns the index that the user would ask without the node, for the race.
     """
-    late = monotonic() + HEAD_START
-    pending = _request_closure(resolver, node, request)
-    if own_index is not None and not pending.done.wait(late - monotonic()):
-        solution = _race(resolver, node, request, pending, own_index)
-        if solution is not None:
-            return NodeResult(solution, state="")
-    response = pending.closure()
+    response = fetch_closure(resolver, node, request)
     try:
-        outcome = solve(resolver, node, request, response)
+        return solve(resolver, node, request, response)
     except (ValueError, RecursionError) as error:
         raise BadAnswer(
             f"{without_credentials(node)}: invalid facts from the node: {error}"
         ) from None
-    return NodeResult(outcome, response.state)
 
 
 def solve(
     resolver: Resolver, node: str, request: ResolveRequest, response: ClosureResponse
 ) -> Solution | Impossible:
     """Solve with a response. Projects with too few files in it are read from the index."""
-    from dpip.resolve.closure.claims import NotInResponse, ResponseFacts
-    from dpip.resolve.resolver import run_session
-
     from_index: set[str] = set()
     while True:
         facts = ResponseFacts(resolver, response, node, frozenset(from_index))
@@ -194,8 +156,6 @@ def solve(
 
 def _check_files(outcome: Solution | Impossible) -> Solution | Impossible:
     """Return the outcome. Raises NotInResponse if it pins a version that the node excluded."""
-    from dpip.resolve.closure.claims import REJECTED_FILE, NotInResponse
-
     for pin in getattr(outcome, "pins", ()):
         if any(file.url.startswith(REJECTED_FILE) for file in pin.files):
             raise NotInResponse(pin.name)

@@ -7,8 +7,6 @@ The response contains facts, not a solution: for every project that a solver loo
 versions, the files of the versions that it considers, and their dependencies. The client runs its
 own solver on them. `state` identifies the state of the index; a client that sends it back gets
 `{"same": true}` as long as nothing has changed.
-
-This module imports little, so that the request is sent early.
 """
 
 from __future__ import annotations
@@ -39,8 +37,6 @@ ORIGINS_PATH = "/resolve/v1/origins"
 MISSING_PATH = "/resolve/v1/missing"
 """`POST` with a closure request returns [path, upstream's URL] of the solution's files that are not
 stored, largest first. The node then checks their pages with upstream, as pip will demand."""
-UPSTREAM_PATH = "/resolve/v1/upstream"
-"""`POST` returns the URL of the node's index if the node changes nothing in it, else ""."""
 ENCODINGS = "xz, gzip"
 """Encodings that a client accepts. A long response in xz saves a round trip over gzip."""
 MAX_REQUEST = 4 * 2**20

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gzip
+import lzma
 import time
 from functools import cached_property
 from hashlib import blake2b
@@ -47,8 +48,7 @@ class ClosureApplication:
 
     `validator` returns the ETag of a fresh page, if that is cheaper than reading the page. `origin`
     returns where a file comes from by its key and name, or None if the caller must not know.
-    `read_page` replaces `pages.page`. `confirmed_at` returns when upstream last confirmed a page,
-    and `plain_upstream` the response to `protocol.UPSTREAM_PATH`.
+    `read_page` replaces `pages.page`. `confirmed_at` returns when upstream last confirmed a page.
     """
 
     def __init__(
@@ -60,11 +60,9 @@ class ClosureApplication:
         origin: Callable[[str, str], protocol.Origin | None] = lambda _key, _filename: None,
         read_page: Callable[[str], Awaitable[StoredPage]] | None = None,
         confirmed_at: Callable[[str], float] = lambda _name: 0.0,
-        plain_upstream: Callable[[], str] = lambda: "",
     ) -> None:
         self._origin = origin
         self._confirmed_at = confirmed_at
-        self._plain_upstream = plain_upstream
         self._pages = pages
         self._files = files
         self._sources = NodeFacts(read_page or pages.page, files, validator)
@@ -86,7 +84,6 @@ class ClosureApplication:
                 f"POST {protocol.PATH}": self._answer_closure,
                 f"POST {protocol.MISSING_PATH}": self._answer_missing,
                 f"POST {protocol.ORIGINS_PATH}": self._answer_origins,
-                f"POST {protocol.UPSTREAM_PATH}": self._answer_upstream,
             }
         )
 
@@ -101,10 +98,6 @@ class ClosureApplication:
     async def _answer_origins(self, scope: Scope, receive: Receive, send: Send) -> None:
         asked = await read_body(scope, receive, protocol.MAX_REQUEST)
         await _send(send, "gzip", await asyncio.to_thread(self._origins, asked))
-
-    async def _answer_upstream(self, scope: Scope, receive: Receive, send: Send) -> None:
-        await read_body(scope, receive, protocol.MAX_REQUEST)
-        await _send(send, "identity", protocol.encode(self._plain_upstream()))
 
     def _origins(self, body: bytes) -> bytes:
         """Return the origins of files."""
@@ -223,8 +216,6 @@ def _decode(body: bytes) -> tuple[protocol.ClosureRequest, ResolveRequest]:
 
 
 def _to_xz(packed: bytes) -> bytes:
-    import lzma
-
     # Text has no alignment: without position bits it is 1 % smaller.
     kind = {"id": lzma.FILTER_LZMA2, "preset": 9 | lzma.PRESET_EXTREME, "dict_size": 2**22, "pb": 0}
     return lzma.compress(gzip.decompress(packed), check=lzma.CHECK_CRC32, filters=[kind])

@@ -1,12 +1,11 @@
 """Resolve cache: an SQLite file that all dpip processes of a user share.
 
 Everything in it can be fetched again. A damaged file is therefore renamed with a warning and
-replaced, and a failed write does not fail the command. Four tables:
+replaced, and a failed write does not fail the command. Three tables:
 
     pages     parsed project pages with their validators
     metadata  dependency records by file hash, which never expire
     hosts     which hosts support range requests and have reliable metadata files
-    answers   results of whole commands, see `resolve/saved_answers.py`
 
 The key of a metadata record contains the hash of the file *and* its source (the hash of the
 metadata file if the page gives one, else the index), so that no index can supply metadata for
@@ -43,9 +42,6 @@ CREATE TABLE IF NOT EXISTS metadata (key TEXT PRIMARY KEY, record BLOB NOT NULL)
 CREATE TABLE IF NOT EXISTS hosts (
     host TEXT NOT NULL, topic TEXT NOT NULL, value INTEGER NOT NULL, until REAL NOT NULL,
     PRIMARY KEY (host, topic)) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS answers (
-    key TEXT PRIMARY KEY, fresh_until REAL NOT NULL, reads BLOB NOT NULL, body TEXT NOT NULL,
-    talk TEXT NOT NULL) WITHOUT ROWID;
 """
 
 
@@ -57,18 +53,6 @@ class CachedPage(NamedTuple):
     fresh_until: float
     digest: bytes
     record: bytes
-
-
-class CachedAnswer(NamedTuple):
-    """The output of a command. `reads` lists the pages that it depends on, with their digests.
-
-    `body` is for standard output, `warnings` for standard error.
-    """
-
-    fresh_until: float
-    reads: bytes
-    body: str
-    warnings: str = ""
 
 
 class ResolveCache:
@@ -131,21 +115,6 @@ class ResolveCache:
         self._write_later(
             "INSERT OR REPLACE INTO hosts VALUES (?, ?, ?, ?)", (host, topic, value, until)
         )
-
-    def answer(self, key: str) -> CachedAnswer | None:
-        """Return a cached answer."""
-        row = self._read_row(
-            "SELECT fresh_until, reads, body, talk FROM answers WHERE key = ?", key
-        )
-        return CachedAnswer(*row) if row else None
-
-    def put_answer(self, key: str, answer: CachedAnswer) -> None:
-        """Store an answer."""
-        self._write_later("INSERT OR REPLACE INTO answers VALUES (?, ?, ?, ?, ?)", (key, *answer))
-
-    def forget_before(self, moment: float) -> None:
-        """Delete answers that expired before `moment`."""
-        self._write_later("DELETE FROM answers WHERE fresh_until < ?", (moment,))
 
     def flush(self) -> None:
         """Write pending rows in one transaction."""

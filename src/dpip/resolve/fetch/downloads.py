@@ -168,7 +168,7 @@ def _lock(part: Path) -> Iterator[None]:
 def _open_locked(part: Path) -> IO[bytes] | None:
     """Return the open and locked file, or None if the system does not support locks."""
     try:
-        import fcntl
+        import fcntl  # noqa: PLC0415 - not on Windows
     except ImportError:
         return None
     while True:

@@ -127,7 +127,7 @@ def read_rows(body: bytes, url: str, *, is_json: bool) -> tuple[list[FileRow], s
     try:
         if is_json:
             return [_row(file) for file in decode_files(body)], url
-        from dpip.simple.html_codec import HtmlPage
+        from dpip.simple.html_codec import HtmlPage  # noqa: PLC0415 - rarely needed
 
         page = HtmlPage(body.decode("utf-8", "replace"))
     except UpstreamInvalid as error:

@@ -11,10 +11,9 @@ from __future__ import annotations
 
 import threading
 from hashlib import sha256
+from math import inf
 from typing import TYPE_CHECKING
 from urllib.parse import quote
-
-import msgspec
 
 from dpip.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.http.errors import HttpFailure
@@ -45,16 +44,6 @@ _PARSING = threading.Semaphore(1)
 NOT_FOUND = b""
 """Digest and record of a page that does not exist, which is cached too."""
 PRIVATE = "it is private or routed elsewhere, and needs the node (`dpip node start`)"
-
-
-class PageRead(msgspec.Struct, frozen=True):
-    """A page that a result depends on. The result is valid while the page has this digest."""
-
-    index: str
-    """Base URL of the index, without credentials."""
-    name: str
-    digest: bytes
-    fresh_until: float
 
 
 class IndexClient:
@@ -89,18 +78,8 @@ class IndexClient:
         self._routes = routes
         self._for_routed = self._urls[-1:] if last_is_node else ()
         self._lock = threading.Lock()
-        self._reads: dict[tuple[str, str], PageRead] = {}
-
-    @property
-    def urls(self) -> tuple[str, ...]:
-        """The indexes in order of priority, with credentials."""
-        return self._urls
-
-    @property
-    def reads(self) -> tuple[PageRead, ...]:
-        """All pages that were read so far, sorted by index and name."""
-        with self._lock:
-            return tuple(self._reads[key] for key in sorted(self._reads))
+        self.fresh_until = inf
+        """When the first of the pages that were read expires, in seconds since the epoch."""
 
     def cached(self, key: str) -> ProjectPage | UnavailableFact | None:
         """Return a project if all pages that it depends on are fresh in the cache, else None."""
@@ -112,7 +91,7 @@ class IndexClient:
             cached = self._cached_page(url)
             if cached is None or not (self._offline or is_fresh(cached.fresh_until, self._now)):
                 return None
-            self._record_read(index, name, cached)
+            self._note_expiry(cached)
             if cached.record != NOT_FOUND:
                 return self._fact(name, source, cached.record)
         return self._fact(name, source, NOT_FOUND)
@@ -172,7 +151,7 @@ class IndexClient:
             if isinstance(fetched, UnavailableFact):
                 return fetched
             cached = fetched
-        self._record_read(index, name, cached)
+        self._note_expiry(cached)
         return cached
 
     def _request(
@@ -198,17 +177,9 @@ class IndexClient:
             self._cache.put_page(bare, fresh)
         return fresh
 
-    def check(self, index: str, name: str) -> PageRead | None:
-        """Return a page's current state, revalidated if needed, or None if access is denied."""
-        cached = self._current(index, name)
-        if isinstance(cached, UnavailableFact):
-            return None
-        return PageRead(without_credentials(index), name, cached.digest, cached.fresh_until)
-
-    def _record_read(self, index: str, name: str, cached: CachedPage) -> None:
-        bare = without_credentials(index)
+    def _note_expiry(self, cached: CachedPage) -> None:
         with self._lock:
-            self._reads[bare, name] = PageRead(bare, name, cached.digest, cached.fresh_until)
+            self.fresh_until = min(self.fresh_until, cached.fresh_until)
 
 
 def _without_local(page: page_parser.ParsedPage) -> page_parser.ParsedPage:

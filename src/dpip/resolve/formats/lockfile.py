@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import tomllib
 from typing import TYPE_CHECKING, Any
 
 from dpip.resolve import names
@@ -102,8 +103,6 @@ def pins(text: str, form: str) -> dict[str, tuple[str, ...]]:
 def _pins(text: str, form: str) -> list[tuple[str, str]]:
     if form == "requirements" or not text.strip():
         return _PIN.findall(text)
-    import tomllib
-
     try:
         packages = (json.loads if form == "json" else tomllib.loads)(text)["packages"]
         return [(str(each["name"]), str(each.get("version"))) for each in packages]

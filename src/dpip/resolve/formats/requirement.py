@@ -10,8 +10,10 @@ import re
 from functools import lru_cache
 
 from dpip.errors import UsageError
+from dpip.resolve.markers import parser
 from dpip.resolve.names import normalize
 from dpip.resolve.search.facts import Requirement
+from dpip.resolve.solver import version_set
 
 _NAME = r"[A-Za-z0-9](?:[A-Za-z0-9._-]*[A-Za-z0-9])?"
 _LINE = re.compile(
@@ -58,9 +60,6 @@ def _specifier(written: str, text: str) -> str:
     specifier = "".join(written.split()).rstrip(",")
     if not specifier or _SURE.fullmatch(specifier):
         return specifier
-    # Imported on demand, so that the first request of a resolve is sent early.
-    from dpip.resolve.solver import version_set
-
     if not version_set.is_valid(specifier):
         raise InvalidRequirement(f"invalid version specifier in {text!r}: {written.strip()!r}")
     return specifier
@@ -77,8 +76,6 @@ def _extras(written: str, text: str) -> tuple[str, ...]:
 def _marker(written: str, text: str) -> str:
     marker = written.strip()
     if marker:
-        from dpip.resolve.markers import parser
-
         try:
             parser.parse(marker)
         except parser.InvalidMarker as error:

@@ -2,12 +2,13 @@
 
 A `Target` describes this interpreter, or another one on another platform. Wheel tags are stored as
 two short tables (Python with ABI, platform) instead of all their combinations, more than a thousand
-(PEP 425, 600, 656). Imports are kept few, because a target is part of the first request to a node.
+(PEP 425, 600, 656).
 """
 
 from __future__ import annotations
 
 import os
+import platform
 import re
 import sys
 from contextlib import suppress
@@ -15,10 +16,13 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
+from packaging import tags
 from packaging.specifiers import InvalidSpecifier, Specifier
+from packaging.tags import interpreter_name, mac_platforms, platform_tags, sys_tags
 
 from dpip.errors import UsageError
 from dpip.resolve import names
+from dpip.resolve.markers import parser
 from dpip.resolve.old_specifiers import repair
 from dpip.resolve.solver.version_set import clauses
 
@@ -124,15 +128,11 @@ class Target(msgspec.Struct, frozen=True):
         """Return whether a marker is true, with the given extra or none."""
         if not marker:
             return True
-        from dpip.resolve.markers import parser
-
         return parser.evaluate(parser.parse(marker), self.variables, extra)
 
 
 def current_target() -> Target:
     """Return the target for this interpreter on this machine."""
-    from packaging.tags import interpreter_name, platform_tags, sys_tags
-
     variables = _variables()
     platforms = list(platform_tags())
     if interpreter_name() == "cp":
@@ -147,8 +147,6 @@ def _variables() -> dict[str, str]:
 
     `packaging.markers` has the same function, but its import is slower.
     """
-    import platform
-
     own = sys.implementation
     return {
         "implementation_name": own.name,
@@ -198,8 +196,6 @@ def target(
         changed |= {"implementation_name": name.lower(), "platform_python_implementation": name}
     pairs = _pairs(short, implementation or "cp", abis)
     if platform is None and not tags:
-        from packaging.tags import platform_tags
-
         return Target({**base, **changed}, _tags(pairs, list(platform_tags())))
     platforms, system = _platform(platform, tags)
     return Target({**base, **system, **changed}, _tags(pairs, platforms))
@@ -229,8 +225,6 @@ def _pairs(python: str, implementation: str, abis: Sequence[str]) -> list[tuple[
     """Return the (Python, ABI) tags for pip's --implementation and --abi."""
     if implementation == "cp" and not abis:
         return cpython_pairs(python)
-    from packaging import tags
-
     version = tuple(map(int, python.split(".")))
     interpreter = implementation + python.replace(".", "")
     own = (
@@ -317,8 +311,6 @@ def _linux(machine: str) -> dict[str, str]:
 
 
 def _macos(version: tuple[int, int], machine: str) -> tuple[list[str], dict[str, str]]:
-    from packaging.tags import mac_platforms
-
     return list(mac_platforms(version, machine)), _system("posix", "darwin", "Darwin", machine)
 
 

@@ -8,6 +8,7 @@ library's email parser is not used, because it is slow.
 from __future__ import annotations
 
 import msgspec
+from packaging.version import InvalidVersion, Version
 
 from dpip.resolve.errors import BadMetadata
 from dpip.simple.names import normalize
@@ -77,8 +78,6 @@ def check_identity(found: CoreMetadata, name: str, version: str, where: str) -> 
 
 
 def _same_version(a: str, b: str) -> bool:
-    from packaging.version import InvalidVersion, Version
-
     try:
         return Version(a) == Version(b)
     except InvalidVersion:

@@ -120,7 +120,7 @@ class DirectUrlReader:
     def _from_sdist(
         self, url: str, file: CandidateFile, path: Path, subdirectory: str | None
     ) -> DirectReference:
-        from dpip.resolve.metadata.sdist import unpack
+        from dpip.resolve.metadata.sdist import unpack  # noqa: PLC0415 - rarely needed
 
         cached = self._metadata.cached(file) if subdirectory is None else None
         if cached is not None:

@@ -28,6 +28,7 @@ import msgspec
 
 from dpip.resolve.bootstrap import wheel_install
 from dpip.resolve.errors import BadMetadata, BuildFailed
+from dpip.resolve.metadata.local_archives import wheel_metadata
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -131,8 +132,6 @@ class IsolatedBuilder:
             prepared = build.call("prepare_metadata_for_build_wheel", str(out), settings)
             if "missing" not in prepared:
                 return _text(out / str(prepared["value"]) / "METADATA", where)
-            from dpip.resolve.metadata.local_archives import wheel_metadata
-
             wheel = str(build.call("build_wheel", str(out), settings, None).get("value"))
             try:
                 return wheel_metadata(out / wheel, wheel)

@@ -335,7 +335,7 @@ class IndexProvider:
 
     def links(self, package: Package, version: Versions) -> Iterator[tuple[Package, Marker]]:
         """Yield the packages that a version in the solution requires, each with its marker."""
-        from dpip.resolve.markers import algebra
+        from dpip.resolve.markers import algebra  # noqa: PLC0415 - rarely needed
 
         key = self.keys[package]
         if key.extra:

@@ -62,7 +62,7 @@ class Session:
             outcome = self._search.run()
             if not isinstance(outcome, Impossible) or not self.with_hints:
                 return outcome
-            from dpip.resolve.search import diagnosis
+            from dpip.resolve.search import diagnosis  # noqa: PLC0415 - rarely needed
 
             self.on_conflict(outcome.explanation)
             self._diagnosis = diagnosis.explain(
@@ -76,7 +76,7 @@ class Session:
     def _open(self) -> EnvironmentSearch | UniversalSearch:
         if not self.request.universal:
             return EnvironmentSearch(self.request, self.request.target, self.facts)
-        from dpip.resolve.search.universal import UniversalSearch
+        from dpip.resolve.search.universal import UniversalSearch  # noqa: PLC0415 - rarely needed
 
         return UniversalSearch(self.request, self.facts)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dpip.resolve.markers.environment import admits_exactly
-from dpip.resolve.search import direct_requirements
+from dpip.resolve.search import direct_requirements, report
 from dpip.resolve.search.facts import FactRequest
 from dpip.resolve.search.prefetch import predict_requests
 from dpip.resolve.search.provider import CandidateFinder, IndexProvider, MissingFacts
@@ -52,8 +52,6 @@ class EnvironmentSearch:
                 self._wanted += met
                 self._is_started = False
             except NoSolution as error:
-                from dpip.resolve.search import report
-
                 return Impossible(report.explain(error.proof, self.provider))
         statistics = Statistics(self.solver.tries, self.solver.conflicts)
         found = tuple(pins(self.provider, self.decided))

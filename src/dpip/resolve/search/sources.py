@@ -28,7 +28,7 @@ def for_extras(
             yield source
             continue
         # Imported on demand: most resolves are for one environment, and need no algebra.
-        from dpip.resolve.markers import algebra
+        from dpip.resolve.markers import algebra  # noqa: PLC0415 - rarely needed
 
         written = algebra.from_text(source.marker)
         meaning: Marker = algebra.FALSE

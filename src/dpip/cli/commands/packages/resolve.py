@@ -1,45 +1,55 @@
 """`dpip resolve`: resolve requirements and write a lock file.
 
-An earlier result is reused without importing the resolver while the index pages behind it are
-fresh, or unchanged at upstream. A repeated command line does not even get here: see
-`cli/command_cache.py`.
+A repeated command line does not get here while its result is fresh: see `cli/command_cache.py`.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 import time
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.cache_directory import is_fresh, state
-from dpip.cli import arguments
+from msgspec.structs import replace
+
+from dpip import output, settings
+from dpip.allocator import use_one_heap
+from dpip.cache_directory import FILE_NAME, default_directory, state
+from dpip.cli import arguments, command_cache, resolve_input
+from dpip.cli.output import Progress
+from dpip.client import control
+from dpip.client.target_environment import target_version
 from dpip.errors import UsageError
-from dpip.resolve import dates, saved_answers
+from dpip.http.errors import HttpFailure
+from dpip.http.pip_config import connection_settings
+from dpip.http.urls import without_credentials
+from dpip.output import is_stream
+from dpip.resolve import dates, download_pins
+from dpip.resolve.closure import client
+from dpip.resolve.closure.origins import find_origins, with_origins
+from dpip.resolve.fetch.cache import ResolveCache
+from dpip.resolve.formats import lockfile, portable, pylock, requirement
+from dpip.resolve.formats.cacheable import cacheable_texts, is_changeable
+from dpip.resolve.names import normalize
+from dpip.resolve.project.files import decode
+from dpip.resolve.resolver import Resolver
+from dpip.resolve.search.request import UserRequirement
+from dpip.resolve.search.result import Impossible
 
 if TYPE_CHECKING:
     import argparse
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from dpip.cli.output import Progress
     from dpip.cli.resolve_input import CommandInputs, DefaultIndex
-    from dpip.resolve.fetch.cache import CachedAnswer, ResolveCache
-    from dpip.resolve.resolver import Resolver
-    from dpip.resolve.saved_answers import CacheKey
     from dpip.resolve.search.report import Explanation
     from dpip.resolve.search.request import ResolveRequest
     from dpip.resolve.search.result import Solution
 
 FORMATS = ("requirements", "pylock", "json")
-_NO_PART_OF_THE_QUESTION = frozenset(
-    {"output", "cache_dir", "no_cache", "refresh", "download", "quiet", "json", "words"}
-)
-_KEPT_FOR = 30 * 86400.0
-"""Seconds for which an expired result is kept: it may still be revalidated."""
-_NODE_TERM = 60.0
+_NODE_MAX_AGE = 60.0
 """Seconds for which a result from the home's node is reused while the home does not change."""
 _AT_REST = 3.0
 """Seconds after a change during which the node may still give its old answer."""
@@ -150,34 +160,62 @@ def _adders(parser: argparse.ArgumentParser) -> tuple[Callable[..., None], ...]:
 
 def run(args: argparse.Namespace) -> int:
     """Print the solution; returns 1 with an explanation if there is none."""
-    from dpip import output
-    from dpip.cache_directory import FILE_NAME, default_directory
-    from dpip.resolve.fetch.cache import ResolveCache
-
     if args.output:
         output.check(args.output)
     args.format = args.format or _format_of(args.output)
     args.python_version = args.python_version or _default_python(args)
     args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
     directory = Path(args.cache_dir or default_directory()).expanduser()
-    now = time.time()
     where = default_index(args)
-    watched = _watched(args, where)
+    # Before the inputs are read, so that a change in between makes the cached result invalid.
+    cacheable = _cacheable_inputs(args, where)
     pins = _existing_pins(args)
-    with closing(ResolveCache(None if args.no_cache else directory / FILE_NAME)) as store:
-        asked = None if watched is None else _question(args, where, watched, pins)
-        held = store.answer(asked.key) if asked and not args.refresh else None
-        kept = Cached(store, directory, now, where, watched or {}, pins, asked, held)
-        is_valid = held is not None and (args.offline or is_fresh(held.fresh_until, now))
-        if held is not None and is_valid and not args.download:
-            return _give(held, kept, args)
-        return _resolve(args, kept)
+    use_one_heap()
+    words = resolve_input.read(args, where)
+    progress = Progress("resolving", quiet=args.quiet)
+    cache = ResolveCache(None if args.no_cache else directory / FILE_NAME)
+    engine = Resolver(words.places, cache, directory, time.time(), progress.show)
+    try:
+        # A node answers from its pages. To refresh them, they have to be requested.
+        node = None if args.refresh else words.node
+        if node is None:
+            engine.facts.prefetch(words.names())
+        request = _request(words, pins, args)
+        outcome, fresh_until = client.resolve(
+            engine, request, node, words.names(),
+            node_max_age=cacheable.node_max_age(engine.now) if cacheable else 0.0,
+            warn=partial(_warn, args), on_conflict=partial(_print_conflict, args, progress),
+        )  # fmt: skip
+        progress.clear()
+        if isinstance(outcome, Impossible):
+            return _explain(outcome.explanation, words, args, started=engine.now)
+        solution = _with_files(outcome, engine, words.file_node, args)
+    except HttpFailure as error:
+        if words.node and not args.node:
+            from dpip.cli.failure import failure_reason  # noqa: PLC0415 - rarely needed
+
+            error.hint = failure_reason((), time.time() - engine.now) or error.hint
+        raise
+    finally:
+        progress.clear()
+        engine.close()
+    body, lines = rendered(solution, request, words, args)
+    warnings = "".join(f"warning: {line}\n" for line in lines)
+    command_cache.print_result(body, warnings, args.output, quiet=args.quiet)
+    if args.refresh and not args.no_cache:
+        command_cache.clear(str(directory))
+    elif cacheable:
+        command_cache.store(
+            args.words, str(directory), output=args.output, quiet=args.quiet,
+            texts=cacheable.texts, states=cacheable.states,
+            expires_at=float("inf") if args.offline else fresh_until,
+            warnings=warnings, body=body, kept_pins=bool(pins),
+        )  # fmt: skip
+    return 0
 
 
 def _default_python(args: argparse.Namespace) -> str | None:
     """Return the Python version of the user's environment, or None for dpip's own."""
-    from dpip.client.target_environment import target_version
-
     version = target_version(os.environ)
     # A universal lock file must not depend on the patch version of one machine.
     return version.rpartition(".")[0] if version and args.universal else version
@@ -185,10 +223,6 @@ def _default_python(args: argparse.Namespace) -> str | None:
 
 def _existing_pins(args: argparse.Namespace) -> dict[str, tuple[str, ...]]:
     """Return the versions in the output file that are to be kept, by project."""
-    from dpip import output
-    from dpip.resolve.formats import lockfile, requirement
-    from dpip.resolve.project.files import decode
-
     if not args.output or args.upgrade or output.is_stream(args.output):
         return {}
     try:
@@ -204,150 +238,49 @@ def _existing_pins(args: argparse.Namespace) -> dict[str, tuple[str, ...]]:
     return {name: versions for name, versions in pins.items() if name not in upgraded}
 
 
-def _question(
-    args: argparse.Namespace,
-    where: DefaultIndex,
-    watched: Mapping[str, str],
-    pins: Mapping[str, tuple[str, ...]],
-) -> CacheKey | None:
-    # Local paths and URLs may change unnoticed, so results with them are not cached.
-    if any(saved_answers.is_changeable(each) for each in (*args.requirement, *args.editable)):
-        return None
-    # Nor are those of projects and scripts, which depend on other files too.
+class _CacheableInputs(NamedTuple):
+    """The files that a result depends on, by path."""
+
+    texts: dict[str, str]
+    """Of requirements files."""
+    states: dict[str, str]
+    """Size and times of configuration files and folders."""
+
+    def node_max_age(self, now: float) -> float:
+        """Return the seconds for which a result from the node may be reused without asking it."""
+        changed = (int(found.split()[0]) / 1e9 for found in self.states.values() if found)
+        return _NODE_MAX_AGE if now - max(changed, default=now) > _AT_REST else 0.0
+
+
+def _cacheable_inputs(args: argparse.Namespace, where: DefaultIndex) -> _CacheableInputs | None:
+    """Return the files that the result depends on; None if it must not be cached."""
+    # Local paths and URLs may change unnoticed, and projects and scripts depend on other files.
     is_project = any(path.endswith((".toml", ".cfg", ".py", ".pyw")) for path in args.requirements)
-    if args.group or args.requirements_from_script or is_project:
+    if any(map(is_changeable, (*args.requirement, *args.editable))) or is_project:
+        return None
+    if args.group or args.requirements_from_script or args.no_cache or args.download:
         return None
     if args.build_constraint or args.config_settings or args.no_build_isolation:
         return None
-    options = [
-        (name, value)
-        for name, value in sorted(vars(args).items())
-        if name not in _NO_PART_OF_THE_QUESTION and value
-    ]
-    if _asks_default_index(args):
-        options.append(("where", where))
-    if args.format == "pylock" and (args.find_links or where.find_links):
-        options.append(("folder", _lock_folder(args)))
-    options += [("states", list(watched.items())), ("pins", sorted(pins.items()))]
-    return saved_answers.cache_key(options, [*args.requirements, *args.constraint, *args.override])
+    paths = resolve_input.local_files((*args.find_links, *where.find_links))
+    texts = cacheable_texts([*args.requirements, *args.constraint, *args.override])
+    if paths is None or texts is None:
+        return None
+    if not args.node:
+        paths = [*resolve_input.watched_files(), *paths]
+    return _CacheableInputs(texts, {path: state(path) for path in paths})
 
 
 def _lock_folder(args: argparse.Namespace) -> Path:
     """Return the folder at which the paths in pylock.toml start."""
-    from dpip.output import is_stream
-
     is_file = args.output and not is_stream(args.output)
     return Path(os.path.normpath(Path(args.output).absolute().parent)) if is_file else Path.cwd()
-
-
-def _watched(args: argparse.Namespace, where: DefaultIndex) -> dict[str, str] | None:
-    """Return the state of each file, besides requirements, that the result depends on.
-
-    None if it also depends on something else.
-    """
-    from dpip.cli import resolve_input
-
-    paths = resolve_input.local_files((*args.find_links, *where.find_links))
-    if paths is not None and not args.node:
-        paths = [*resolve_input.watched_files(), *paths]
-    return None if paths is None else {path: state(path) for path in paths}
-
-
-def _asks_default_index(args: argparse.Namespace) -> bool:
-    return not args.index_url and not args.no_index
-
-
-class Cached(NamedTuple):
-    """What earlier runs left: facts, files, and perhaps a result."""
-
-    store: ResolveCache
-    directory: Path
-    now: float
-    where: DefaultIndex
-    watched: dict[str, str]
-    """The state of files that the result depends on."""
-    pins: dict[str, tuple[str, ...]]
-    """Versions in the output file, by project, which are preferred."""
-    asked: CacheKey | None
-    held: CachedAnswer | None
-    node: str | None = None
-    """The node whose files the result may name."""
-
-    @property
-    def node_term(self) -> float:
-        """Seconds for which a result from the node may be reused without asking it."""
-        changed = (int(found.split()[0]) / 1e9 for found in self.watched.values() if found)
-        at_rest = self.now - max(changed, default=self.now) > _AT_REST
-        return _NODE_TERM if at_rest else 0.0
-
-
-def _resolve(args: argparse.Namespace, kept: Cached) -> int:
-    _load_msgspec()
-    from dpip.allocator import use_one_heap
-    from dpip.cli import resolve_input
-    from dpip.cli.output import Progress
-    from dpip.http.errors import HttpFailure
-    from dpip.resolve.fetch.cache import CachedAnswer
-    from dpip.resolve.resolver import Resolver
-    from dpip.resolve.search.result import Impossible
-
-    use_one_heap()
-    where = kept.where
-    words = resolve_input.read(args, where)
-    progress = Progress("resolving", quiet=args.quiet)
-    engine = Resolver(words.places, kept.store, kept.directory, kept.now, progress.show)
-    try:
-        # A node answers from its pages. To refresh them, they have to be requested.
-        node = None if args.refresh else words.node
-        if kept.held is None and node is None:
-            engine.facts.prefetch(words.names())
-        request = _request(words, kept.pins, args)
-        if kept.asked and kept.held is not None and not args.download:
-            again = saved_answers.revalidate(engine, kept.held, request, node, kept.node_term)
-            if again is not None:
-                kept.store.put_answer(kept.asked.key, again)
-                return _give(again, kept, args)
-        # The home's own node shares processor and network with us, so a race would gain nothing.
-        may_race = args.node and not (args.offline or args.download)
-        answered = saved_answers.resolve(
-            engine, request, node, words.names(),
-            node_term=kept.node_term, say=partial(_warn, args),
-            on_conflict=partial(_print_conflict, args, progress),
-            own_index=partial(resolve_input.own_index, words, args) if may_race else None,
-        )  # fmt: skip
-        progress.clear()
-        kept = kept._replace(node=words.file_node)
-        if isinstance(answered.outcome, Impossible):
-            return _explain(answered.outcome.explanation, kept, args)
-        solution = _with_files(answered.outcome, engine, kept, args)
-        body, warnings = rendered(solution, request, words, args)
-        stderr = "".join(f"warning: {line}\n" for line in warnings)
-        answer = CachedAnswer(answered.fresh_until, answered.reads, body, stderr)
-        if kept.asked:
-            kept.store.put_answer(kept.asked.key, answer)
-            kept.store.forget_before(kept.now - _KEPT_FOR)
-        return _give(answer, kept, args)
-    except HttpFailure as error:
-        if words.node and not args.node:
-            from dpip.cli.failure import failure_reason
-
-            error.hint = failure_reason((), time.time() - kept.now) or error.hint
-        raise
-    finally:
-        progress.clear()
-        engine.close()
 
 
 def _request(
     words: CommandInputs, pins: Mapping[str, tuple[str, ...]], args: argparse.Namespace
 ) -> ResolveRequest:
     """Return the request, with what the output needs and what the output file already pins."""
-    from msgspec.structs import replace
-
-    from dpip.cli import resolve_input
-    from dpip.resolve.formats import requirement
-    from dpip.resolve.search.request import UserRequirement
-
     request = resolve_input.request(words, args)
     upgrades = map(requirement.parse, args.upgrade_package)
     limits = [UserRequirement(each, "--upgrade-package") for each in upgrades if each.specifier]
@@ -359,26 +292,8 @@ def _request(
     )
 
 
-def _load_msgspec() -> None:
-    """Import msgspec without typing_extensions, which takes a tenth of all import time.
-
-    msgspec needs three names of it that `typing` has too, since Python 3.11.
-    """
-    if "typing_extensions" not in sys.modules:
-        sys.modules["typing_extensions"] = None  # type: ignore[assignment]
-        try:
-            import msgspec
-        finally:
-            del sys.modules["typing_extensions"]
-        assert msgspec
-
-
 def default_index(args: argparse.Namespace) -> DefaultIndex:
     """Return the index of the command line, else the configured one. Sets `args.offline`."""
-    from dpip import settings
-    from dpip.cli import resolve_input
-    from dpip.http.pip_config import connection_settings
-
     args.offline |= settings.load().offline
     if args.index_url or args.no_index:
         return resolve_input.DefaultIndex(args.index_url, args.node, connection_settings())
@@ -391,15 +306,10 @@ def _warn(args: argparse.Namespace, line: str) -> None:
 
 
 def _with_files(
-    outcome: Solution, engine: Resolver, kept: Cached, args: argparse.Namespace
+    outcome: Solution, engine: Resolver, node: str | None, args: argparse.Namespace
 ) -> Solution:
     """Download the files if that was asked for, and return the solution with their final URLs."""
     if args.download:
-        from msgspec.structs import replace
-
-        from dpip.cli.output import Progress
-        from dpip.resolve import download_pins
-
         progress = Progress("downloading", unit="MB", quiet=args.quiet)
         there = download_pins.download(
             outcome.pins, Path(args.download), engine.downloads, progress.show
@@ -409,11 +319,9 @@ def _with_files(
         for pin in outcome.pins:
             if not download_pins.has_file(pin):
                 _warn(args, f"{pin.name} has no file to download")
-    if kept.node is not None and args.format != "requirements":
-        from dpip.resolve.closure.origins import find_origins, with_origins
-
+    if node is not None and args.format != "requirements":
         files = (file for pin in outcome.pins for file in pin.files)
-        outcome = with_origins(outcome, find_origins(engine, kept.node, files))
+        outcome = with_origins(outcome, find_origins(engine, node, files))
     return outcome
 
 
@@ -421,8 +329,6 @@ def rendered(
     solution: Solution, request: ResolveRequest, words: CommandInputs, args: argparse.Namespace
 ) -> tuple[str, list[str]]:
     """Return the solution in the requested format, and warnings."""
-    from dpip.resolve.formats import lockfile, portable, pylock
-
     inputs, here = words.inputs, Path.cwd()
     folder = _lock_folder(args) if args.format == "pylock" else None
     place = portable.OutputPlace(here, os.environ, folder)
@@ -463,10 +369,6 @@ def rendered(
 
 def _emitted(solution: Solution, request: ResolveRequest, args: argparse.Namespace) -> Solution:
     """Return the solution without the pins that are not to be written."""
-    from msgspec.structs import replace
-
-    from dpip.resolve.names import normalize
-
     left_out = set(map(normalize, args.no_emit_package))
     for given in request.requirements:
         url = given.requirement.url
@@ -484,10 +386,6 @@ def _emitted(solution: Solution, request: ResolveRequest, args: argparse.Namespa
 
 def _indexes(words: CommandInputs, args: argparse.Namespace) -> Sequence[str]:
     """Return all indexes that were used. The last is the main one, or the home's node."""
-    from dpip import settings
-    from dpip.client import control
-    from dpip.http.urls import without_credentials
-
     written = words.inputs.written
     urls = [url if url in written else without_credentials(url) for url in words.indexes]
     if urls and words.node is not None and not args.node:
@@ -521,38 +419,16 @@ def _print_conflict(args: argparse.Namespace, progress: Progress, first: Explana
         sys.stderr.flush()
 
 
-def _explain(explanation: Explanation, kept: Cached, args: argparse.Namespace) -> int:
+def _explain(
+    explanation: Explanation, words: CommandInputs, args: argparse.Namespace, started: float
+) -> int:
     """Print what `_print_conflict` has not."""
     if _wants_json(args):
-        import json
-
         sys.stdout.write(json.dumps(explanation.as_dict(), indent=2) + "\n")
     else:
         sys.stderr.write(explanation.advice())
-    if kept.node is not None and not args.node:
-        from dpip.cli.failure import explain_no_solution
+    if words.file_node is not None and not args.node:
+        from dpip.cli.failure import explain_no_solution  # noqa: PLC0415 - rarely needed
 
-        explain_no_solution(explanation.text(), time.time() - kept.now)
+        explain_no_solution(explanation.text(), time.time() - started)
     return 1
-
-
-def _give(answer: CachedAnswer, kept: Cached, args: argparse.Namespace) -> int:
-    from dpip.cli import command_cache
-
-    command_cache.print_result(answer.body, answer.warnings, args.output, quiet=args.quiet)
-    if args.refresh and not args.no_cache:
-        command_cache.clear(str(kept.directory))
-    elif kept.asked and not args.no_cache and not args.download:
-        command_cache.store(
-            args.words,
-            str(kept.directory),
-            output=args.output,
-            quiet=args.quiet,
-            texts=kept.asked.files,
-            states=kept.watched,
-            expires_at=float("inf") if args.offline else answer.fresh_until,
-            warnings=answer.warnings,
-            body=answer.body,
-            kept_pins=bool(kept.pins),
-        )
-    return 0
