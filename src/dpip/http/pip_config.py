@@ -298,9 +298,9 @@ def cached_output(
     digest = blake2b(question.encode("utf-8", "surrogateescape"), digest_size=20).hexdigest()
     states = [state(str(path)) for path in (python, installed, *configuration(python, environ))]
     place = Path(default_directory()) / FOLDER / digest
-    held = _read(place)
-    if held is not None and held.get("states") == states:
-        return str(held["answer"])
+    cached = _read(place)
+    if cached is not None and cached.get("states") == states:
+        return str(cached["answer"])
     answer = ask()
     if "@" not in answer:
         _keep(place, json.dumps({"states": states, "answer": answer}))
@@ -336,10 +336,10 @@ def pip_of(python: Path) -> Path | None:
 
 def _read(place: Path) -> dict[str, object] | None:
     try:
-        held = json.loads(place.read_text("utf-8"))
+        cached = json.loads(place.read_text("utf-8"))
     except (OSError, ValueError):
         return None
-    return held if isinstance(held, dict) and isinstance(held.get("answer"), str) else None
+    return cached if isinstance(cached, dict) and isinstance(cached.get("answer"), str) else None
 
 
 def _keep(place: Path, text: str) -> None:
