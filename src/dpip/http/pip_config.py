@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import importlib.util
 import json
 import os
 import shutil
@@ -106,8 +107,6 @@ PYTHON = ("Scripts", "python.exe") if os.name == "nt" else ("bin", "python")
 def has_pip(python: Path) -> bool:
     """Return whether a Python has pip, if possible without starting it."""
     if python.samefile(sys.executable) and python.parent == Path(sys.executable).parent:
-        import importlib.util
-
         return importlib.util.find_spec("pip") is not None
     if any((python.parent.parent / "lib").glob("python*/site-packages/pip/__main__.py")):
         return True
@@ -299,9 +298,9 @@ def cached_output(
     digest = blake2b(question.encode("utf-8", "surrogateescape"), digest_size=20).hexdigest()
     states = [state(str(path)) for path in (python, installed, *configuration(python, environ))]
     place = Path(default_directory()) / FOLDER / digest
-    held = _read(place)
-    if held is not None and held.get("states") == states:
-        return str(held["answer"])
+    cached = _read(place)
+    if cached is not None and cached.get("states") == states:
+        return str(cached["answer"])
     answer = ask()
     if "@" not in answer:
         _keep(place, json.dumps({"states": states, "answer": answer}))
@@ -337,10 +336,10 @@ def pip_of(python: Path) -> Path | None:
 
 def _read(place: Path) -> dict[str, object] | None:
     try:
-        held = json.loads(place.read_text("utf-8"))
+        cached = json.loads(place.read_text("utf-8"))
     except (OSError, ValueError):
         return None
-    return held if isinstance(held, dict) and isinstance(held.get("answer"), str) else None
+    return cached if isinstance(cached, dict) and isinstance(cached.get("answer"), str) else None
 
 
 def _keep(place: Path, text: str) -> None:
