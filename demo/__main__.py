@@ -138,12 +138,16 @@ class Machine:
             raise DemoError(f"the node has no metric {name}")
         return int(sum(values))
 
+    def installed(self) -> list[str]:
+        """Return the names and versions in the environment."""
+        return sorted(path.stem.lower() for path in self.folder.glob(".venv/**/*.dist-info"))
+
     def install(self) -> list[str]:
         """Install the small package; returns the names and versions in the environment."""
         began = time.monotonic()
         self.show("install", SMALL)
         seconds = time.monotonic() - began
-        found = sorted(path.stem.lower() for path in self.folder.glob(".venv/**/*.dist-info"))
+        found = self.installed()
         result(f"installed {len(found)} packages in {seconds:.1f} s: {' '.join(found)}")
         return found
 
@@ -176,10 +180,13 @@ def resolve(machine: Machine) -> None:
         result(f"{read}; this index does not give the size of the wheels")
 
 
-def share(a: Machine, b: Machine, nodes: ExitStack) -> None:
-    """Let A install from the index and publish, and B install from A. `nodes` stops both."""
+def share(a: Machine, b: Machine, node_a: ExitStack, node_b: ExitStack) -> str:
+    """Let A install from the index and publish, and B install from A; return the index's name.
+
+    The two stacks stop the nodes.
+    """
     heading("2. Node A installs from the package index")
-    nodes.enter_context(a.node())
+    node_a.enter_context(a.node())
     installed = a.install()
     result(f"{size(a.metric('dpip_archive_bytes'))} stored, each file checked by its SHA-256")
     name = a.show("ipfs", "key", "gen", "demo").split()[-1]
@@ -188,7 +195,7 @@ def share(a: Machine, b: Machine, nodes: ExitStack) -> None:
     heading("3. Node B has no upstream. It joins A over KOI-net, and follows that name")
     b.remove_upstream()
     b.show("index", "use", "--only", name)
-    nodes.enter_context(b.node("--first-contact", a.url))
+    node_b.enter_context(b.node("--first-contact", a.url))
     wait_for("B's subscription", lambda: any(p["tells_us"] == "approved" for p in b.ask("peers")))
     if head(b):
         raise DemoError("B has an index before A has published it")
@@ -213,6 +220,18 @@ def share(a: Machine, b: Machine, nodes: ExitStack) -> None:
     result(
         f"{size(b.metric('dpip_archive_bytes'))} came from A; files that A fetched again: {again}"
     )
+    return name
+
+
+def outlive(b: Machine, c: Machine, name: str) -> None:
+    """Let C install from B, after A has stopped."""
+    heading("6. A is switched off. C is new, has no upstream, and installs from B under A's name")
+    c.remove_upstream()
+    c.show("index", "use", "--only", f"{name}@{b.url}")
+    with c.node():
+        if c.install() != b.installed():
+            raise DemoError("C has installed other packages than B")
+        result(f"{size(c.metric('dpip_archive_bytes'))} came from B, under the signature of A")
 
 
 def head(machine: Machine) -> str | None:
@@ -280,9 +299,11 @@ def main() -> int:
     try:
         with ExitStack() as stack:
             scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dpip-demo-")))
-            a, b = Machine(scratch / "A"), Machine(scratch / "B")
+            a, b, c = (Machine(scratch / name) for name in "ABC")
             resolve(a)
-            share(a, b, stack)
+            with ExitStack() as node_a:
+                name = share(a, b, node_a, stack)
+            outlive(b, c, name)
     except (DemoError, OSError) as error:
         # A terminal interrupts commands and nodes too, and steps then fail.
         if not SIGNALS:
@@ -290,7 +311,7 @@ def main() -> int:
         return 130 if SIGNALS else 1
     except KeyboardInterrupt:
         return 130
-    heading(f"Done in {time.monotonic() - began:.0f} s. Both nodes and their homes are removed.")
+    heading(f"Done in {time.monotonic() - began:.0f} s. All nodes and their homes are removed.")
     return 0
 
 

@@ -118,7 +118,7 @@ def test_the_demo_from_start_to_end_with_a_small_index(index: FixtureIndex, tmp_
     assert done.returncode == 0, done.stdout + done.stderr
     assert re.search(r"read [\d.]+ kB from the network; the wheels are 3.0 MB", done.stdout)
     assert "received orn:ipns.name:k51" in done.stdout
-    assert done.stdout.count("flask-3.0 needed-1.0") == 2
+    assert done.stdout.count("flask-3.0 needed-1.0") == 3
     downloads = [request.path for request in index.requests if request.path.endswith(".whl")]
     assert sum("flask" in path for path in downloads) == 1
     assert max(map(len, done.stdout.splitlines())) <= 100

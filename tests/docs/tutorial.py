@@ -2,7 +2,8 @@
 
 Every `sh` block is run unchanged, and must print what a `text` block after it shows, where "…"
 stands for anything. A first line such as `# On the server` chooses the machine: a shell with an
-empty home directory. Only the first machine of a page is configured with an index.
+empty home directory. Only the first machine of a page is configured with an index. A second
+line can say that a machine "is switched off". In commands, `k51…` is the name printed last.
 
 All this runs in namespaces of its own. So the port, host name and paths of the page are real, the
 node sees its clients as other machines, and no process is left behind.
@@ -27,7 +28,7 @@ ip link set lo up
 ip address add 10.0.0.1/32 dev lo
 mount -t tmpfs none /media
 mkdir /media/usb
-printf '127.0.0.1 localhost\\n10.0.0.1 packages.example\\n' > /media/hosts
+printf '127.0.0.1 localhost\\n10.0.0.1 packages.example alice.example bob.example\\n' > /media/hosts
 mount --bind /media/hosts /etc/hosts
 mount -t tmpfs none /run  # hides this machine's service manager
 "$@"
@@ -81,6 +82,7 @@ class Machine:
 
 def main(page: Path, folder: Path) -> None:
     machines: dict[str, Machine] = {}
+    printed = "k51…"
     with FixtureIndex() as index:
         index.add("flask", wheel("flask", "3.0", requires=["click"]))
         index.add("click", wheel("click", "8.0"))
@@ -90,7 +92,13 @@ def main(page: Path, folder: Path) -> None:
             if name not in machines:
                 home = folder / f"machine-{len(machines)}"
                 machines[name] = Machine(home, None if machines else index.url)
-            output = machines[name].run(commands)
+                if name.endswith("in a virtual environment"):
+                    machines[name].run("python3 -m venv --without-pip .venv\n")
+            for off in re.findall("# (.*) is switched off", commands):
+                (machine,) = (one for title, one in machines.items() if off in title)
+                machine.run("dpip node stop\n")
+            output = machines[name].run(commands.replace("k51…", printed))
+            printed = [printed, *re.findall(r"k51\w+", output)][-1]
             print(commands, output, sep="", flush=True)
             pattern = ".*".join(re.escape(part.strip()) for part in shown.split("…"))
             if not re.search(pattern, output, re.DOTALL):

@@ -3,21 +3,29 @@
 from __future__ import annotations
 
 import contextlib
+import re
+import sys
 import urllib.error
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from tests import programs
 from tests.ipfs import swarms
-from tests.node.nodes import node
+from tests.node.nodes import dpip, node
 from tests.peers.processes import until
 from tests.published.test_following import ask, get, run
 from tests.published.test_kubo import install, mounted
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.home import Home
 from dpip.ipfs.cid import CID
 from dpip.ipfs.kubo.rpc import Kubo
+from dpip.ipfs.names import ipns
+from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.names.records import DiskRecords
 
 if TYPE_CHECKING:
+    import subprocess
     from pathlib import Path
 
     from tests.ipfs import kubo as scratch
@@ -108,6 +116,54 @@ def test_whole_index_is_kept_and_followed(tmp_path: Path) -> None:
     assert newer.filename in run(b, "ipfs", "ls", f"{root}/unused")
     run(b, "index", "drop", head["name"])
     assert pins() == {}
+
+
+def test_lock_file_works_for_a_colleague_who_follows_the_index(tmp_path: Path) -> None:
+    name = publish(tmp_path / "a")["name"]
+    project = '[project]\nname = "app"\nversion = "1"\ndependencies = ["demo"]\n'
+    (tmp_path / "pyproject.toml").write_text(project)
+    uv = "run", "--", str(programs.require("uv")), "--no-cache", "--directory", str(tmp_path)
+
+    with node(tmp_path / "a", "--offline") as publisher, FixtureIndex() as upstream:
+
+        def through(home: str, *words: str) -> subprocess.CompletedProcess[str]:
+            environ = {"DPIP_HOME": str(tmp_path / home), "DPIP_INDEX_URL": upstream.url}
+            with node(tmp_path / home, **environ):
+                return dpip(
+                    *words, UV_DEFAULT_INDEX=upstream.url, UV_PYTHON=sys.executable, **environ
+                )
+
+        run(tmp_path / "b", "index", "use", f"{name}@{publisher.url}")
+        assert "files of demo, needed come from a followed" in through("b", *uv, "lock").stderr
+        resolved = through("b", "resolve", "demo", "--format", "pylock")
+        assert "the URLs of demo, needed work only with the node" in resolved.stderr
+        assert "dpip index use INDEX" in through("c", *uv, "sync", "--frozen").stderr
+        run(tmp_path / "c", "index", "use", "--only", f"{name}@{publisher.url}")
+        synced = through("c", *uv, "sync", "--locked")
+        assert "demo==1.0" in synced.stderr
+        assert synced.returncode == 0
+
+
+def test_node_names_the_last_root_of_an_expired_head(tmp_path: Path) -> None:
+    key, root = PrivateKey.generate(), CID.of(b"root")
+    record = ipns.create(key, f"/ipfs/{root}", sequence=1, expires=1)
+    DiskRecords(Home(tmp_path / "b").ipns_records).put(key.name, record.raw, 0)
+    with node(tmp_path / "b", "--offline") as follower:
+        run(tmp_path / "c", "index", "use", f"{key.name.encode('k')}@{follower.url}")
+        (row,) = ask(tmp_path / "c", "index", "refresh", "--wait", code=1)
+        assert f"`dpip index use {root}@{follower.url}`" in row["error"]["hint"]
+        with pytest.raises(urllib.error.HTTPError) as refused:
+            get(f"{follower.url}/ipns/{key.name.encode('k')}/")
+        with refused.value as answer:
+            assert re.search(f"expired at 1970.*{root}", answer.read().decode())
+
+
+def test_mirror_of_a_closed_index_needs_no_upstream(tmp_path: Path) -> None:
+    name, b = publish(tmp_path / "a")["name"], tmp_path / "b"
+    with node(tmp_path / "a", "--offline") as publisher:
+        run(b, "index", "use", "--only", f"{name}@{publisher.url}")
+        run(b, "mirror", "init", "--allow", "needed", *NO_UPSTREAM)
+        assert ask(b, "mirror", "sync")["stored"] == 1
 
 
 @pytest.mark.slow

@@ -43,6 +43,7 @@ from dpip.errors import DpipError
 from dpip.http.credentials import basic
 from dpip.http.urls import origin
 from dpip.ipc.relay_protocol import (
+    FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
     PASS_THROUGH,
     RELAY,
@@ -329,6 +330,7 @@ def _note(report: ProxyReport, place: Origin, response: ResponseStart) -> None:
         report.stale.add(place[1])
     releases = response.headers.get(WITHHELD_RELEASES.encode(), b"").decode("latin-1")
     report.withheld.update(map(unquote, releases.split()))
+    report.followed.update(response.headers.get(FOLLOWED_PROJECT.encode(), b"").decode().split())
 
 
 def _for_node(

@@ -21,6 +21,8 @@ class ProxyReport:
     """Hosts that were reached without the node, and so without its rules."""
     withheld: set[str] = field(default_factory=set)
     """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
+    followed: set[str] = field(default_factory=set)
+    """Projects with files that only a followed index has, and which a tool may have locked."""
     has_rules: bool = False
 
     def lines(self, failure: str = "") -> list[str]:
@@ -35,6 +37,11 @@ class ProxyReport:
             found.append(f"not cached: responses from {_named(hosts)}")
             if self.has_rules and self.unseen:
                 found[-1] += f"; your rules do not apply to {_named(self.unseen)}"
+        if self.followed:
+            found.append(
+                f"warning: files of {_named(self.followed)} come from a followed index; a lock file"
+                " with them works only after `dpip index use`, and through `dpip run`"
+            )
         if failure:
             # If a rule is the reason, it says more about that.
             found.append(failure)

@@ -16,6 +16,8 @@ INDEX_AUTHORIZATION = "dpip-index-authorization"
 """Header with the `Authorization` that the tool has sent to the host."""
 WITHHELD_RELEASES = "dpip-withheld"
 """Header of a page with the releases that rules have removed: quoted, separated by spaces."""
+FOLLOWED_PROJECT = "dpip-followed"
+"""Header of a page that links to files which only a followed index has: the project's name."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
 

@@ -13,6 +13,9 @@ Whatever is no request for packages gets the status 421: the proxy then asks the
 
 A lock file must not say that a private name comes from the public index, where it may belong to a
 stranger. So only tools that write no lock file see private packages here.
+
+A file that only a followed index has gets a URL on the host of its page, below `FOLLOWED_FILES`.
+Unlike one of this node, that works for everybody who follows the index and uses `dpip run`.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ from dpip.errors import DpipError
 from dpip.guard.rules import PackageBlocked
 from dpip.http.pip_config import PipMissing, public_index
 from dpip.http.urls import index_root, location_of
-from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
+from dpip.ipc.relay_protocol import FOLLOWED_PROJECT, PASS_THROUGH, RELAY, RelayContext
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.http.mounts import send_json
 from dpip.simple.filenames import project_from_filename
@@ -65,6 +68,8 @@ _WRITES_NO_LOCK = re.compile(r'pip/(?!.*"pipenv")|uv/.*"subcommand":\["(?:pip|to
 """User agents of tools that write no lock file."""
 _UV_INSTALLS = re.compile(r'uv/.*"subcommand":\[(?:"tool"|"pip","(?:install|sync)")')
 """User agents of uv where it writes no URLs: for a proxy index, it would write public ones."""
+FOLLOWED_FILES = "/dpip-followed-index/"
+"""Start of the paths of files that only a followed index has; key and file name follow."""
 SAMPLE = 3
 """Stored pages that are searched for the hosts of files."""
 
@@ -79,6 +84,13 @@ class NotOnThisIndex(DpipError):
     """A lock file would say that a private package comes from the public index."""
 
     slug = "not-on-this-index"
+
+
+class NotFollowed(FileNotFound):
+    """A lock file names a file of a published index that this home does not follow."""
+
+    slug = "index-not-followed"
+    default_hint = "ask the author of the lock file for the index, and run `dpip index use INDEX`"
 
 
 def project_in_json_api(location: str) -> str | None:
@@ -251,7 +263,7 @@ class AsUpstream:
                 scope = self._unless_confirmed(scope, name)
                 if _started(scope) is not None or self._is_private(name):
                     send = _not_to_store(send)
-                await self._page_responses.project(scope, send, component)
+                await self._page_responses.project(scope, _naming_followed(send, scope), component)
             elif found := _JSON.fullmatch(location):
                 await self._json({**scope, "path": f"/{found[1]}"}, receive, send)
             else:
@@ -285,6 +297,8 @@ class AsUpstream:
                     record = self._find(scope, name, location)
         if record is None:
             await self._check_name(filename.removesuffix(METADATA_SUFFIX))
+            if FOLLOWED_FILES in location:
+                raise NotFollowed(f"{filename!r} is from an index that is not followed here")
             self._pass_on(scope, name)
             raise FileNotFound(f"no page lists a file {filename!r}")
         return f"/files/{record.key}/{filename}"
@@ -299,6 +313,8 @@ class AsUpstream:
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
         found = self._catalog.files_named(name, filename, listed=self._is_private(name))
+        if FOLLOWED_FILES in location:
+            return next((one for one in found if f"{FOLLOWED_FILES}{one.key}/" in location), None)
         same = [record for record in found if unquote(location_of(record.url)) == location]
         by_name = self._hosts.is_public(location) or not header(scope, _THROUGH_PROXY)
         return next(iter(same or (found if by_name or self._is_private(name) else ())), None)
@@ -318,11 +334,15 @@ class AsUpstream:
         through_proxy = header(scope, _THROUGH_PROXY) is not None
         agent = header(scope, b"user-agent") or ""
         urls: dict[str, str] = {}
+        followed: set[str] = set()
         if not self._is_private(page.name):
             location = scope["path"].removeprefix(PREFIX)
             urls = self._catalog.file_urls(page.name)
             canonical = self._hosts.canonical(location, urls)
-            if len(canonical) < len(urls) and not writes_no_lock(scope):
+            if through_proxy and _started(scope) is None and not _UV_INSTALLS.match(agent):
+                followed = {name for name, url in urls.items() if url.startswith("ipfs://")}
+                scope[FOLLOWED_PROJECT] = page.name if followed else ""
+            if len(canonical.keys() | followed) < len(urls) and not writes_no_lock(scope):
                 self._pass_on(scope, page.name)
             urls |= canonical
         elif not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
@@ -339,6 +359,8 @@ class AsUpstream:
 
         def link(filename: str, served: str) -> str:
             url = urls.get(filename, "")
+            if filename in followed:
+                return _followed_url(scope, served)
             if not url.startswith("http"):
                 return own + served.removeprefix("../..")
             return url if keeps_links else PREFIX + location_of(url)
@@ -349,6 +371,25 @@ class AsUpstream:
 def writes_no_lock(scope: Scope) -> bool:
     """Return whether the client of a request is known to write no lock file."""
     return _WRITES_NO_LOCK.match(header(scope, b"user-agent") or "") is not None
+
+
+def _followed_url(scope: Scope, served: str) -> str:
+    """Return the URL for lock files of a followed file that the node serves at a link."""
+    context = msgspec.json.decode(header(scope, _THROUGH_PROXY) or "", type=RelayContext)
+    host = scope["path"].removeprefix(PREFIX).partition("/")[0]
+    return f"{context.scheme}://{host}{FOLLOWED_FILES}{served.removeprefix('../../files/')}"
+
+
+def _naming_followed(send: Send, scope: Scope) -> Send:
+    """Tell the proxy if the page has links below FOLLOWED_FILES, so that it warns the user."""
+
+    async def sending(message: Any) -> None:
+        if "headers" in message and (name := scope.get(FOLLOWED_PROJECT)):
+            field = FOLLOWED_PROJECT.encode(), name.encode()
+            message = {**message, "headers": [*message["headers"], field]}
+        await send(message)
+
+    return sending
 
 
 def _started(scope: Scope) -> float | None:

@@ -37,6 +37,7 @@ from dpip.http.urls import index_root, location_of, origin
 from dpip.index.pages.storing import store_page
 from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.node.endpoints.as_upstream import (
+    FOLLOWED_FILES,
     PREFIX,
     SAMPLE,
     NotForPackages,
@@ -249,7 +250,9 @@ class Relay:
         if name is None:
             # The JSON API lists files too, and tools need it during an outage.
             return hosts.is_json_api(location)
-        if self._index.is_private(name) and not request.context.indexes:
+        if FOLLOWED_FILES in location or (
+            self._index.is_private(name) and not request.context.indexes
+        ):
             return True
         # Other indexes may have their files on the same host.
         is_theirs = any(request.url.startswith(url) for url in request.context.indexes)

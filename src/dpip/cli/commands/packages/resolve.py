@@ -322,6 +322,14 @@ def _with_files(
     if node is not None and args.format != "requirements":
         files = (file for pin in outcome.pins for file in pin.files)
         outcome = with_origins(outcome, find_origins(engine, node, files))
+        own = f"{without_credentials(node).rstrip('/')}/files/"
+        local = [pin.name for pin in outcome.pins if pin.file.url.startswith(own)]
+        if local and args.format == "pylock":
+            _warn(
+                args,
+                f"the URLs of {', '.join(local)} work only with the node at {own[:-7]}, as no"
+                " other index has these files; `--format requirements` has no URLs",
+            )
     return outcome
 
 
