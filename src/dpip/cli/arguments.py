@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from dpip import settings
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
 _INVALID_CHOICE = re.compile(r"invalid choice: '([^']*)' \(choose from (.*)\)")
 
@@ -91,6 +91,25 @@ def add_json(*parsers: argparse.ArgumentParser) -> None:
     """Add `--json`."""
     for parser in parsers:
         parser.add_argument("--json", action="store_true", help="Print JSON")
+
+
+def add_targets(add: Callable[..., object]) -> None:
+    """Add `--python` and `--platform` with the `add_argument` of a parser or group."""
+    add(
+        "--python",
+        metavar="VERSION",
+        type=python_version,
+        action="append",
+        default=[],
+        help="Python version to install with (default: that of each project); repeatable",
+    )
+    add(
+        "--platform",
+        metavar="NAME",
+        action="append",
+        default=[],
+        help="linux, macos, windows, a target triple or a tag (default: this machine); repeatable",
+    )
 
 
 def python_version(text: str) -> str:

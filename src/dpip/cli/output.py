@@ -37,6 +37,9 @@ class Progress:
             sys.stderr.flush()
             self._shown = False
 
+    close = clear
+    """For `contextlib.closing`."""
+
     def _of(self, number: int) -> str:
         return f"{number / 1e6:.1f} MB" if self._unit == "MB" else str(number)
 

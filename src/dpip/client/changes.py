@@ -6,6 +6,8 @@ Each is a function of the databases and of arguments that JSON can carry, and re
 from __future__ import annotations
 
 from dataclasses import asdict
+from datetime import UTC, datetime
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -13,12 +15,14 @@ import msgspec
 from dpip.guard.rules import Ruling
 from dpip.guard.store import RulingLog
 from dpip.ipc.admin import Admin
+from dpip.simple.archive_metadata import Distribution, read_metadata, requires_python
+from dpip.simple.model import version_in
 from dpip.simple.routing import DEFAULT_SOURCE, normalize_route
+from dpip.simple.server.upload import Upload
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from pathlib import Path
 
 
 def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> Any:
@@ -63,6 +67,20 @@ def remove_token(databases: Databases, token_id: str) -> None:
     databases.private.drop_token(token_id)
 
 
+def add_upload(databases: Databases, path: str, project: str, filename: str, sha256: str) -> str:
+    """List a file of a snapshot as private; return its project. Raises FileExists.
+
+    The caller stores the archive afterwards.
+    """
+    source = Path(path)
+    metadata = read_metadata(source, filename)
+    version, is_wheel = version_in(filename) or "", filename.endswith(".whl")
+    made = Distribution(filename, project, version, is_wheel, metadata, requires_python(metadata))
+    upload = Upload(made, source, source.stat().st_size, sha256, owner="snapshot")
+    databases.private.add_file(upload, f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}")
+    return project
+
+
 def yank_upload(databases: Databases, filename: str, reason: str | None) -> str:
     """Yank a file, or undo that if `reason` is None; return its project. Raises NoSuchFile."""
     return databases.private.yank(filename, reason)
@@ -73,7 +91,7 @@ def delete_upload(databases: Databases, filename: str) -> str:
     return databases.private.delete(filename)
 
 
-PAGE_CHANGES: tuple[Callable[..., str], ...] = (yank_upload, delete_upload)
+PAGE_CHANGES: tuple[Callable[..., str], ...] = (add_upload, yank_upload, delete_upload)
 """The changes that return the project whose page they have changed."""
 CHANGES: tuple[Callable[..., Any], ...] = (
     *(set_route, remove_route, add_ruling, add_token, remove_token),

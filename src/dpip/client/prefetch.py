@@ -68,6 +68,7 @@ if TYPE_CHECKING:
     from dpip.resolve.markers.environment import Target
     from dpip.resolve.search.facts import Dependencies, PackageSource
     from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
 
     ShowProgress = Callable[[int, int], Any]
 
@@ -108,6 +109,10 @@ class StoredIndex:
     def has(self, file: CandidateFile) -> bool:
         """Return whether a file is stored."""
         return bool(self._catalog.stored_keys([_key(file.url)]))
+
+    def record(self, file: CandidateFile) -> FileRecord | None:
+        """Return what the catalog knows of a file."""
+        return self._catalog.file(_key(file.url), file.filename)
 
     def has_page(self, name: str) -> bool:
         """Return whether the page of a project is stored."""
@@ -172,7 +177,7 @@ class StoredIndex:
 
     @contextmanager
     def _opened(self, file: CandidateFile) -> Iterator[Path]:
-        record = self._catalog.file(_key(file.url), file.filename)
+        record = self.record(file)
         sha256 = (record and record.sha256) or ""
         with ipfs_errors():
             whole = self._archives.files.find(sha256, file.filename)
@@ -487,6 +492,8 @@ class PrefetchResult:
     """Downloaded, or with `dry_run` still to be downloaded."""
     imported: list[str] = field(default_factory=list)
     """Names of files that pip's cache had."""
+    needed: list[FileRecord] = field(default_factory=list)
+    """All files that the projects need, except those that could not be downloaded."""
     problems: list[list[str]] = field(default_factory=list)
 
 
@@ -518,6 +525,9 @@ def prefetch(
             errors = node.download(missing)
             failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
             result.files += [file for file in missing if file not in failed]
+        result.needed = [
+            record for file in files.values() if (record := stored.for_file(file).record(file))
+        ]
         if dry_run:
             result.files = missing
         else:

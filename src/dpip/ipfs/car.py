@@ -7,6 +7,7 @@ by the largest allowed section.
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, Protocol
 
@@ -17,9 +18,11 @@ from .codecs import dagcbor
 from .errors import InvalidArgument, InvalidBlock, InvalidCar, InvalidCid, LimitExceeded
 from .unixfs import dag, nodes
 from .unixfs.nodes import Kind
+from .wrappers import BlockstoreWrapper
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
+    from typing import BinaryIO
 
     from .blockstore import Blockstore
 
@@ -27,6 +30,9 @@ if TYPE_CHECKING:
 MAX_HEADER = 1 << 20
 MAX_SECTION = 4 * 2**20
 """Largest section that is accepted: twice the usual limit for blocks, for other programs."""
+MAX_BLOCKS = 10_000_000
+"""Number of blocks in a file that is read out of order. Each costs about 200 bytes of memory."""
+_MAX_CID = 256
 
 
 class Readable(Protocol):
@@ -92,6 +98,56 @@ def read(source: Readable) -> Reader:
     if not isinstance(roots, list) or not all(isinstance(root, CID) for root in roots):
         raise InvalidCar("CAR header has no list of roots")
     return Reader(tuple(roots), source)
+
+
+class FileBlockstore(BlockstoreWrapper):
+    """The blocks of a CAR file, in front of the store `inner`. Not for several threads.
+
+    Only their positions are in memory; `get` reads and verifies a block. `damage` says why the file
+    could not be read to its end, or is None. Raises the errors of `read`.
+    """
+
+    def __init__(self, file: BinaryIO, inner: Blockstore) -> None:
+        super().__init__(inner)
+        self._file = file
+        self._places: dict[bytes, tuple[int, int]] = {}
+        self.roots = read(file).roots
+        self.damage: str | None = None
+        try:
+            self._find_blocks()
+        except (InvalidCar, InvalidCid, LimitExceeded) as error:
+            self.damage = str(error)
+
+    def _find_blocks(self) -> None:
+        file = self._file
+        size = os.fstat(file.fileno()).st_size
+        while (length := _length(file, MAX_SECTION)) is not None:
+            start = file.tell()
+            if start + length > size:
+                raise InvalidCar(
+                    f"CAR file is truncated: {start + length - size} bytes are missing"
+                )
+            if len(self._places) == MAX_BLOCKS:
+                raise LimitExceeded(f"CAR file has more than {MAX_BLOCKS:,} blocks")
+            cid, at = CID.read(file.read(min(length, _MAX_CID)))
+            self._places[cid.multihash] = start + at, length - at
+            file.seek(start + length)
+
+    def get(self, cid: CID) -> bytes:
+        """Return the block's bytes. Raises ContentMismatch if they are damaged in the file."""
+        if (place := self._places.get(cid.multihash)) is None:
+            return self.inner.get(cid)
+        self._file.seek(place[0])
+        return verify(cid, self._file.read(place[1]))
+
+    def has(self, cid: CID) -> bool:
+        """Return whether the file or the store has the block."""
+        return cid.multihash in self._places or self.inner.has(cid)
+
+    def size(self, cid: CID) -> int:
+        """Return the block's length in bytes."""
+        place = self._places.get(cid.multihash)
+        return self.inner.size(cid) if place is None else place[1]
 
 
 def _length(source: Readable, limit: int) -> int | None:

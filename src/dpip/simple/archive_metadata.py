@@ -151,6 +151,21 @@ def read_source(path: Path, names: Collection[str] = ("PKG-INFO",)) -> dict[str,
     raise InvalidArchive(f"the archive has more than {zips.MAX_MEMBERS:,} files")
 
 
+def read_metadata(path: Path, filename: str) -> bytes:
+    """Return METADATA or PKG-INFO; nothing for an odd archive, which installers may accept."""
+    try:
+        if filename.endswith(".whl"):
+            return read_wheel(path, filename)
+        return read_source(path).get("PKG-INFO", b"")
+    except InvalidArchive:
+        return b""
+
+
+def requires_python(metadata: bytes) -> str | None:
+    """Return the Python versions that METADATA or PKG-INFO requires."""
+    return parse_metadata(metadata).get("requires_python", "").strip() or None
+
+
 def _zip_source(size: int, names: Collection[str], limit: int) -> Steps[dict[str, bytes]]:
     directory = yield from zips.read_directory(size)
     yield from zips.read_members(directory)

@@ -57,6 +57,24 @@ class Token:
     expires: str | None
 
 
+_RELEASED = "SELECT sha256, filename, deleted FROM uploads WHERE project=?"
+
+
+def _earlier_upload(
+    rows: Iterable[tuple[str, str, bool]], filename: str, sha256: str
+) -> tuple[str, bool] | None:
+    """Return the name of the same file in `_RELEASED` rows, and whether it is deleted.
+
+    Raises FileExists if the name has other content.
+    """
+    identity = release_key(filename)
+    released = {row[0]: row[1:] for row in rows if release_key(row[1]) == identity}
+    if released and sha256 not in released:
+        existing = ", ".join(name for name, _ in released.values())
+        raise FileExists(f"{existing} already exists, with different content")
+    return released.get(sha256)
+
+
 class PrivatePackages:
     """The private packages and tokens of a home. Thread-safe.
 
@@ -119,17 +137,11 @@ class PrivatePackages:
         includes deleted files: lock files may refer to them.
         """
         made = upload.distribution
-        filename, identity = made.filename, release_key(made.filename)
+        filename = made.filename
         with self._state.transaction() as database:
-            rows = database.execute(
-                "SELECT sha256, filename, deleted FROM uploads WHERE project=?", (made.name,)
-            ).fetchall()
-            released = {row[0]: row[1:] for row in rows if release_key(row[1]) == identity}
-            if released:
-                if upload.sha256 not in released:
-                    existing = ", ".join(name for name, _ in released.values())
-                    raise FileExists(f"{existing} already exists, with different content")
-                filename, deleted = released[upload.sha256]
+            rows = database.execute(_RELEASED, (made.name,)).fetchall()
+            if earlier := _earlier_upload(rows, filename, upload.sha256):
+                filename, deleted = earlier
                 if not deleted:
                     return False
             database.execute(
@@ -141,6 +153,10 @@ class PrivatePackages:
                 ),
             )  # fmt: skip
         return True
+
+    def check_file(self, project: str, filename: str, sha256: str) -> None:
+        """Raise FileExists if `add_file` would."""
+        _earlier_upload(self._state.read(_RELEASED, project), filename, sha256)
 
     def restore_file(self, file: File, made: Distribution) -> None:
         """List a file again from its page after `state.db` was lost; without its uploader."""

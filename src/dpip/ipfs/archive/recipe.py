@@ -91,14 +91,14 @@ class Published:
     profile: UnixfsFile
 
 
-def publish(data: memoryview) -> Published:
+def publish(data: zips.Sliceable) -> Published:
     """Return the two UnixFS files for an archive. Nothing is stored."""
     profile = _file(data, _spread((0, len(data))))
     edges = _edges(data)
     return Published(_file(data, _spread(edges)) if len(edges) > 2 else profile, profile)
 
 
-def _edges(data: memoryview) -> tuple[int, ...]:
+def _edges(data: zips.Sliceable) -> tuple[int, ...]:
     """Return the offsets at which leaves must start or end."""
     try:
         members = zips.read(data).members if bytes(data[:4]) == zips.LOCAL_MAGIC else ()
@@ -121,7 +121,7 @@ def _spread(edges: tuple[int, ...]) -> Iterator[slice]:
             yield slice(at, min(at + LEAF, end))
 
 
-def _file(data: memoryview, cuts: Iterator[slice]) -> UnixfsFile:
+def _file(data: zips.Sliceable, cuts: Iterator[slice]) -> UnixfsFile:
     leaves = []
     for cut in cuts:
         digest = hashlib.sha256(data[cut]).digest()

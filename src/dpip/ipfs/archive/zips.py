@@ -22,7 +22,7 @@ import struct
 import zlib
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 from ..errors import InvalidArchive
 
@@ -145,7 +145,15 @@ def run(steps: Steps[T], read: Callable[[int, int], bytes]) -> T:
         return found
 
 
-def read(data: memoryview) -> Zip:
+class Sliceable(Protocol):
+    """The bytes of an archive: a memoryview, or a file that is read on demand."""
+
+    def __len__(self) -> int: ...
+
+    def __getitem__(self, part: slice, /) -> bytes | memoryview: ...
+
+
+def read(data: Sliceable) -> Zip:
     """Parse a zip file for a recipe.
 
     Checks only the layout, because the archive is rebuilt byte for byte and ambiguity is harmless.

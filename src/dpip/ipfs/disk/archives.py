@@ -15,7 +15,7 @@ import threading
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
 from ..cid import CID, RAW
 from ..errors import ContentMismatch, InvalidArchive, NotFound
@@ -216,12 +216,11 @@ class Archives:
 
         proved = Proved(self.store.index)
         recipe = None
-        with whole.as_file() as path, Batch(self.store) as batch:
-            data = view(path)
-            publishing = threads().submit(published.publish, data)
+        with whole.as_file() as path, path.open("rb") as source, Batch(self.store) as batch:
+            publishing = threads().submit(published.publish, _FileBytes(source))
             try:
                 if split:
-                    recipe = take_apart(data, batch.add, search=search, proved=proved).cid
+                    recipe = take_apart(view(path), batch.add, search=search, proved=proved).cid
             except InvalidArchive:
                 pass
             finally:
@@ -295,6 +294,22 @@ def record_leaves(db: sqlite3.Connection, number: int, leaves: Iterable[Leaf]) -
 def leaf_key(cid: CID) -> bytes:
     """Return the part of a leaf's sha2-256 that it is looked up by."""
     return cid.multihash[2:18]
+
+
+class _FileBytes:
+    """Reads slices of a file. Mapped pages would count as memory of the process."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self._size = os.fstat(file.fileno()).st_size
+
+    def __len__(self) -> int:
+        return self._size
+
+    def __getitem__(self, part: slice) -> bytes:
+        start, stop, _ = part.indices(self._size)
+        self._file.seek(start)
+        return self._file.read(max(0, stop - start))
 
 
 def view(path: Path) -> memoryview:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.cli.arguments import add_home, add_json, python_version
+from dpip.cli.arguments import add_home, add_json, add_targets
 from dpip.cli.output import Progress, print_result
 from dpip.client import control, prefetch, projects
 from dpip.errors import UsageError
@@ -37,21 +37,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         default=[Path()],
         help="Folders with projects, or lock and requirements files (default: this folder)",
     )
-    add(
-        "--python",
-        metavar="VERSION",
-        type=python_version,
-        action="append",
-        default=[],
-        help="Python version to install with (default: that of each project); repeatable",
-    )
-    add(
-        "--platform",
-        metavar="NAME",
-        action="append",
-        default=[],
-        help="linux, macos, windows, a target triple or a tag (default: this machine); repeatable",
-    )
+    add_targets(add)
     add(
         "--installed",
         action="store_true",

@@ -1,0 +1,225 @@
+"""Snapshots in `dpip index`: `publish -r FILE` makes one, `use FILE.car` imports one."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip import output
+from dpip.cli.output import Progress
+from dpip.client import changes, control, prefetch, projects
+from dpip.errors import DpipError, UsageError
+from dpip.ipfs.cid import CID
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
+from dpip.published import kubo
+from dpip.published.indexes import Subscription
+from dpip.published.snapshot import SnapshotFile, blocks_of, make_snapshot, write_car
+from dpip.published.snapshot_import import store_archive, store_index, verified
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.content_store import opened, with_file_errors
+from dpip.store.databases import Databases
+from dpip.store.owner_files import OwnerFiles
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Iterable, Sequence
+
+    from dpip.published.snapshot_import import VerifiedFile
+    from dpip.settings import Settings
+    from dpip.store.catalog.file_records import FileRecord
+
+MAX_NAMED = 10
+"""Number of packages or problems that an error names."""
+
+
+class IncompleteSnapshot(DpipError):
+    """A snapshot was not made, because a package that the project needs is not available."""
+
+    slug = "incomplete-snapshot"
+
+
+class PrivateInSnapshot(UsageError):
+    """A snapshot has private packages, and `--include-private` is not given."""
+
+    slug = "private-in-snapshot"
+
+
+def publish(config: Settings, args: argparse.Namespace) -> tuple[dict[str, Any], list[str]]:
+    """Make the snapshot of a project; return the result as JSON and as lines of text."""
+    if args.output is None and (args.since or args.include_private):
+        option = "--since" if args.since else "--include-private"
+        raise UsageError(f"{option} is only for a file", hint="add -o FILE.car")
+    known: set[bytes] = set()
+    if args.output is not None:
+        output.check(args.output)
+    if args.since:
+        with opened(config.home) as archives:
+            known = blocks_of(ArchiveBlockstore(archives), _root_in(args.since))
+    public, private = _by_audience(config.home, _fetch(config, args))
+    if private and not args.include_private:
+        raise PrivateInSnapshot(
+            f"the project needs packages that are private or from another index: {_names(private)}",
+            hint="to write them into a file, add -o FILE.car --include-private",
+        )
+    with opened(config.home) as archives:
+        with closing(Progress("hashing", unit="MB", quiet=args.quiet)) as progress:
+            snapshot = make_snapshot(archives, public, private, progress.show)
+        written = None
+        if args.output is not None:
+            with (
+                closing(Progress("writing", unit="MB", quiet=args.quiet)) as progress,
+                with_file_errors(),
+                output.OutputFile(args.output, private=bool(private)) as file,
+            ):
+                written = write_car(snapshot, file, known, progress.show)
+    _give_to_kubo(config, snapshot.root)
+    summary = _summary([*public, *private]) + (f", {len(private)} private" if private else "")
+    if written is not None:
+        summary += f"; wrote {written / 1e6:.1f} MB to {args.output}"
+    if not args.quiet:
+        sys.stderr.write(f"{summary}\n")
+    answer = {
+        "root": str(snapshot.root),
+        "private_root": snapshot.private_root and str(snapshot.private_root),
+        "files": [file.filename for file in (*public, *private)],
+        "bytes": sum(file.size for file in (*public, *private)),
+        "written": written,
+    }
+    return answer, [str(snapshot.root)]
+
+
+def _root_in(text: str) -> CID:
+    if not (root := Subscription.parse(text).root):
+        raise UsageError(f"--since needs the CID of a snapshot, not {text[:200]!r}")
+    return CID.parse(root)
+
+
+def _fetch(config: Settings, args: argparse.Namespace) -> list[FileRecord]:
+    """Store all files that the projects need, and return them. Raises IncompleteSnapshot."""
+    tasks = projects.read(args.requirements, args.python, args.platform)
+    if not tasks:
+        raise UsageError(f"no requirements in {', '.join(map(str, args.requirements))}")
+    node = control.ensure_running(config)
+    with (
+        closing(Progress("resolving", quiet=args.quiet)) as reading,
+        closing(Progress("downloading", unit="MB", quiet=args.quiet)) as loading,
+        closing(
+            prefetch.PrefetchClient(config.home, node.url, reading.show, loading.show)
+        ) as client,
+    ):
+        fetched = prefetch.prefetch(tasks, client, with_extra=config.cache_extra_indexes)
+    problems = dict.fromkeys(
+        "".join(letter if letter.isprintable() else "?" for letter in f"{task.project}: {each}")
+        for task, found in zip(tasks, fetched.problems, strict=True)
+        for each in found
+    )
+    if problems:
+        listed = "\n  ".join(_shortened([*problems]))
+        raise IncompleteSnapshot(f"the snapshot would be incomplete:\n  {listed}")
+    return fetched.needed
+
+
+def _by_audience(
+    home: Path, records: Iterable[FileRecord]
+) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
+    """Return the public and the private files. One private file makes its project private."""
+    files: dict[str, SnapshotFile] = {}
+    with Databases(home) as databases:
+        for record in records:
+            stored = databases.catalog.archive(record.sha256 or "")
+            if stored is None:
+                raise IncompleteSnapshot(f"{record.filename} was removed from the store meanwhile")
+            file = SnapshotFile(record.project, record.filename, stored.sha256, stored.size)
+            if files.setdefault(file.filename, file) != file:
+                raise IncompleteSnapshot(
+                    f"two indexes have different files named {file.filename}",
+                    hint="make a snapshot for each project",
+                )
+        routes, hidden = databases.routes(), _hidden(databases)
+    everything = sorted(files.values())
+    private = {
+        file.project
+        for file in everything
+        if file.sha256 in hidden or routes.source_of(file.project) != DEFAULT_SOURCE
+    }
+    return (
+        [file for file in everything if file.project not in private],
+        [file for file in everything if file.project in private],
+    )
+
+
+def _hidden(databases: Databases) -> set[str]:
+    """Return the hashes of uploads, and of the files that only the owner may read."""
+    return {*OwnerFiles(databases.home.root), *databases.private.all_hashes()}
+
+
+def is_file(index: str) -> bool:
+    """Return whether the argument of `dpip index use` is a file. A domain may end in .car, too."""
+    return Path(index).is_file() or (index.endswith(".car") and "@" not in index)
+
+
+def import_file(config: Settings, args: argparse.Namespace) -> str:
+    """Verify and store the snapshot in a file; return its CID."""
+    path = Path(args.index)
+    with (
+        opened(config.home) as archives,
+        Databases(config.home) as databases,
+        with_file_errors(),
+        closing(Progress("verifying", unit="MB", quiet=args.quiet)) as verifying,
+        closing(Progress("storing", unit="MB", quiet=args.quiet)) as storing,
+        verified(path, archives, _hidden(databases), verifying.show) as index,
+    ):
+        _check_private(path, index.private, databases, is_wanted=args.include_private)
+        for each in index.private:
+            # Listed first, so that a running node never takes the archive for a public one.
+            file = each.file
+            changes.change(
+                config.home,
+                changes.add_upload,
+                path=str(each.path.absolute()),
+                project=file.project,
+                filename=file.filename,
+                sha256=file.sha256,
+            )
+            store_archive(archives, databases.catalog, each)
+        store_index(archives, databases.catalog, index, storing.show)
+    _give_to_kubo(config, index.root)
+    if not args.quiet:
+        imported = _summary([each.file for each in (*index.public, *index.private)])
+        sys.stderr.write(f"imported {imported}\n")
+    return str(index.root)
+
+
+def _check_private(
+    path: Path, private: Sequence[VerifiedFile], databases: Databases, *, is_wanted: bool
+) -> None:
+    """Raise unless the private files can become private packages of this home."""
+    if private and not is_wanted:
+        raise PrivateInSnapshot(
+            f"{path} has private packages: {_names(each.file for each in private)}",
+            hint="add --include-private; these names will then never come from another index",
+        )
+    for each in private:
+        databases.private.check_file(each.file.project, each.file.filename, each.file.sha256)
+
+
+def _give_to_kubo(config: Settings, root: CID) -> None:
+    if kubo.is_chosen(config):
+        with kubo.jobs(config) as queue:
+            queue.put("import", str(root))
+
+
+def _summary(files: Sequence[SnapshotFile]) -> str:
+    count, size = len(files), sum(file.size for file in files)
+    return f"{count} file{'' if count == 1 else 's'}, {size / 1e6:.1f} MB"
+
+
+def _names(files: Iterable[SnapshotFile]) -> str:
+    return ", ".join(_shortened(sorted({file.project for file in files})))
+
+
+def _shortened(items: list[str]) -> list[str]:
+    more = [f"and {len(items) - MAX_NAMED} more"] if len(items) > MAX_NAMED else []
+    return [*items[:MAX_NAMED], *more]
