@@ -130,7 +130,9 @@ def test_a_lock_that_names_other_indexes(index: FixtureIndex, tmp_path: Path) ->
     home, file = tmp_path / "home", tmp_path / "project.car"
     with FixtureIndex() as company, node(home, "--index-url", index.url):
         company.add("secret", wheel("secret", "1.0"))
-        text = PROJECT.replace('"demo"', '"demo", "secret"') + f"""
+        text = (
+            PROJECT.replace('"demo"', '"demo", "secret"')
+            + f"""
             [tool.uv]
             sources = {{secret = {{index = "company"}}}}
             index = [
@@ -138,6 +140,7 @@ def test_a_lock_that_names_other_indexes(index: FixtureIndex, tmp_path: Path) ->
               {{url = "{index.url}", default = true}},
             ]
         """
+        )
         project = locked_project(tmp_path / "project", text, {})
         words = ("index", "publish", "-r", str(project / "uv.lock"))
         for more in ((), ("-o", str(file)), ("--include-private",)):

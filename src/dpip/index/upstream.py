@@ -65,7 +65,7 @@ class ConfiguredUpstream:
     """The configured upstream, or the index of the user's pip, which is asked in a thread.
 
     A project for which `is_private` is true is never requested. `recovered` is called when an
-    upstream that was down answers again.
+    upstream that was down answers again. With `offline`, no page is requested.
     """
 
     def __init__(
@@ -74,7 +74,9 @@ class ConfiguredUpstream:
         *,
         is_private: Callable[[str], bool] = lambda _: False,
         recovered: Callable[[], None] = lambda: None,
+        offline: bool = False,
     ) -> None:
+        self._offline = offline
         self._settings = settings
         self._is_private = is_private
         self._recovered = recovered
@@ -113,6 +115,8 @@ class ConfiguredUpstream:
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page, or that it is not modified."""
+        if self._offline:
+            raise UpstreamUnavailable("the node is offline", retry_after=0)
         # While upstream is down, requests do not wait for pages that are stored.
         insist = known is None or self.failure is None
         await self.prepare()

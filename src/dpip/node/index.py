@@ -82,7 +82,10 @@ class Index:
         self._peer_pages = peer_pages
         self._stored_at_peers: PeerFiles | None = None
         self.upstream = ConfiguredUpstream(
-            settings, is_private=self.is_private, recovered=self._recovered
+            settings,
+            is_private=self.is_private,
+            recovered=self._recovered,
+            offline=settings.offline,
         )
         self._open_following = partial(
             open_followed_indexes,
@@ -303,6 +306,7 @@ class Index:
             is_down=lambda: client.failure is not None,
             has_changed=client.has_changed,
             prepare=client.prepare,
+            is_followed=lambda: is_upstream and bool(self.following.indexes),
             index_url=lambda: "" if serves_any else client.root,
             **options,
         )

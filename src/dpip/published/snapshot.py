@@ -24,7 +24,7 @@ from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import RAW
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.pins import Pins
-from dpip.ipfs.errors import NoLink, NotFound
+from dpip.ipfs.errors import NotFound
 from dpip.ipfs.traverse import walk
 from dpip.ipfs.unixfs import dag
 from dpip.ipfs.unixfs.directory import Directory
@@ -133,15 +133,6 @@ def _listed(archives: Archives, file: SnapshotFile) -> tuple[File, tree.Publishe
         core_metadata=None if beside is None else {"sha256": hashlib.sha256(beside).hexdigest()},
     )
     return entry, tree.PublishedFile(archive.root, tsize(archives, archive), beside)
-
-
-def is_snapshot(store: Blockstore, root: CID) -> bool:
-    """Return whether an index is a snapshot. Raises the errors of the store."""
-    try:
-        dag.resolve(store, root, [FILE_LIST])
-    except NoLink:
-        return False
-    return True
 
 
 def blocks_of(store: Blockstore, root: CID) -> set[bytes]:

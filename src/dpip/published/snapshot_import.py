@@ -79,7 +79,9 @@ class VerifiedIndex:
 
 
 @contextlib.contextmanager
-def verified(path: Path, archives: Archives, hidden: Container[str], progress: ShowProgress) -> Iterator[VerifiedIndex]:
+def verified(
+    path: Path, archives: Archives, hidden: Container[str], progress: ShowProgress
+) -> Iterator[VerifiedIndex]:
     """Verify a CAR file, and unpack its archives; those that are left are deleted in the end.
 
     Archives with the `hidden` hashes do not stand in for missing blocks, because a file can name

@@ -9,6 +9,7 @@ requests meanwhile, else with those that can be served without it (`available.py
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import logging
 from typing import TYPE_CHECKING
@@ -70,6 +71,7 @@ class Pages:
     Pages that were last confirmed before `valid_since` are ignored, even during an outage. So are
     those of another index than that at `index_url`, if it returns one.
     `has_changed` returns whether upstream has announced a new page that has not arrived yet.
+    `is_followed` returns whether the source has followed indexes: they are read offline, too.
     """
 
     def __init__(
@@ -85,6 +87,7 @@ class Pages:
         available: AvailableFiles | None = None,
         is_down: Callable[[], bool] = lambda: False,
         has_changed: Callable[[str], bool] = lambda _: False,
+        is_followed: Callable[[], bool] = lambda: False,
         prepare: Callable[[], Awaitable[None]] | None = None,
         valid_since: float = 0.0,
         index_url: Callable[[], str] = str,
@@ -100,6 +103,7 @@ class Pages:
         self._available = available
         self._is_down = is_down
         self._has_changed = has_changed
+        self._is_followed = is_followed
         self._prepare = prepare
         self._valid_since = valid_since
         self._expired_before = 0.0
@@ -150,6 +154,9 @@ class Pages:
     async def _page(self, name: str, policy: FreshnessPolicy) -> StoredPage:
         if self._prepare is not None and not (self._index_url() or policy.offline):
             await self._prepare()
+        if policy.offline and self._is_followed():
+            with contextlib.suppress(DpipError):
+                await self._fetch(name)
         known = self._state(name)
         match decide(known, self._now(), policy):
             case FreshnessDecision.FRESH:

@@ -56,6 +56,8 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
 PREFIX = "/upstream/"
+HOST_IS_DOWN = "dpip.host_is_down"
+"""Key in the scope of a request that a snapshot answers for its host."""
 _THROUGH_PROXY = RELAY.encode()
 _PAGE = re.compile(r"(?:.*/)?simple/([^/]*/?)")
 _JSON = re.compile(r"(?:.*/)?(pypi/[^/]+(?:/[^/]+)?/json)")
@@ -300,12 +302,12 @@ class AsUpstream:
         # Of a private name, only the private page counts, not one from before.
         found = self._catalog.files_named(name, filename, listed=self._is_private(name))
         same = [record for record in found if unquote(location_of(record.url)) == location]
-        by_name = self._hosts.is_public(location) or not header(scope, _THROUGH_PROXY)
+        by_name = self._hosts.is_public(location) or not _may_ask_host(scope)
         return next(iter(same or (found if by_name or self._is_private(name) else ())), None)
 
     def _pass_on(self, scope: Scope, name: str) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""
-        if header(scope, _THROUGH_PROXY) and not self._is_private(name) and self._may_pass_on(name):
+        if _may_ask_host(scope) and not self._is_private(name) and self._may_pass_on(name):
             raise NotForPackages(f"this node has no such file of {name}")
 
     async def _with_links(self, scope: Scope, page: StoredPage) -> StoredPage:
@@ -344,6 +346,11 @@ class AsUpstream:
             return url if keeps_links else PREFIX + location_of(url)
 
         return with_links(page, link)
+
+
+def _may_ask_host(scope: Scope) -> bool:
+    """Return whether a proxy has sent a request, and can ask the host itself."""
+    return bool(header(scope, _THROUGH_PROXY)) and HOST_IS_DOWN not in scope
 
 
 def writes_no_lock(scope: Scope) -> bool:

@@ -37,6 +37,7 @@ from dpip.http.urls import index_root, location_of, origin
 from dpip.index.pages.storing import store_page
 from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.node.endpoints.as_upstream import (
+    HOST_IS_DOWN,
     PREFIX,
     SAMPLE,
     NotForPackages,
@@ -44,6 +45,7 @@ from dpip.node.endpoints.as_upstream import (
     project_in_json_api,
     writes_no_lock,
 )
+from dpip.node.endpoints.from_snapshots import has_stand_in
 from dpip.node.endpoints.relayed_pages import naming_withheld, rewritten, send_response
 from dpip.node.hosts import Hosts, ToolRequest
 from dpip.node.http.mounts import send_json
@@ -158,7 +160,7 @@ class Relay:
             if scope["path"] == PREFIX:
                 await send_json(send, 200, await self._plan(request.context))
             else:
-                await self._answer(request, receive, send)
+                await self._answer_or_stand_in(request, receive, send)
         except (NotForPackages, msgspec.DecodeError) as error:
             try:
                 await self._guards.main.policy.wait_for_feeds()
@@ -191,6 +193,25 @@ class Relay:
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
         is_guarded = self._guards.main.policy.has_rules or self._index.is_composed
         return found | {"file_origins": origins, "has_rules": found["has_routes"] or is_guarded}
+
+    async def _answer_or_stand_in(self, request: ToolRequest, receive: Receive, send: Send) -> None:
+        """Answer a request; from a snapshot if nothing else can (`from_snapshots.py`)."""
+        try:
+            await self._answer(request, receive, send)
+        except (NotForPackages, UpstreamUnavailable, ProjectNotFound):
+            filename = request.filename.removesuffix(METADATA_SUFFIX)
+            path, name = request.scope["path"], project_from_filename(filename)
+            page = None if name else self._page_in(request)
+            if page is not None:
+                path = f"{PREFIX}{location_of(self._index.upstream.root)}{page.name}/"
+            name = page.name if page else name
+            if not (name and self._index.following.indexes):
+                raise
+            if not await has_stand_in(self._index, name, None if page else filename):
+                raise
+            if not (self._hosts.is_down(request) or await self._hosts.is_unreachable(request)):
+                raise
+            await self._own({**request.scope, "path": path, HOST_IS_DOWN: True}, receive, send)
 
     async def _answer(self, request: ToolRequest, receive: Receive, send: Send) -> None:
         location = request.scope["path"].removeprefix(PREFIX)
