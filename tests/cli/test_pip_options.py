@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.simple.public_index import PublicIndex
 
 from dpip.cli import arguments, main
 from dpip.cli.commands.packages import resolve
@@ -17,12 +18,12 @@ from dpip.cli.commands.packages import resolve
 pytestmark = pytest.mark.process
 
 WITHOUT_EFFECT = {
-    "output of pip": "--progress-bar --no-color --verbose --log --debug --no-input --exists-action "
+    "output of pip": "--no-color --log --debug --no-input --exists-action "
     "--disable-pip-version-check --no-clean --src",
     "no more than a check": "--check-build-dependencies --require-virtualenv --no-require-hashes",
     "features of pip": "--use-feature --use-deprecated --isolated",
-    "taken from pip's configuration and its variables, such as PIP_PROXY": "--proxy --cert "
-    "--client-cert --no-proxy-env --keyring-provider --timeout --retries --resume-retries",
+    "taken from pip's configuration and its variables, such as PIP_CLIENT_CERT": "--client-cert "
+    "--no-proxy-env --keyring-provider --timeout --retries --resume-retries",
     "--python-version and the active environment say it": "--python",
 }
 """Options that `dpip resolve` does not have, by reason."""
@@ -138,3 +139,33 @@ def test_builds_follow_the_options(
         assert main.main([*command, "--index-url", index.url]) == 1
         assert "No module named 'tool'" in capsys.readouterr().err
         assert index.count("/simple/tool") == requests
+
+
+def test_proxy_and_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PIP_CERT", raising=False)
+    words = ["resolve", "--no-cache", "demo"]
+    with PublicIndex(folder=tmp_path) as public:
+        public.add("demo", wheel("demo", "1.0"))
+        words += ["--proxy", public.origin]
+        assert main.main(words) != 0
+        assert main.main([*words, "--cert", str(tmp_path / "missing.pem")]) == 2
+        assert main.main([*words, "--cert", str(tmp_path / "trusted.pem")]) == 0
+
+
+def test_progress_and_details(index: FixtureIndex, capsys: pytest.CaptureFixture[str]) -> None:
+    index.add("demo", wheel("demo", "1.0"))
+
+    def errors(*words: str) -> str:
+        assert main.main(["resolve", "-i", index.url, "demo", *words]) == 0
+        printed = capsys.readouterr()
+        assert "demo==1.0" in printed.out
+        return printed.err
+
+    with index:
+        assert errors() == ""
+        details = f"index: {index.url}\ndemo: {index.origin}/packages/demo-1.0-py3-none-any.whl\n"
+        assert errors("-vv") == errors("-vv") == details
+        assert errors("--no-cache", "-d", "off", "--progress-bar", "off") == ""
+        assert "downloading: " in errors("--no-cache", "-d", "on", "--progress-bar", "on")
+        raw = errors("--no-cache", "-d", "raw", "--progress-bar", "raw")
+        assert re.fullmatch(r"(Progress \d+ of \d+\n)+", raw)

@@ -15,7 +15,7 @@ from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.codecs.dagpb import Link
-from dpip.ipfs.unixfs import nodes
+from dpip.ipfs.unixfs import files, nodes
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import FileHasher, UnixfsFile
 from dpip.ipfs.unixfs.profiles import PROFILES, Profile, profile
@@ -80,6 +80,20 @@ def test_chunkers(kubo: Kubo, text: str, zeros: bool) -> None:
         expected = kubo.add(data, only_hash=True, cid_version=1, raw_leaves=raw, chunker=text)
         ours = profile(chunker=text, raw_leaves=raw, max_links=174)
         assert str(add(data, ours).cid) == expected
+
+
+@pytest.mark.parametrize(("version", "raw"), [(0, False), (1, False), (1, True)])
+def test_trickle_layout(kubo: Kubo, version: int, raw: bool) -> None:
+    """With 3 links, a node of depth 1, 2, 3 and 4 is full at 3, 15, 75 and 375 leaves."""
+    ours = profile(
+        cid_version=version, chunker="size-32", raw_leaves=raw, max_links=3, trickle=True
+    )
+    theirs = {"cid_version": version, "chunker": "size-32", "raw_leaves": raw, "max_file_links": 3}
+    for size in (0, 1, *(32 * count + more for count in (3, 15, 75, 375) for more in (0, 1))):
+        store, data = MemoryBlockstore(), content(size)
+        file = add(data, ours, store)
+        assert str(file.cid) == kubo.add(data, only_hash=True, trickle=True, **theirs)
+        assert b"".join(files.read(store, file.cid)) == data
 
 
 @pytest.mark.slow

@@ -12,12 +12,19 @@ PERIOD = 0.1
 
 
 class Progress:
-    """Shows `label: 12 of 40`; in megabytes if `unit` is "MB"."""
+    """Shows `label: 12 of 40`; in megabytes if `unit` is "MB".
 
-    def __init__(self, label: str, *, unit: str = "", quiet: bool = False) -> None:
+    `style` is a value of pip's `--progress-bar`: "auto" is for terminals only, and "raw" writes
+    lines that programs can read.
+    """
+
+    def __init__(
+        self, label: str, *, unit: str = "", quiet: bool = False, style: str = "auto"
+    ) -> None:
         self._label = label
         self._unit = unit
-        self._enabled = not quiet and sys.stderr.isatty()
+        self._enabled = not quiet and sys.stderr.isatty() if style == "auto" else style != "off"
+        self._is_raw = style == "raw"
         self._next = 0.0
         self._shown = False
 
@@ -26,6 +33,9 @@ class Progress:
         if not self._enabled or time.monotonic() < self._next:
             return
         self._next = time.monotonic() + PERIOD
+        if self._is_raw:
+            sys.stderr.write(f"Progress {done} of {total}\n")
+            return
         self._shown = True
         sys.stderr.write(f"\r\x1b[K{self._label}: {self._of(done)} of {self._of(total)}")
         sys.stderr.flush()

@@ -206,11 +206,24 @@ def _bytes(location: str, args: argparse.Namespace) -> bytes:
 
     if args.offline:
         raise UsageError(f"cannot read {location} offline")
-    transport = Transport(settings=connection_settings().trusting(args.trusted_host))
+    connection = with_options(connection_settings(), args)
+    transport = Transport(settings=connection.trusting(args.trusted_host))
     try:
         return get(transport, location, {"Accept-Encoding": "gzip"}, 64 * 2**20)
     finally:
         transport.close()
+
+
+def with_options(connection: ConnectionSettings, args: argparse.Namespace) -> ConnectionSettings:
+    """Return the settings with `--proxy` and `--cert`. Raises UsageError."""
+    if args.proxy:
+        connection = connection._replace(http_proxy=args.proxy, https_proxy=args.proxy, no_proxy="")
+    if args.cert:
+        path = Path(args.cert).expanduser().absolute()
+        if not path.exists():
+            raise UsageError(f"--cert {args.cert}: no such file or directory")
+        connection = connection._replace(certificates=(str(path), *connection.certificates))
+    return connection
 
 
 def _places(
@@ -339,10 +352,11 @@ class DefaultIndex(NamedTuple):
     """The routing table of the home, if no node applies it."""
 
 
-def find_default_index(node: str | None) -> DefaultIndex:
+def find_default_index(node: str | None, *, direct: bool = False) -> DefaultIndex:
     """Return the default index; start the node if the home has stored packages or rules.
 
-    Raises PipMissing, HomeNotWritable and the errors of starting a node.
+    `direct`: the command has connection settings of its own, which the node would not use. Raises
+    PipMissing, HomeNotWritable and the errors of starting a node.
     """
     from dpip.http.pip_config import (
         command_index,
@@ -358,7 +372,11 @@ def find_default_index(node: str | None) -> DefaultIndex:
     extra, links = extra_index_urls(loaded.url, os.environ), find_links(os.environ)
     # A node has the user's index as its upstream, not that of one command.
     own = None if loaded.index_url else command_index(loaded.url, os.environ)
-    if not own and (node := _optional_node(loaded)):
+    if not own and (not direct or _needs_node(loaded)) and (node := _optional_node(loaded)):
+        if direct:
+            sys.stderr.write(
+                "warning: the node applies your rules, and ignores --proxy and --cert\n"
+            )
         return find_default_index(node)._replace(extra_index_urls=extra, find_links=links)
     found = upstream_of(loaded)
     return DefaultIndex(found.index_url, None, found.connection, extra, links, _home_routes())

@@ -4,6 +4,10 @@ A file is split into chunks, and each becomes a leaf. Up to `max_links` leaves a
 and so on level by level, until one node is left (balanced layout). A file with one chunk is just
 that leaf.
 
+In the trickle layout, which suits reading from the start, a node has up to `max_links` leaves, then
+four subtrees of depth 1, four of depth 2, and so on, as far as its own depth allows. The root has
+no limit, and is a node even for one chunk or none.
+
 Most of the time is spent on hashing leaves, which releases the interpreter lock. So leaves are
 hashed in other threads while the caller continues to read.
 """
@@ -31,6 +35,8 @@ if TYPE_CHECKING:
 
 PENDING = 16
 """Maximum number of chunks that wait for a hashing thread, which limits memory use."""
+TRICKLE_REPEAT = 4
+"""Subtrees of each depth in a node of the trickle layout."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +103,7 @@ class FileHasher:
             self._take(*self._pending.popleft())
         for chunk in chunks:
             self._take(chunk, _leaf_cid(chunk, self._profile))
-        if not self._leaves:
+        if not self._leaves and not self._profile.trickle:
             self._take(memoryview(b""), _leaf_cid(memoryview(b""), self._profile))
         return layout(self._leaves, self._profile, self._sink)
 
@@ -105,7 +111,9 @@ class FileHasher:
         if isinstance(cid, Future):
             cid = cid.result()
         wrapped = not self._profile.raw_leaves
-        size = len(chunk) + (sum(map(len, _wrapping(len(chunk)))) if wrapped else 0)
+        size = len(chunk) + (
+            sum(map(len, _wrapping(len(chunk), self._profile.trickle))) if wrapped else 0
+        )
         self._leaves.append(Leaf(cid, self._size, len(chunk), size))
         self._size += len(chunk)
         if self._sink is not None:
@@ -117,9 +125,11 @@ def layout(
     profile: Profile = UNIXFS_V1_2025,
     sink: Callable[[Block], None] | None = None,
 ) -> UnixfsFile:
-    """Return a file with a balanced layout over consecutive leaves. There must be at least one."""
+    """Return a file over consecutive leaves. The balanced layout needs at least one."""
     level = [_Subtree(leaf.cid, leaf.length, leaf.block_size) for leaf in leaves]
     nodes: list[Block] = []
+    if profile.trickle:
+        level = [_trickle(deque(level), None, profile, nodes)]
     while len(level) > 1:
         level = [
             _join(level[at : at + profile.max_links], profile, nodes)
@@ -130,6 +140,18 @@ def layout(
             sink(node)
     root = level[0]
     return UnixfsFile(root.cid, root.size, root.tsize, tuple(leaves), tuple(nodes))
+
+
+def _trickle(
+    leaves: deque[_Subtree], max_depth: int | None, profile: Profile, nodes: list[Block]
+) -> _Subtree:
+    """Take as many leaves as a subtree of this depth holds, and return it."""
+    children = [leaves.popleft() for _ in range(min(profile.max_links, len(leaves)))]
+    subtrees = 0
+    while leaves and (depth := 1 + subtrees // TRICKLE_REPEAT) != max_depth:
+        children.append(_trickle(leaves, depth, profile, nodes))
+        subtrees += 1
+    return _join(children, profile, nodes)
 
 
 def _join(children: Sequence[_Subtree], profile: Profile, nodes: list[Block]) -> _Subtree:
@@ -146,14 +168,14 @@ def leaf_block(chunk: bytes | memoryview, profile: Profile) -> bytes:
     """Return the block of a leaf: the chunk itself, or wrapped in UnixFS and DAG-PB."""
     if profile.raw_leaves:
         return bytes(chunk)
-    head, tail = _wrapping(len(chunk))
+    head, tail = _wrapping(len(chunk), profile.trickle)
     return b"".join((head, chunk, tail))
 
 
 def _leaf_cid(chunk: memoryview, profile: Profile) -> CID:
     if profile.raw_leaves:
         return CID.v1(RAW, b"\x12\x20" + hashlib.sha256(chunk).digest())
-    head, tail = _wrapping(len(chunk))
+    head, tail = _wrapping(len(chunk), profile.trickle)
     hashed = hashlib.sha256(head)
     hashed.update(chunk)
     hashed.update(tail)
@@ -162,10 +184,12 @@ def _leaf_cid(chunk: memoryview, profile: Profile) -> CID:
 
 
 @functools.lru_cache(maxsize=64)
-def _wrapping(length: int) -> tuple[bytes, bytes]:
+def _wrapping(length: int, trickle: bool, /) -> tuple[bytes, bytes]:
     """Return the bytes before and after a chunk of this length in a wrapped leaf."""
     size = varint.encode(length)
-    before = b"\x08\x02" + (b"\x12" + size if length else b"")
+    # Kubo gives the leaves of the two layouts different types.
+    kind = unixfs.Kind.RAW if trickle else unixfs.Kind.FILE
+    before = bytes((8, kind)) + (b"\x12" + size if length else b"")
     after = b"\x18" + size
     return b"\x0a" + varint.encode(len(before) + length + len(after)) + before, after
 

@@ -27,6 +27,8 @@ class Profile:
     hamt_threshold: int = 256 * 1024
     """Size above which a directory is sharded."""
     hamt_size_rule: SizeRule = "block"
+    trickle: bool = False
+    """Whether files have the trickle layout instead of the balanced one."""
 
 
 UNIXFS_V1_2025 = Profile("unixfs-v1-2025", 1, "size-1048576", raw_leaves=True, max_links=1024)
@@ -47,6 +49,7 @@ def profile(
     chunker: str | None = None,
     raw_leaves: bool | None = None,
     max_links: int | None = None,
+    trickle: bool = False,
 ) -> Profile:
     """Return a named profile with some parameters changed, as `ipfs add` does.
 
@@ -67,4 +70,4 @@ def profile(
         if max_links < 2:
             raise InvalidArgument("max_links must be at least 2")
         chosen = replace(chosen, max_links=max_links)
-    return chosen
+    return replace(chosen, trickle=True) if trickle else chosen

@@ -53,6 +53,9 @@ def declare(actions: Actions) -> None:
         help="Store file data in raw blocks",
     )
     parser.add_argument(
+        "-t", "--trickle", action="store_true", help="Use the trickle layout, not the balanced one"
+    )
+    parser.add_argument(
         "--max-file-links", type=int, metavar="N", help="Maximum number of links in a block"
     )
     parser.add_argument(
@@ -75,6 +78,7 @@ def run(args: argparse.Namespace) -> int:
         chunker=args.chunker,
         raw_leaves=args.raw_leaves,
         max_links=args.max_file_links,
+        trickle=args.trickle,
     )
     if args.only_hash:
         _add(args, Importer(None, chosen, hidden=args.hidden))

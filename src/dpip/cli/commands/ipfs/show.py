@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from dpip import output
 from dpip.cli.arguments import size
+from dpip.cli.commands.ipfs import inside
 from dpip.cli.commands.ipfs.output import (
     action,
     format_value,
@@ -43,7 +44,8 @@ def declare(actions: Actions) -> None:
         ("verify", verify, "Check that all blocks of a CID or a local file are stored"),
     ):
         parser = action(actions, name, act, summary)
-        parser.add_argument("path", metavar="PATH", help="<cid>[/…], /ipfs/… or /ipns/…")
+        more = "; a slash after a wheel or sdist leads into it" if name in {"cat", "ls"} else ""
+        parser.add_argument("path", metavar="PATH", help=f"<cid>[/…], /ipfs/… or /ipns/…{more}")
         if name == "cat":
             parser.add_argument(
                 "-o",
@@ -71,6 +73,9 @@ def cat(args: argparse.Namespace) -> int:
     """Write a file or a part of it to standard output."""
     with ipfs_content.opened(home_settings()) as store:
         stop = None if args.length is None else args.offset + args.length
+        if place := inside.find(store, args.path):
+            inside.cat(store, place, args.offset, stop)
+            return 0
         for piece in files.read(store, resolve_path(store, args.path), args.offset, stop):
             sys.stdout.buffer.write(piece)
     return 0
@@ -93,6 +98,9 @@ def get(args: argparse.Namespace) -> int:
 def ls(args: argparse.Namespace) -> int:
     """List a directory: CID, size of everything below, name. Chunks of a file have no name."""
     with ipfs_content.opened(home_settings()) as store:
+        if place := inside.find(store, args.path):
+            inside.ls(args, store, place)
+            return 0
         entry = dag.load(store, resolve_path(store, args.path))
         pieces = entry.links if entry.kind is Kind.FILE else ()
         for link in pieces or dag.entries(store, entry):

@@ -54,7 +54,7 @@ def run(args: argparse.Namespace) -> int:
     where = resolve.default_index(args)
     words = resolve_input.read(_for_target(args, f"3.{LAST_MINOR}", None), where)
     directory = Path(args.cache_dir or default_directory()).expanduser()
-    progress = Progress("resolving", quiet=args.quiet)
+    progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
     store = ResolveCache(None if args.no_cache else directory / FILE_NAME)
     try:
         with closing(

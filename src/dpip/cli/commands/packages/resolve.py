@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 FORMATS = ("requirements", "pylock", "json")
 _NO_PART_OF_THE_QUESTION = frozenset(
     {"output", "cache_dir", "no_cache", "refresh", "download", "quiet", "json", "words"}
+    | {"progress_bar"}
 )
 _KEPT_FOR = 30 * 86400.0
 """Seconds for which an expired result is kept: it may still be revalidated."""
@@ -61,6 +62,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     many("--no-emit-package", "NAME", "Omit a package from the output, but not its dependencies")
     flag("--only-deps", "Omit the required packages themselves, but not their dependencies")
     add("-d --dest --download", "DIR", "Also download all files to DIR", dest="download")
+    text = "Say which indexes are asked, and which file is chosen for each package"
+    parser.add_argument("-v", "--verbose", action="count", default=0, help=text)
     flag("--json", "Print errors as JSON")
 
 
@@ -93,6 +96,8 @@ def add_question(parser: argparse.ArgumentParser, *, several_targets: bool = Fal
     many("-f --find-links", "PLACE", "Directory or web page with files")
     flag("--no-index", "Use only --find-links")
     many("--trusted-host", "HOST", "Do not verify the certificate of HOST")
+    add("--proxy", "URL", "Proxy for the indexes, as [user:password@]host:port")
+    add("--cert", "FILE", "Also trust the certificate authorities in FILE")
     add("--node", "URL", "Node that provides all metadata at once")
     _add_choice(parser, several_targets=several_targets)
     add("--cache-dir", "DIR", "Cache directory")
@@ -101,6 +106,8 @@ def add_question(parser: argparse.ArgumentParser, *, several_targets: bool = Fal
     many("--refresh-package", "NAMES", "Like --refresh")
     flag("--offline", "Use only what is cached or stored in the home")
     flag("-q --quiet", "Hide progress and warnings")
+    text = "When to show progress; raw prints lines for programs (default: auto, on terminals)"
+    add("--progress-bar", None, text, choices=("auto", "on", "off", "raw"), default="auto")
 
 
 def _add_choice(parser: argparse.ArgumentParser, *, several_targets: bool) -> None:
@@ -165,7 +172,8 @@ def run(args: argparse.Namespace) -> int:
     watched = _watched(args, where)
     pins = _existing_pins(args)
     with closing(ResolveCache(None if args.no_cache else directory / FILE_NAME)) as store:
-        asked = None if watched is None else _question(args, where, watched, pins)
+        # A saved result does not say how it came about.
+        asked = None if watched is None or args.verbose else _question(args, where, watched, pins)
         held = store.answer(asked.key) if asked and not args.refresh else None
         kept = Cached(store, directory, now, where, watched or {}, pins, asked, held)
         is_valid = held is not None and (args.offline or is_fresh(held.fresh_until, now))
@@ -294,7 +302,7 @@ def _resolve(args: argparse.Namespace, kept: Cached) -> int:
     use_one_heap()
     where = kept.where
     words = resolve_input.read(args, where)
-    progress = Progress("resolving", quiet=args.quiet)
+    progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
     engine = Resolver(words.places, kept.store, kept.directory, kept.now, progress.show)
     try:
         # A node answers from its pages. To refresh them, they have to be requested.
@@ -320,6 +328,8 @@ def _resolve(args: argparse.Namespace, kept: Cached) -> int:
         if isinstance(answered.outcome, Impossible):
             return _explain(answered.outcome.explanation, kept, args)
         solution = _with_files(answered.outcome, engine, kept, args)
+        if args.verbose:
+            _print_details(solution, words)
         body, warnings = rendered(solution, request, words, args)
         stderr = "".join(f"warning: {line}\n" for line in warnings)
         answer = CachedAnswer(answered.fresh_until, answered.reads, body, stderr)
@@ -381,8 +391,18 @@ def default_index(args: argparse.Namespace) -> DefaultIndex:
 
     args.offline |= settings.load().offline
     if args.index_url or args.no_index:
-        return resolve_input.DefaultIndex(args.index_url, args.node, connection_settings())
-    return resolve_input.find_default_index(args.node)
+        where = resolve_input.DefaultIndex(args.index_url, args.node, connection_settings())
+    else:
+        where = resolve_input.find_default_index(args.node, direct=bool(args.proxy or args.cert))
+    return where._replace(connection=resolve_input.with_options(where.connection, args))
+
+
+def _print_details(solution: Solution, words: CommandInputs) -> None:
+    from dpip.http.urls import without_credentials
+
+    lines = [f"index: {without_credentials(url)}" for url in words.indexes]
+    lines += [f"{pin.name}: {without_credentials(pin.file.url)}" for pin in solution.pins]
+    sys.stderr.writelines(f"{line}\n" for line in lines)
 
 
 def _warn(args: argparse.Namespace, line: str) -> None:
@@ -400,7 +420,7 @@ def _with_files(
         from dpip.cli.output import Progress
         from dpip.resolve import download_pins
 
-        progress = Progress("downloading", unit="MB", quiet=args.quiet)
+        progress = Progress("downloading", unit="MB", quiet=args.quiet, style=args.progress_bar)
         there = download_pins.download(
             outcome.pins, Path(args.download), engine.downloads, progress.show
         )

@@ -1,0 +1,163 @@
+"""The files inside a zip or tar archive, such as a wheel or an sdist, as a tree of paths.
+
+The archive is read from its UnixFS file, so it may have any layout, and needs no recipe. Of a zip
+file only the directory and the requested member are read. Links in tar files are left out.
+"""
+
+from __future__ import annotations
+
+import io
+import zipfile
+import zlib
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from ..errors import InvalidArchive, InvalidPath, NoLink
+from ..unixfs import files
+from . import tars, zips
+from .inflate import Budget, DecompressedStream
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from ..blockstore import Blockstore
+    from ..cid import CID
+
+PIECE = 2**20
+
+
+@dataclass(frozen=True, slots=True)
+class TreeEntry:
+    """A file or directory. `size` is the number of unpacked bytes in it."""
+
+    name: str
+    size: int
+    is_directory: bool
+
+
+@dataclass(frozen=True, slots=True)
+class _Member:
+    """A file. `pieces` must be called before the next member is requested."""
+
+    path: tuple[str, ...]
+    size: int
+    pieces: Callable[[], Iterator[bytes]]
+
+
+def list_directory(store: Blockstore, archive: CID, path: str) -> list[TreeEntry]:
+    """Return the entries of a directory in an archive by name; for a file, that file.
+
+    Raises NoLink, InvalidArchive and the errors of the store.
+    """
+    wanted, sizes = _split(path), dict[tuple[str, bool], int]()
+    for member in _members(store, archive):
+        if member.path[: len(wanted)] == wanted:
+            below = member.path[len(wanted) :] or member.path[-1:]
+            key = below[0], len(below) > 1
+            sizes[key] = sizes.get(key, 0) + member.size
+    if wanted and not sizes:
+        raise NoLink(f"the archive {archive} has no {path!r}")
+    return [TreeEntry(name, size, is_folder) for (name, is_folder), size in sorted(sizes.items())]
+
+
+def read_file(store: Blockstore, archive: CID, path: str) -> Iterator[bytes]:
+    """Yield the content of a file in an archive.
+
+    Raises InvalidPath for a directory, and the errors of `list_directory`. An archive with several
+    files of that name is invalid: installers differ in which one they take.
+    """
+    wanted, count = _split(path), 0
+    for member in _members(store, archive):
+        if member.path == wanted:
+            if (count := count + 1) > 1:
+                raise InvalidArchive(f"the archive {archive} has more than one {path!r}")
+            yield from member.pieces()
+        elif member.path[: len(wanted)] == wanted:
+            raise InvalidPath(f"{path!r} is a directory, not a file")
+    if not count:
+        raise NoLink(f"the archive {archive} has no {path!r}")
+
+
+def _split(path: str) -> tuple[str, ...]:
+    return tuple(part for part in path.split("/") if part not in {"", "."})
+
+
+def _members(store: Blockstore, archive: CID) -> Iterator[_Member]:
+    raw = _UnixfsReader(store, archive)
+    file, budget = io.BufferedReader(raw, PIECE), Budget.of_archive(raw.size)
+    is_zip = file.peek(4)[:4] in {zips.LOCAL_MAGIC, zips.END_MAGIC}
+    members = _zip_members(file, budget) if is_zip else _tar_members(file, budget)
+    return (member for member in members if member.path)
+
+
+_ZIP_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, ValueError, RuntimeError, OSError)
+
+
+def _zip_members(file: io.BufferedReader, budget: Budget) -> Iterator[_Member]:
+    def pieces(info: zipfile.ZipInfo) -> Iterator[bytes]:
+        budget.spend(info.file_size)
+        # For other methods, `zipfile` does not limit what one read unpacks.
+        if info.compress_type not in {zips.STORED, zips.DEFLATED}:
+            raise InvalidArchive(f"{info.filename!r} has an unusual kind of compression")
+        try:
+            with archive.open(info) as stream:
+                yield from iter(partial(stream.read, PIECE), b"")
+        except _ZIP_ERRORS as error:
+            raise InvalidArchive(f"{info.filename!r} cannot be read: {error}") from None
+
+    try:
+        archive = zipfile.ZipFile(file)
+    except _ZIP_ERRORS as error:
+        raise InvalidArchive(f"damaged zip file: {error}") from None
+    for info in archive.infolist():
+        if not info.filename.endswith("/"):
+            yield _Member(_split(info.filename), info.file_size, partial(pieces, info))
+
+
+def _tar_members(file: io.BufferedReader, budget: Budget) -> Iterator[_Member]:
+    plain, left = DecompressedStream(file.read, budget), 0
+
+    def pieces() -> Iterator[bytes]:
+        nonlocal left
+        while left:
+            if not (piece := plain.read(min(left, PIECE))):
+                raise InvalidArchive("tar member is truncated")
+            left -= len(piece)
+            yield piece
+
+    for _ in range(zips.MAX_MEMBERS):
+        if not (head := tars.read_head(plain.read)):
+            return
+        left = size = tars.content_size(head)
+        if tars.is_file(head):
+            yield _Member(_split(tars.head_name(head)), size, pieces)
+        plain.skip(left + -size % tars.BLOCK)
+    raise InvalidArchive(f"the archive has more than {zips.MAX_MEMBERS:,} files")
+
+
+class _UnixfsReader(io.RawIOBase):
+    """A UnixFS file as a seekable file object."""
+
+    def __init__(self, store: Blockstore, cid: CID) -> None:
+        self._store, self._cid, self._at = store, cid, 0
+        self.size = files.size(store, cid)
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        at = offset + (0, self._at, self.size)[whence]
+        if at < 0:
+            raise OSError("position before the start of the file")
+        self._at = at
+        return at
+
+    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
+        data = b"".join(files.read(self._store, self._cid, self._at, self._at + len(buffer)))
+        buffer[: len(data)] = data
+        self._at += len(data)
+        return len(data)

@@ -1,0 +1,85 @@
+"""`dpip ipfs ls` and `cat` show the files inside wheels and sdists."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import tarfile
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from tests.simple.fixture_index import _tar_bytes, noise, zip_bytes
+
+from dpip import settings
+from dpip.cli import main
+from dpip.store.content_store import opened
+
+Run = Callable[..., bytes]
+LARGE = noise(2_500_000)
+MEMBERS = {"lamp/__init__.py": b"on = True\n", "lamp/data/large": LARGE, "README": b"hello"}
+KINDS = {"lamp-1.0-py3-none-any.whl": zip_bytes, "lamp-1.0.tar.gz": _tar_bytes}
+
+
+@pytest.fixture
+def run(capfdbinary: pytest.CaptureFixture[bytes]) -> Run:
+    def run_words(*words: object, code: int = 0) -> bytes:
+        assert main.main(["ipfs", *map(str, words)]) == code
+        out, error = capfdbinary.readouterr()
+        return error if code else out
+
+    return run_words
+
+
+def add(run: Run, path: Path, content: bytes, *options: str) -> str:
+    path.write_bytes(content)
+    return run("add", "-Q", *options, path).decode().strip()
+
+
+@pytest.mark.parametrize("name", KINDS)
+def test_an_archive_is_a_tree(name: str, run: Run, tmp_path: Path) -> None:
+    root = add(run, tmp_path / name, KINDS[name](MEMBERS), "-w", "--trickle")
+    archive = f"/ipfs/{root}/{name}"
+    assert run("ls", f"{archive}/") == b"- 5 README\n- 2500010 lamp/\n"
+    assert run("ls", f"{archive}/lamp") == b"- 10 __init__.py\n- 2500000 data/\n"
+    assert run("cat", f"{archive}/lamp/data/large") == LARGE
+    part = run("cat", f"{archive}/lamp/data/large", "-o", 2**20 - 2, "-l", 5)
+    assert part == LARGE[2**20 - 2 : 2**20 + 3]
+    assert b"is a directory" in run("cat", f"{archive}/lamp", code=1)
+    for command in ("ls", "cat"):
+        assert b"has no 'lam'" in run(command, f"{archive}/lam", code=1)
+    # Without the slash it is a file, as for Kubo.
+    assert run("cat", archive) == (tmp_path / name).read_bytes()
+    assert run("ls", archive).startswith(b"bafk")
+
+
+def test_a_stored_archive_is_found_by_its_name(run: Run) -> None:
+    name, content = "lamp-1.0-py3-none-any.whl", zip_bytes({"lamp/\x1b[2J": b"hello"})
+    assert b"is stored" in run("ls", name, code=1)
+    with opened(settings.load().home) as archives:
+        (part := archives.files.scratch / "part").write_bytes(content)
+        archives.files.put(part, hashlib.sha256(content).hexdigest(), name)
+    assert run("ls", name) == b"- 5 lamp/\n"
+    assert run("ls", f"{name}/lamp/") == b"- 5 ?[2J\n"
+
+
+def twice() -> bytes:
+    with tarfile.open(fileobj=(buffer := io.BytesIO()), mode="w") as archive:
+        archive.addfile(tarfile.TarInfo("README"))
+        archive.addfile(tarfile.TarInfo("./README"))
+    return buffer.getvalue()
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"no archive",
+        zip_bytes({"README": b"hello"})[:-5],
+        _tar_bytes({"README": noise(5000)})[:3000],
+        twice(),
+    ],
+    ids=["text", "truncated zip", "truncated tar", "two files with one name"],
+)
+def test_a_bad_archive_is_an_error(content: bytes, run: Run, tmp_path: Path) -> None:
+    cid = add(run, tmp_path / "file", content)
+    assert run("cat", f"{cid}/README", code=1).startswith(b"error: ")
