@@ -18,6 +18,7 @@ from pathlib import Path
 
 from tests import programs
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.public_index import PublicIndex
 
 TUTORIALS = programs.ROOT / "docs" / "tutorials"
 STEP = re.compile(r"```sh\n(.*?)```(?:\s*```text\n(.*?)```)?", re.DOTALL)
@@ -53,11 +54,12 @@ def follow(page: Path, folder: Path, dpip: Path, uv: Path) -> subprocess.Complet
 
 
 class Machine:
-    def __init__(self, home: Path, index: str | None) -> None:
+    def __init__(self, home: Path, index: str | None, variables: dict[str, str]) -> None:
         (home / ".config" / "pip").mkdir(parents=True)
         if index:
             (home / ".config" / "pip" / "pip.conf").write_text(f"[global]\nindex-url = {index}\n")
         environ = {
+            **(variables if index else {}),
             "HOME": str(home),
             "PATH": f"{home.parent / 'bin'}:{os.defpath}",
             "PIP_NO_CACHE_DIR": "1",
@@ -81,7 +83,9 @@ class Machine:
 
 def main(page: Path, folder: Path) -> None:
     machines: dict[str, Machine] = {}
-    with FixtureIndex() as index:
+    with FixtureIndex() as index, PublicIndex(projects=index.projects, folder=folder) as public:
+        # uv does not read pip's configuration, so it asks the public index.
+        variables = {name: public.variables[name] for name in ("HTTPS_PROXY", "SSL_CERT_FILE")}
         index.add("flask", wheel("flask", "3.0", requires=["click"]))
         index.add("click", wheel("click", "8.0"))
         index.add("rich", wheel("rich", "14.0"))
@@ -89,7 +93,7 @@ def main(page: Path, folder: Path) -> None:
             name = commands.splitlines()[0] if commands.startswith("# On ") else ""
             if name not in machines:
                 home = folder / f"machine-{len(machines)}"
-                machines[name] = Machine(home, None if machines else index.url)
+                machines[name] = Machine(home, None if machines else index.url, variables)
             output = machines[name].run(commands)
             print(commands, output, sep="", flush=True)
             pattern = ".*".join(re.escape(part.strip()) for part in shown.split("…"))

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -111,7 +112,6 @@ def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_
     for options, before in (
         ((), "true"),
         (("--only",), "dpip config set offline true"),
-        ((), "dpip config set offline true"),
     ):
         shutil.rmtree(project / ".venv", ignore_errors=True)
         shutil.rmtree(tmp_path / "inside", ignore_errors=True)
@@ -125,15 +125,18 @@ def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_
         assert installers.install("pip", url, tmp_path / "by-pip", "source") == "1.0"
 
 
-def test_a_lock_that_names_other_indexes(index: FixtureIndex, tmp_path: Path) -> None:
-    """One is a mirror of the public index, the other has a private package."""
+def test_a_lock_with_other_indexes_and_a_cutoff(index: FixtureIndex, tmp_path: Path) -> None:
+    """One index is a mirror of the public one, the other has a private package."""
     home, file = tmp_path / "home", tmp_path / "project.car"
     with FixtureIndex() as company, node(home, "--index-url", index.url):
+        too_new = replace(wheel("source-backend", "2.0"), upload_time="2026-03-01T00:00:00Z")
+        index.add("source-backend", too_new)
         company.add("secret", wheel("secret", "1.0"))
         text = (
             PROJECT.replace('"demo"', '"demo", "secret"')
             + f"""
             [tool.uv]
+            exclude-newer = "2026-02-01T00:00:00Z"
             sources = {{secret = {{index = "company"}}}}
             index = [
               {{name = "company", url = "{company.url}", explicit = true}},

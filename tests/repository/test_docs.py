@@ -53,9 +53,11 @@ def _exists(name: str) -> bool:
     return any((base / name).exists() for base in (ROOT / "src" / "dpip", ROOT, Path(ROOT, "src")))
 
 
-def test_every_promise_of_the_security_page_has_its_test() -> None:
-    page = (ROOT / "docs" / "security.md").read_text("utf-8")
+@pytest.mark.parametrize("filename", ["security.md", "original-documents.md"])
+def test_every_promise_of_a_page_has_its_test(filename: str) -> None:
+    page = (ROOT / "docs" / filename).read_text("utf-8")
     named = set(re.findall(r"`(test_\w+)`", page))
-    tests = "".join(path.read_text("utf-8") for path in (ROOT / "tests").rglob("test_*.py"))
+    paths = [*(ROOT / "tests").rglob("test_*.py"), *(ROOT / "koinode/tests").rglob("test_*.py")]
+    tests = "".join(path.read_text("utf-8") for path in paths)
     assert named
     assert not [name for name in sorted(named) if f"def {name}(" not in tests]

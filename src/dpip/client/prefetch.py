@@ -276,7 +276,7 @@ class Planner:
             if not sources:
                 return plan
             built |= sources
-            waiting = [self._build(file, task.target, plan) for file in _by_name(sources)]
+            waiting = [self._build(file, task, plan) for file in _by_name(sources)]
 
     def other_wheels(self, needs: Needs) -> Iterator[CandidateFile]:
         """Yield a wheel of each release that is locked for other environments only.
@@ -314,14 +314,14 @@ class Planner:
                 page = index.listed(package.name)
             yield package, page.detail if isinstance(page, UnavailableFact) else page
 
-    def _build(self, file: CandidateFile, target: Target, plan: Plan) -> tuple[ResolveRequest]:
+    def _build(self, file: CandidateFile, task: InstallTask, plan: Plan) -> tuple[ResolveRequest]:
         """Return what the build of a stored source archive requires; errors go into `plan`."""
         try:
             requires = self._stored.for_file(file).build_requires(file)
         except DpipError as error:
             plan.problems.append(error.message)
             requires = ()
-        return (ResolveRequest(requires, target),)
+        return (task.needs.build_request(requires, task.target),)
 
     def _add_solution(
         self, alternatives: Sequence[ResolveRequest], indexes: tuple[str, ...], plan: Plan

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import tomllib
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
@@ -28,12 +29,15 @@ from dpip.resolve.formats import read_locks, requirements_txt
 from dpip.resolve.formats.lock_summary import is_lock
 from dpip.resolve.formats.pyproject import PROJECT_FILE
 from dpip.resolve.formats.read_locks import LockedPackage
+from dpip.resolve.formats.requirements_txt import Inputs
 from dpip.resolve.markers import environment
 from dpip.resolve.markers.environment import ALIASES, current_target
 from dpip.resolve.metadata.isolated_build import BuildSystem
 from dpip.resolve.names import normalize, version
 from dpip.resolve.project.files import ProjectFiles, repository_of
 from dpip.resolve.project.reader import is_project, to_request
+from dpip.resolve.project.settings import apply_settings
+from dpip.resolve.project.workspace import ProjectFolder
 from dpip.resolve.search.request import ResolveRequest, UserRequirement
 from dpip.resolve.without_builds import read_everything
 
@@ -95,6 +99,26 @@ class Needs:
     """Indexes that are only for the packages that have them as their source."""
     logins: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
     """User names and passwords by index."""
+    uv_settings: Inputs = field(default_factory=Inputs, repr=False)
+    """Some of them also limit the requirements of builds, which no lock file has."""
+
+    @property
+    def has_cutoff(self) -> bool:
+        """Whether uv accepts only files that were uploaded before some time."""
+        settings = self.uv_settings
+        return settings.exclude_newer is not None or bool(settings.exclude_newer_packages)
+
+    def build_request(
+        self, requires: tuple[UserRequirement, ...], target: Target
+    ) -> ResolveRequest:
+        """Return the request for the requirements of a build."""
+        return ResolveRequest(
+            requires,
+            target,
+            constraints=tuple(self.uv_settings.build_constraints),
+            exclude_newer=self.uv_settings.exclude_newer,
+            exclude_newer_packages=self.uv_settings.exclude_newer_packages,
+        )
 
     def add_logins(self, urls: Iterable[str]) -> None:
         """Add the credentials in URLs of indexes, unless they are variables."""
@@ -266,6 +290,10 @@ def needs_of(project: LocalProject, target: Target) -> Needs:
 
 
 def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
+    if path.name in {"uv.lock", PROJECT_FILE}:
+        # uv reports invalid settings itself.
+        with suppress(UsageError):
+            apply_settings(ProjectFolder(path.parent, files), needs.uv_settings, {})
     if path.name == ENVIRONMENT:
         needs.locked += _installed(path.parent)
     elif is_lock(path.name):
@@ -303,7 +331,7 @@ def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) 
     path = folder / PROJECT_FILE
     text = files.text(path) if path.exists() else ""
     if "[build-system]" in text or (folder / "setup.py").exists():
-        needs.requests.append((ResolveRequest(build_requires(text, str(path)), target),))
+        needs.requests.append((needs.build_request(build_requires(text, str(path)), target),))
 
 
 def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:

@@ -6,7 +6,8 @@ A snapshot has the layout of any published index (`tree.py`), and a list of its 
 
 Its CID depends on the names and bytes of the files, and on nothing else. So the pages say only what
 the files themselves say. Upload times, yanks and serials are left out: they differ between mirrors,
-and change over the years.
+and change over the years. The exception is a project with uv's `exclude-newer`: uv would accept no
+file without an upload time for its builds, so its snapshot has them.
 
 A file with a snapshot is a CAR. If it has private packages, they are a second index, under a second
 root. The blocks of that index never enter the block store, from which peers and gateways read.
@@ -15,7 +16,7 @@ root. The blocks of that index never enter the block store, from which peers and
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 from typing import TYPE_CHECKING
 
@@ -59,6 +60,7 @@ class SnapshotFile:
     filename: str
     sha256: str
     size: int
+    upload_time: str | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +132,7 @@ def _listed(archives: Archives, file: SnapshotFile) -> tuple[File, tree.Publishe
         {"sha256": file.sha256},
         requires_python=requires_python(metadata),
         size=archive.size,
+        upload_time=file.upload_time,
         core_metadata=None if beside is None else {"sha256": hashlib.sha256(beside).hexdigest()},
     )
     return entry, tree.PublishedFile(archive.root, tsize(archives, archive), beside)

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterable, Sequence
 
+    from dpip.client.projects import InstallTask
     from dpip.published.snapshot_import import VerifiedFile
     from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
@@ -57,12 +58,7 @@ def publish(config: Settings, args: argparse.Namespace) -> tuple[dict[str, Any],
     if args.since:
         with opened(config.home) as archives:
             known = blocks_of(ArchiveBlockstore(archives), _root_in(args.since))
-    public, private = _by_audience(config.home, _fetch(config, args))
-    if private and not args.include_private:
-        raise PrivateInSnapshot(
-            f"the project needs packages that are private or from another index: {_names(private)}",
-            hint="to write them into a file, add -o FILE.car --include-private",
-        )
+    public, private = _needed_files(config, args)
     with opened(config.home) as archives:
         with closing(Progress("hashing", unit="MB", quiet=args.quiet)) as progress:
             snapshot = make_snapshot(archives, public, private, progress.show)
@@ -96,15 +92,32 @@ def _root_in(text: str) -> CID:
     return CID.parse(root)
 
 
-def _fetch(config: Settings, args: argparse.Namespace) -> list[FileRecord]:
-    """Store all files that the projects need, and return them. Raises IncompleteSnapshot."""
+def _needed_files(
+    config: Settings, args: argparse.Namespace
+) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
+    """Store all files that the projects need; return the public and the private ones."""
     tasks = projects.read(args.requirements, args.python, args.platform)
     if not tasks:
         raise UsageError(f"no requirements in {', '.join(map(str, args.requirements))}")
+    records = _fetch(config, tasks, quiet=args.quiet)
+    with Databases(config.home) as databases:
+        has_cutoff = any(task.needs.has_cutoff for task in tasks)
+        files = _stored_files(databases, records, with_times=has_cutoff)
+        public, private = _by_audience(databases, files)
+    if private and not args.include_private:
+        raise PrivateInSnapshot(
+            f"the project needs packages that are private or from another index: {_names(private)}",
+            hint="to write them into a file, add -o FILE.car --include-private",
+        )
+    return public, private
+
+
+def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[FileRecord]:
+    """Let the node download what is missing; return all files. Raises IncompleteSnapshot."""
     node = control.ensure_running(config)
     with (
-        closing(Progress("resolving", quiet=args.quiet)) as reading,
-        closing(Progress("downloading", unit="MB", quiet=args.quiet)) as loading,
+        closing(Progress("resolving", quiet=quiet)) as reading,
+        closing(Progress("downloading", unit="MB", quiet=quiet)) as loading,
         closing(
             prefetch.PrefetchClient(config.home, node.url, reading.show, loading.show)
         ) as client,
@@ -121,32 +134,44 @@ def _fetch(config: Settings, args: argparse.Namespace) -> list[FileRecord]:
     return fetched.needed
 
 
+def _stored_files(
+    databases: Databases, records: Iterable[FileRecord], *, with_times: bool
+) -> list[SnapshotFile]:
+    """Return the files for a snapshot, sorted. Raises IncompleteSnapshot."""
+    files: dict[str, SnapshotFile] = {}
+    for record in records:
+        stored = databases.catalog.archive(record.sha256 or "")
+        if stored is None:
+            raise IncompleteSnapshot(f"{record.filename} was removed from the store meanwhile")
+        uploaded = _upload_time(databases, record) if with_times else None
+        file = SnapshotFile(record.project, record.filename, stored.sha256, stored.size, uploaded)
+        if files.setdefault(file.filename, file) != file:
+            raise IncompleteSnapshot(
+                f"two indexes have different files named {file.filename}",
+                hint="make a snapshot for each project",
+            )
+    return sorted(files.values())
+
+
+def _upload_time(databases: Databases, record: FileRecord) -> str | None:
+    page = databases.catalog.for_index(record.index_url).project(record.project)
+    listed = page.files if page else ()
+    return next((file.upload_time for file in listed if file.filename == record.filename), None)
+
+
 def _by_audience(
-    home: Path, records: Iterable[FileRecord]
+    databases: Databases, files: Sequence[SnapshotFile]
 ) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
     """Return the public and the private files. One private file makes its project private."""
-    files: dict[str, SnapshotFile] = {}
-    with Databases(home) as databases:
-        for record in records:
-            stored = databases.catalog.archive(record.sha256 or "")
-            if stored is None:
-                raise IncompleteSnapshot(f"{record.filename} was removed from the store meanwhile")
-            file = SnapshotFile(record.project, record.filename, stored.sha256, stored.size)
-            if files.setdefault(file.filename, file) != file:
-                raise IncompleteSnapshot(
-                    f"two indexes have different files named {file.filename}",
-                    hint="make a snapshot for each project",
-                )
-        routes, hidden = databases.routes(), _hidden(databases)
-    everything = sorted(files.values())
+    routes, hidden = databases.routes(), _hidden(databases)
     private = {
         file.project
-        for file in everything
+        for file in files
         if file.sha256 in hidden or routes.source_of(file.project) != DEFAULT_SOURCE
     }
     return (
-        [file for file in everything if file.project not in private],
-        [file for file in everything if file.project in private],
+        [file for file in files if file.project not in private],
+        [file for file in files if file.project in private],
     )
 
 
