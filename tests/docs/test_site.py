@@ -22,7 +22,7 @@ PAGES = sorted(page for page in TUTORIALS.glob("*.md") if page.stem != "install"
 def test_tutorial_runs_as_written(page: Path, tmp_path: Path) -> None:
     done = follow(page, tmp_path, DPIP, require("uv"))
     assert done.returncode == 0, done.stdout
-    assert "Successfully installed" in done.stdout
+    assert re.search(r"Successfully installed|Installed \d+ packages", done.stdout)
 
 
 @pytest.mark.parametrize(

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import io
 import tracemalloc
 from collections.abc import Callable, Sequence
+from contextlib import aclosing
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from tests.simple.fixture_index import Archive, noise, sdist, wheel
@@ -25,6 +29,7 @@ from dpip.ipfs.unixfs import dag, files
 from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015
 from dpip.ipfs.unixfs.tree import Importer
 from dpip.ipfs.unixfs.tree import write as write_tree
+from dpip.node.endpoints.from_snapshots import has_stand_in
 from dpip.published.snapshot import (
     FILE_LIST,
     Snapshot,
@@ -33,7 +38,9 @@ from dpip.published.snapshot import (
     make_snapshot,
     write_car,
 )
+from dpip.published.subscribed import PublishedIndex
 from dpip.simple.filenames import project_from_filename
+from dpip.simple.routing import Routes
 from dpip.store.content_store import NotInStore, opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
@@ -193,6 +200,31 @@ def test_an_index_with_another_layout_is_imported(use: Use, tmp_path: Path) -> N
 def test_a_file_must_have_the_hash_on_its_page(use: Use, tmp_path: Path) -> None:
     chunked_anew(tmp_path, lambda tree: (tree / "lamp" / LAMP.filename).write_bytes(b"other"))
     assert f"{LAMP.filename}: its SHA-256 differs" in use(tmp_path / "other.car", code=1)
+
+
+def test_only_a_snapshot_stands_in_for_another_index(use: Use, tmp_path: Path) -> None:
+    """Any other index may have a stranger's project under the name of a company's."""
+    plain = chunked_anew(tmp_path, lambda tree: (tree / FILE_LIST).unlink())
+    snapshot = export(tmp_path / "b.car", [OIL]).root
+    for name in ("other.car", "b.car"):
+        use(tmp_path / name)
+
+    async def stands_in(name: str, filename: str | None, routes: dict[str, str]) -> bool:
+        with opened(settings.load().home) as archives:
+            store = ArchiveBlockstore(archives)
+            indexes = [PublishedIndex("", store, root.__str__) for root in (plain, snapshot)]
+            index: Any = SimpleNamespace(
+                routes=lambda: Routes.from_patterns(routes),
+                following=SimpleNamespace(indexes=indexes),
+            )
+            async with aclosing(indexes[0]), aclosing(indexes[1]):
+                return await has_stand_in(index, name, filename)
+
+    assert asyncio.run(stands_in("oil", None, {}))
+    assert asyncio.run(stands_in("oil", OIL.filename, {}))
+    assert not asyncio.run(stands_in("oil", "oil-2.0.tar.gz", {}))
+    assert not asyncio.run(stands_in("oil", None, {"oil": "https://company.example/simple/"}))
+    assert not asyncio.run(stands_in("lamp", None, {}))
 
 
 def test_private_packages_stay_private(use: Use, tmp_path: Path) -> None:

@@ -99,7 +99,7 @@ def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_
     with PublicIndex(folder=tmp_path) as index:
         add_releases(index)
         project = locked_project(tmp_path / "project", PROJECT, index.variables)
-        with node(tmp_path / "home", **index.variables):
+        with node(tmp_path / "home", port=0, **index.variables):
             made = publish(tmp_path / "home", "-r", project / "uv.lock", "-o", file)
     assert made["files"] == [
         "demo-1.1-py3-none-any.whl",

@@ -20,6 +20,7 @@ from .inflate import Budget, DecompressedStream
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from typing import BinaryIO
 
     from ..blockstore import Blockstore
     from ..cid import CID
@@ -94,7 +95,7 @@ def _members(store: Blockstore, archive: CID) -> Iterator[_Member]:
 _ZIP_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, ValueError, RuntimeError, OSError)
 
 
-def _zip_members(file: io.BufferedReader, budget: Budget) -> Iterator[_Member]:
+def _zip_members(file: BinaryIO, budget: Budget) -> Iterator[_Member]:
     def pieces(info: zipfile.ZipInfo) -> Iterator[bytes]:
         budget.spend(info.file_size)
         # For other methods, `zipfile` does not limit what one read unpacks.
@@ -115,7 +116,7 @@ def _zip_members(file: io.BufferedReader, budget: Budget) -> Iterator[_Member]:
             yield _Member(_split(info.filename), info.file_size, partial(pieces, info))
 
 
-def _tar_members(file: io.BufferedReader, budget: Budget) -> Iterator[_Member]:
+def _tar_members(file: BinaryIO, budget: Budget) -> Iterator[_Member]:
     plain, left = DecompressedStream(file.read, budget), 0
 
     def pieces() -> Iterator[bytes]:
