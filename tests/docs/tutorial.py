@@ -19,6 +19,7 @@ from pathlib import Path
 
 from tests import programs
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.public_index import PublicIndex
 
 TUTORIALS = programs.ROOT / "docs" / "tutorials"
 STEP = re.compile(r"```sh\n(.*?)```(?:\s*```text\n(.*?)```)?", re.DOTALL)
@@ -54,11 +55,12 @@ def follow(page: Path, folder: Path, dpip: Path, uv: Path) -> subprocess.Complet
 
 
 class Machine:
-    def __init__(self, home: Path, index: str | None) -> None:
+    def __init__(self, home: Path, index: str | None, variables: dict[str, str]) -> None:
         (home / ".config" / "pip").mkdir(parents=True)
         if index:
             (home / ".config" / "pip" / "pip.conf").write_text(f"[global]\nindex-url = {index}\n")
         environ = {
+            **(variables if index else {}),
             "HOME": str(home),
             "PATH": f"{home.parent / 'bin'}:{os.defpath}",
             "PIP_NO_CACHE_DIR": "1",
@@ -83,7 +85,9 @@ class Machine:
 def main(page: Path, folder: Path) -> None:
     machines: dict[str, Machine] = {}
     printed = "k51…"
-    with FixtureIndex() as index:
+    with FixtureIndex() as index, PublicIndex(projects=index.projects, folder=folder) as public:
+        # uv does not read pip's configuration, so it asks the public index.
+        variables = {name: public.variables[name] for name in ("HTTPS_PROXY", "SSL_CERT_FILE")}
         index.add("flask", wheel("flask", "3.0", requires=["click"]))
         index.add("click", wheel("click", "8.0"))
         index.add("rich", wheel("rich", "14.0"))
@@ -91,7 +95,7 @@ def main(page: Path, folder: Path) -> None:
             name = commands.splitlines()[0] if commands.startswith("# On ") else ""
             if name not in machines:
                 home = folder / f"machine-{len(machines)}"
-                machines[name] = Machine(home, None if machines else index.url)
+                machines[name] = Machine(home, None if machines else index.url, variables)
                 if name.endswith("in a virtual environment"):
                     machines[name].run("python3 -m venv --without-pip .venv\n")
             for off in re.findall("# (.*) is switched off", commands):

@@ -69,6 +69,7 @@ if TYPE_CHECKING:
     from dpip.resolve.markers.environment import Target
     from dpip.resolve.search.facts import Dependencies, PackageSource
     from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
 
     ShowProgress = Callable[[int, int], Any]
 
@@ -109,6 +110,10 @@ class StoredIndex:
     def has(self, file: CandidateFile) -> bool:
         """Return whether a file is stored."""
         return bool(self._catalog.stored_keys([_key(file.url)]))
+
+    def record(self, file: CandidateFile) -> FileRecord | None:
+        """Return what the catalog knows of a file."""
+        return self._catalog.file(_key(file.url), file.filename)
 
     def has_page(self, name: str) -> bool:
         """Return whether the page of a project is stored."""
@@ -170,7 +175,7 @@ class StoredIndex:
 
     @contextmanager
     def _opened(self, file: CandidateFile) -> Iterator[Path]:
-        record = self._catalog.file(_key(file.url), file.filename)
+        record = self.record(file)
         sha256 = (record and record.sha256) or ""
         with ipfs_errors():
             whole = self._archives.files.find(sha256, file.filename)
@@ -271,7 +276,7 @@ class Planner:
             if not sources:
                 return plan
             built |= sources
-            waiting = [self._build(file, task.target, plan) for file in _by_name(sources)]
+            waiting = [self._build(file, task, plan) for file in _by_name(sources)]
 
     def other_wheels(self, needs: Needs) -> Iterator[CandidateFile]:
         """Yield a wheel of each release that is locked for other environments only.
@@ -309,14 +314,14 @@ class Planner:
                 page = index.listed(package.name)
             yield package, page.detail if isinstance(page, UnavailableFact) else page
 
-    def _build(self, file: CandidateFile, target: Target, plan: Plan) -> tuple[ResolveRequest]:
+    def _build(self, file: CandidateFile, task: InstallTask, plan: Plan) -> tuple[ResolveRequest]:
         """Return what the build of a stored source archive requires; errors go into `plan`."""
         try:
             requires = self._stored.for_file(file).build_requires(file)
         except DpipError as error:
             plan.problems.append(error.message)
             requires = ()
-        return (ResolveRequest(requires, target),)
+        return (task.needs.build_request(requires, task.target),)
 
     def _add_solution(
         self, alternatives: Sequence[ResolveRequest], indexes: tuple[str, ...], plan: Plan
@@ -485,6 +490,8 @@ class PrefetchResult:
     """Downloaded, or with `dry_run` still to be downloaded."""
     imported: list[str] = field(default_factory=list)
     """Names of files that pip's cache had."""
+    needed: list[FileRecord] = field(default_factory=list)
+    """All files that the projects need, except those that could not be downloaded."""
     problems: list[list[str]] = field(default_factory=list)
 
 
@@ -516,6 +523,9 @@ def prefetch(
             errors = node.download(missing)
             failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
             result.files += [file for file in missing if file not in failed]
+        result.needed = [
+            record for file in files.values() if (record := stored.for_file(file).record(file))
+        ]
         if dry_run:
             result.files = missing
         else:

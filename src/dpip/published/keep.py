@@ -31,6 +31,7 @@ from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, Unavailable, Unwrit
 from dpip.ipfs.unixfs import dag, files, hamt
 from dpip.ipfs.unixfs.nodes import Kind
 from dpip.ipfs.wrappers import BlockstoreWrapper
+from dpip.published.snapshot import FILE_LIST
 from dpip.published.tree import JSON_PAGE, MAX_PAGE, PAGE, put_file
 from dpip.simple import json_codec
 
@@ -112,7 +113,7 @@ class Keeper:
     def follow(self, root: CID, stop: Callable[[], bool]) -> None:
         """Store all projects in use below `root`, and then release earlier roots."""
         self._hold(root)
-        self.blocks.get(root)
+        self._keep_file(root, FILE_LIST)
         done: set[str] = set()
         while names := self.projects() - done:
             for name in names:
@@ -146,7 +147,10 @@ class Keeper:
     def projects(self) -> set[str]:
         """Return the projects in use."""
         store = self._archives.store
-        return {name for root in self.roots() for name in _stored_entries(store, root)} - {PAGE}
+        return {name for root in self.roots() for name in _stored_entries(store, root)} - {
+            PAGE,
+            FILE_LIST,
+        }
 
     def _hold(self, root: CID) -> None:
         with _unless_unwritable():

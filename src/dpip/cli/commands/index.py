@@ -1,9 +1,11 @@
 """`dpip index`: publish an index under an IPNS name, and follow published indexes.
 
     dpip index publish                  all packages of this home, under its key `self`
+    dpip index publish -r uv.lock       a snapshot of what a project needs (`snapshot.py`)
     dpip index use k51…@http://host     use (and trust) an index; the first of several wins
     dpip index use packages.example.org the same, by a DNSLink record
     dpip index use bafy…                one state of an index, by the CID of its root
+    dpip index use FILE.car             the same, from a file
     dpip index refresh                  look for new versions, in the background
     dpip index list
 
@@ -15,12 +17,15 @@ from __future__ import annotations
 import json
 import os
 import sys
+from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from dpip import settings
-from dpip.cli.arguments import add_home, add_json
+from dpip import output, settings
+from dpip.cli.arguments import add_home, add_json, add_targets
+from dpip.cli.commands import snapshot
 from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress
 from dpip.client import control
@@ -47,7 +52,9 @@ MAX_LIFETIME = 5200 * 7 * 86400
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the commands."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
-    publish = actions.add_parser("publish", help="Publish all stored packages as an index")
+    publish = actions.add_parser(
+        "publish", help="Publish all stored packages as an index, or a snapshot of a project"
+    )
     publish.add_argument("--key", default="self", help="Key to sign with (default: self)")
     publish.add_argument(
         "--lifetime",
@@ -55,9 +62,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="How long newcomers accept the index after your node was last running, such as"
         " '52 weeks'; remembered for the key (default: 48h)",
     )
+    _add_snapshot_options(publish)
     use = actions.add_parser("use", help="Use a published index before upstream")
     use.add_argument(
-        "index", metavar="INDEX", help="k51…, a CID or a domain name, optionally with @GATEWAY-URL"
+        "index",
+        metavar="INDEX",
+        help="k51…, a CID or a domain name, optionally with @GATEWAY-URL; or FILE.car",
     )
     use.add_argument(
         "--only", action="store_true", help="Never ask upstream for the projects in this index"
@@ -74,6 +84,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             metavar="HOST[:PORT]",
             help="Start the node as a gateway for others, who reach it at this address",
         )
+    use.add_argument(
+        "--include-private",
+        action="store_true",
+        help="Add the private packages in FILE.car to those of this home",
+    )
+    for action in (publish, use):
+        action.add_argument("-q", "--quiet", action="store_true", help="Hide progress")
     drop = actions.add_parser("drop", help="Stop using a published index")
     drop.add_argument("index", metavar="INDEX", help="k51…, a CID or a domain name")
     refresh = actions.add_parser(
@@ -85,6 +102,28 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_json(publish, use, drop, refresh, listing)
 
 
+def _add_snapshot_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument_group("snapshot of a project").add_argument
+    add(
+        "-r",
+        "--requirement",
+        dest="requirements",
+        metavar="FILE",
+        type=Path,
+        action="append",
+        default=[],
+        help="Publish only what this lock file, requirements file or project needs; repeatable",
+    )
+    add_targets(add)
+    add("-o", "--output", metavar="FILE.car", type=Path, help="Also write the snapshot to a file")
+    add("--since", metavar="CID", help="Leave out of the file what an earlier snapshot has")
+    add(
+        "--include-private",
+        action="store_true",
+        help="Write private packages and those of other indexes into the file, too",
+    )
+
+
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     config = settings.load()
@@ -92,12 +131,23 @@ def run(args: argparse.Namespace) -> int:
         _address(args.serve)
     answer, lines = _ACTIONS[args.action](config, args)
     text = json.dumps(answer) if args.json else "\n".join(lines)
-    sys.stdout.write(f"{text}\n" if text else "")
+    if getattr(args, "output", None):
+        output.report(args.output, text)
+    else:
+        sys.stdout.write(f"{text}\n" if text else "")
     return int(args.action == "refresh" and args.wait and any(row["error"] for row in answer))
 
 
 def _publish(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
     prepare(config.home)
+    if args.requirements:
+        if args.lifetime:
+            raise UsageError("a snapshot does not expire", hint="leave out --lifetime")
+        made, lines = snapshot.publish(config, args)
+        _serve(config, args.serve, made["root"])
+        return made, lines
+    if args.python or args.platform or args.output or args.since or args.include_private:
+        raise UsageError("these options are for the snapshot of a project", hint="add -r FILE")
     with ipfs_errors():
         key = keys(config).find(args.key)
     name, done = key.name.encode("k"), publish(config, key, lifetime=_lifetime(args.lifetime))
@@ -156,12 +206,13 @@ def _is_loopback(host: str) -> bool:
 
 
 def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
-    wanted = with_key(config, Subscription.parse(args.index))
+    index = snapshot.import_file(config, args) if snapshot.is_file(args.index) else args.index
+    wanted = with_key(config, Subscription.parse(index))
     wanted = replace(wanted, only=wanted.only or args.only, keep=wanted.keep or args.keep)
     if wanted.domain and not wanted.name:
         sys.stderr.write(f"warning: {wanted.domain} is not signed: its content depends on DNS\n")
     if wanted.keep:
-        _keep(config, wanted)
+        _keep(config, wanted, quiet=args.quiet)
     if str(wanted) not in config.index:
         wanted.marker(config.home).unlink(missing_ok=True)
     others = [str(s) for s in map(Subscription.parse, config.index) if not s.is_same(wanted)]
@@ -170,19 +221,17 @@ def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list
     return saved
 
 
-def _keep(config: settings.Settings, wanted: Subscription) -> None:
+def _keep(config: settings.Settings, wanted: Subscription, *, quiet: bool) -> None:
     """Store all of an index. One without a source here is left to the node and its peers."""
-    config, progress = replace(config, index=(str(wanted),)), Progress("fetching", unit="MB")
+    config = replace(config, index=(str(wanted),))
     if not (wanted.urls or kubo.is_chosen(config)):
         sys.stderr.write("the node fetches what is missing from its peers: see `dpip status`\n")
         return
     prepare(config.home)
     if (failure := refresh.refresh(config).get(wanted.label)) and not wanted.path(config.home):
         raise failure
-    try:
+    with closing(Progress("fetching", unit="MB", quiet=quiet)) as progress:
         reading.keep_index(config, wanted, progress.show)
-    finally:
-        progress.clear()
 
 
 def _drop(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
@@ -212,7 +261,7 @@ def _save(config: settings.Settings, followed: list[str]) -> tuple[Any, list[str
         with opened(config.home) as archives:
             for one in ended:
                 release(archives, one.label, only_whole=one.label in now)
-    if ended or any(one.keep for one in now.values()):
+    if ended or any(one.keep or one.root for one in now.values()):
         kubo.update_daemon(replace(config, index=tuple(followed)), "the setting is saved")
     return followed, followed
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from dpip import settings
@@ -103,11 +103,8 @@ def _roots(loaded: Settings, archives: Archives, what: str, fetch: bool, /) -> l
         if not fetch:
             with reading.opened(loaded, what) as store:
                 return [reading.resolve(loaded, store, what)]
-        progress = Progress("fetching", unit="MB")
-        try:
+        with closing(Progress("fetching", unit="MB")) as progress:
             return [reading.fetch(loaded, archives, what, progress.show)]
-        finally:
-            progress.clear()
     if roots := matching_archives(loaded.home, archives, what):
         return roots
     raise UsageError(f"{what!r} is neither a CID nor a stored file or package")

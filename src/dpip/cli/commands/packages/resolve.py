@@ -71,6 +71,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     many("--no-emit-package", "NAME", "Omit a package from the output, but not its dependencies")
     flag("--only-deps", "Omit the required packages themselves, but not their dependencies")
     add("-d --dest --download", "DIR", "Also download all files to DIR", dest="download")
+    text = "Say which indexes are asked, and which file is chosen for each package"
+    parser.add_argument("-v", "--verbose", action="count", default=0, help=text)
     flag("--json", "Print errors as JSON")
 
 
@@ -103,6 +105,8 @@ def add_question(parser: argparse.ArgumentParser, *, several_targets: bool = Fal
     many("-f --find-links", "PLACE", "Directory or web page with files")
     flag("--no-index", "Use only --find-links")
     many("--trusted-host", "HOST", "Do not verify the certificate of HOST")
+    add("--proxy", "URL", "Proxy for the indexes, as [user:password@]host:port")
+    add("--cert", "FILE", "Also trust the certificate authorities in FILE")
     add("--node", "URL", "Node that provides all metadata at once")
     _add_choice(parser, several_targets=several_targets)
     add("--cache-dir", "DIR", "Cache directory")
@@ -111,6 +115,8 @@ def add_question(parser: argparse.ArgumentParser, *, several_targets: bool = Fal
     many("--refresh-package", "NAMES", "Like --refresh")
     flag("--offline", "Use only what is cached or stored in the home")
     flag("-q --quiet", "Hide progress and warnings")
+    text = "When to show progress; raw prints lines for programs (default: auto, on terminals)"
+    add("--progress-bar", None, text, choices=("auto", "on", "off", "raw"), default="auto")
 
 
 def _add_choice(parser: argparse.ArgumentParser, *, several_targets: bool) -> None:
@@ -168,11 +174,11 @@ def run(args: argparse.Namespace) -> int:
     directory = Path(args.cache_dir or default_directory()).expanduser()
     where = default_index(args)
     # Before the inputs are read, so that a change in between makes the cached result invalid.
-    cacheable = _cacheable_inputs(args, where)
+    cacheable = None if args.verbose else _cacheable_inputs(args, where)
     pins = _existing_pins(args)
     use_one_heap()
     words = resolve_input.read(args, where)
-    progress = Progress("resolving", quiet=args.quiet)
+    progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
     cache = ResolveCache(None if args.no_cache else directory / FILE_NAME)
     engine = Resolver(words.places, cache, directory, time.time(), progress.show)
     try:
@@ -199,6 +205,8 @@ def run(args: argparse.Namespace) -> int:
     finally:
         progress.clear()
         engine.close()
+    if args.verbose:
+        _print_details(solution, words)
     body, lines = rendered(solution, request, words, args)
     warnings = "".join(f"warning: {line}\n" for line in lines)
     command_cache.print_result(body, warnings, args.output, quiet=args.quiet)
@@ -296,8 +304,16 @@ def default_index(args: argparse.Namespace) -> DefaultIndex:
     """Return the index of the command line, else the configured one. Sets `args.offline`."""
     args.offline |= settings.load().offline
     if args.index_url or args.no_index:
-        return resolve_input.DefaultIndex(args.index_url, args.node, connection_settings())
-    return resolve_input.find_default_index(args.node)
+        where = resolve_input.DefaultIndex(args.index_url, args.node, connection_settings())
+    else:
+        where = resolve_input.find_default_index(args.node, direct=bool(args.proxy or args.cert))
+    return where._replace(connection=resolve_input.with_options(where.connection, args))
+
+
+def _print_details(solution: Solution, words: CommandInputs) -> None:
+    lines = [f"index: {without_credentials(url)}" for url in words.indexes]
+    lines += [f"{pin.name}: {without_credentials(pin.file.url)}" for pin in solution.pins]
+    sys.stderr.writelines(f"{line}\n" for line in lines)
 
 
 def _warn(args: argparse.Namespace, line: str) -> None:
@@ -310,7 +326,7 @@ def _with_files(
 ) -> Solution:
     """Download the files if that was asked for, and return the solution with their final URLs."""
     if args.download:
-        progress = Progress("downloading", unit="MB", quiet=args.quiet)
+        progress = Progress("downloading", unit="MB", quiet=args.quiet, style=args.progress_bar)
         there = download_pins.download(
             outcome.pins, Path(args.download), engine.downloads, progress.show
         )
