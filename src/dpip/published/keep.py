@@ -147,10 +147,8 @@ class Keeper:
     def projects(self) -> set[str]:
         """Return the projects in use."""
         store = self._archives.store
-        return {name for root in self.roots() for name in _stored_entries(store, root)} - {
-            PAGE,
-            FILE_LIST,
-        }
+        names = {name for root in self.roots() for name in _stored_entries(store, root)}
+        return names - {PAGE, FILE_LIST}
 
     def _hold(self, root: CID) -> None:
         with _unless_unwritable():
