@@ -41,6 +41,7 @@ def test_an_archive_is_a_tree(name: str, run: Run, tmp_path: Path) -> None:
     root = add(run, tmp_path / name, KINDS[name](MEMBERS), "-w", "--trickle")
     archive = f"/ipfs/{root}/{name}"
     assert run("ls", f"{archive}/") == b"- 5 README\n- 2500010 lamp/\n"
+    assert run("ls", f"ipfs://{root}/{name}/") == run("ls", f"{root}/{name}/")
     assert run("ls", f"{archive}/lamp") == b"- 10 __init__.py\n- 2500000 data/\n"
     assert run("cat", f"{archive}/lamp/data/large") == LARGE
     part = run("cat", f"{archive}/lamp/data/large", "-o", 2**20 - 2, "-l", 5)

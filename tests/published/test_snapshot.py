@@ -30,6 +30,7 @@ from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015
 from dpip.ipfs.unixfs.tree import Importer
 from dpip.ipfs.unixfs.tree import write as write_tree
 from dpip.node.endpoints.from_snapshots import has_stand_in
+from dpip.published.indexes import Subscription
 from dpip.published.snapshot import (
     FILE_LIST,
     Snapshot,
@@ -121,13 +122,18 @@ def test_the_file_depends_on_the_packages_alone(tmp_path: Path) -> None:
 def test_an_imported_snapshot_is_followed_and_kept(use: Use, tmp_path: Path) -> None:
     root = export(tmp_path / "a.car", [LAMP, OIL]).root
     assert use(tmp_path / "a.car") == use(tmp_path / "a.car") == f"{root}\n"
-    assert settings.load().index == (str(root),)
+    use(Path(str(root)), "--only")
+    [followed] = map(Subscription.parse, settings.load().index)
+    assert (followed.root, followed.only) == (str(root), True)
     assert read(root, f"lamp/{LAMP.filename}") == LAMP.content
     assert b"Name: lamp" in read(root, f"lamp/{LAMP.filename}.metadata")
     assert read(root, FILE_LIST).decode().splitlines() == [
         f"{LAMP.sha256}  lamp/{LAMP.filename}",
         f"{OIL.sha256}  oil/{OIL.filename}",
     ]
+    assert main.main(["index", "drop", str(root)]) == 0
+    with pytest.raises(NotInStore):
+        read(root, FILE_LIST)
 
 
 def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None:
@@ -141,6 +147,7 @@ def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None
     assert state() == before
     use(tmp_path / "a.car")
     use(tmp_path / "b.car")
+    assert main.main(["index", "drop", str(first)]) == 0
     assert read(second, f"lamp/{NEW_LAMP.filename}") == NEW_LAMP.content
 
 

@@ -46,6 +46,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 WHOLE = "kept "
 """Prefix of the name of the pin of a whole index."""
+IMPORTED = "imported "
+"""The same for an index from a file, which stays for as long as it is followed."""
 AT_ONCE = 8
 """Blocks that are fetched in parallel."""
 SPARE = 256 * 2**20
@@ -188,7 +190,7 @@ class Keeper:
 
 def release(archives: Archives, label: str, *, only_whole: bool = False) -> None:
     """Leave what is kept of an index to garbage collection."""
-    for prefix in (WHOLE,) if only_whole else (WHOLE, PARTIAL):
+    for prefix in (WHOLE,) if only_whole else (WHOLE, PARTIAL, IMPORTED):
         Pins(archives.store).clear(prefix + label)
 
 

@@ -28,7 +28,8 @@ from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import Damaged, IpfsError, NotFound, Unavailable, Unwritable
 from dpip.ipfs.traverse import walk
 from dpip.ipfs.unixfs import dag, files
-from dpip.published.snapshot import PIN, SnapshotFile
+from dpip.published.keep import IMPORTED
+from dpip.published.snapshot import SnapshotFile
 from dpip.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.simple import json_codec
 from dpip.simple.filenames import is_safe_filename
@@ -195,4 +196,4 @@ def store_index(
         done += each.file.size
     # The pages, and the blocks of archives that another program has chunked in its own way.
     archives.store.put(walk(index.blocks, index.root, stored))
-    Pins(archives.store).add(index.root, PIN)
+    Pins(archives.store).add(index.root, f"{IMPORTED}{index.root}")

@@ -14,6 +14,7 @@ from dpip.cli.commands.ipfs.output import home_settings, print_value, resolve_pa
 from dpip.ipfs.archive import members
 from dpip.ipfs.cid import DAG_PB, RAW
 from dpip.ipfs.unixfs import dag
+from dpip.published.reading import split_gateways
 from dpip.simple.model import SDIST_SUFFIXES
 from dpip.store.content_store import NotInStore, opened
 
@@ -32,11 +33,14 @@ def find(store: Blockstore, path: str) -> Place | None:
     parts = path.split("/")
     if parts[0].endswith((".whl", *SDIST_SUFFIXES)):
         return _stored(parts[0]), "/".join(parts[1:])
-    start = 3 if path.startswith("/") else 1
-    if len(parts) <= start:
+    address, gateways = split_gateways(path)
+    _, kind, root, *parts = address.split("/")
+    if (path.partition("@")[0] if gateways else path).endswith("/"):
+        parts.append("")
+    if not parts:
         return None
-    cid = resolve_path(store, "/".join(parts[:start]))
-    for at in range(start, len(parts)):
+    cid = resolve_path(store, f"/{kind}/{root}@{'+'.join(gateways)}".removesuffix("@"))
+    for at in range(len(parts)):
         if cid.codec not in {RAW, DAG_PB}:
             return None
         if cid.codec == RAW or dag.load(store, cid).is_file:
