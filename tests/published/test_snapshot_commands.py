@@ -92,6 +92,7 @@ def sync_without_a_network(project: Path, *uses: str, before: str = "true") -> N
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
     assert (project / "uv.lock").read_bytes() == lock
+    assert "lock file" not in done.stderr
 
 
 def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_path: Path) -> None:

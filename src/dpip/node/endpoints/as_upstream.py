@@ -383,7 +383,9 @@ def writes_no_lock(scope: Scope) -> bool:
 def _followed_url(scope: Scope, served: str) -> str:
     """Return the URL for lock files of a followed file that the node serves at a link."""
     context = msgspec.json.decode(header(scope, _THROUGH_PROXY) or "", type=RelayContext)
-    host = scope["path"].removeprefix(PREFIX).partition("/")[0]
+    # The host that the tool has asked: the relay may have put upstream's into the path.
+    asked = scope.get("raw_path", b"").decode("latin-1") or scope["path"]
+    host = asked.removeprefix(PREFIX).partition("/")[0]
     return f"{context.scheme}://{host}{FOLLOWED_FILES}{served.removeprefix('../../files/')}"
 
 

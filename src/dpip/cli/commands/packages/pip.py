@@ -110,6 +110,8 @@ def run_through_node(command: Sequence[str], fallback: str, *, safe_path: bool =
         from dpip.cli.failure import failure_reason
 
         reason = failure_reason(command, time.monotonic() - began)
+    if not {"--locked", "--frozen"}.isdisjoint(command):
+        report.followed.clear()  # uv has written no lock file
     sys.stderr.writelines(f"dpip: {line}\n" for line in report.lines(reason))
     if code == 0 and environ and {"install", "sync", "add"} & {*command}:
         mention_lan()
