@@ -26,10 +26,11 @@ pytestmark = pytest.mark.process
 HOUR = 3600 * ipns.SECOND
 NOW = 1_800_000_000 * ipns.SECOND
 VALUE = "/ipfs/bafkqaaa"
+SEQUENCE = NOW // 10**6 + 7
 
 
 def publish(settings: Settings, key: PrivateKey, now: int, lifetime: int = 48 * HOUR) -> None:
-    record = ipns.create(key, VALUE, sequence=7, expires=now + lifetime, ttl=ipns.SECOND)
+    record = ipns.create(key, VALUE, sequence=SEQUENCE, expires=now + lifetime, ttl=ipns.SECOND)
     ipfs_content.records(settings).put(key.name, record.raw, now)
 
 
@@ -51,7 +52,7 @@ def test_a_record_is_renewed_once_half_of_its_life_is_over(tmp_path: Path) -> No
     (renewed,) = renew(settings, store, NOW + 25 * HOUR)
     assert records.get(key.name) == renewed
     assert renewed.expires == NOW + 73 * HOUR
-    assert (renewed.value, renewed.sequence, renewed.ttl) == (VALUE, 7, ipns.SECOND)
+    assert (renewed.value, renewed.sequence, renewed.ttl) == (VALUE, SEQUENCE, ipns.SECOND)
     assert renew(settings, store, NOW + 26 * HOUR) == []
 
 

@@ -33,12 +33,14 @@ def find(store: Blockstore, path: str) -> Place | None:
     parts = path.split("/")
     if parts[0].endswith((".whl", *SDIST_SUFFIXES)):
         return _stored(parts[0]), "/".join(parts[1:])
-    plain, gateways = split_gateways(path)
-    parts, start = plain.split("/") + [""] * path.endswith("/"), 3
-    if len(parts) <= start:
+    address, gateways = split_gateways(path)
+    _, kind, root, *parts = address.split("/")
+    if (path.partition("@")[0] if gateways else path).endswith("/"):
+        parts.append("")
+    if not parts:
         return None
-    cid = resolve_path(store, "@".join(filter(None, ("/".join(parts[:start]), "+".join(gateways)))))
-    for at in range(start, len(parts)):
+    cid = resolve_path(store, f"/{kind}/{root}@{'+'.join(gateways)}".removesuffix("@"))
+    for at in range(len(parts)):
         if cid.codec not in {RAW, DAG_PB}:
             return None
         if cid.codec == RAW or dag.load(store, cid).is_file:
