@@ -21,11 +21,13 @@ from tests.parity.cases import DIMENSIONS, Case
 from tests.parity.compare import Outcome, differences
 from tests.parity.known import KNOWN, verdict
 from tests.parity.network import Certificates, Network
+from tests.parity.reports import REPORTS
 from tests.parity.scenarios import SCENARIOS, combination
 from tests.parity.servers import Servers
 from tests.parity.sides import NoNode, Side
 
 GOOD = ("same", "known", "skipped")
+STEPS = SCENARIOS | REPORTS
 
 
 def select(words: list[str], count: int | None, seed: int) -> list[Case]:
@@ -35,9 +37,11 @@ def select(words: list[str], count: int | None, seed: int) -> list[Case]:
     selection = cases.parse(wanted)
     scenarios = [case for case in SCENARIOS if case.is_in(selection)]
     if names is not None and names != ["none"]:
-        if unknown := set(names) - {"all", *(case.scenario for case in SCENARIOS)}:
+        if "reports" in names:
+            names = [*(name for name in names if name != "reports"), *(x.scenario for x in REPORTS)]
+        if unknown := set(names) - {"all", *(case.scenario for case in STEPS)}:
             raise ValueError(f"no scenario {', '.join(sorted(unknown))}")
-        return [case for case in scenarios if {"all", case.scenario} & set(names)]
+        return [x for x in STEPS if x.is_in(selection) and {"all", x.scenario} & set(names)]
     if count is not None or len(selection) == len(DIMENSIONS):
         return cases.seeded(count or 1, seed, selection)
     combinations = [case for case in cases.pairwise() if case.is_in(selection)]
@@ -62,7 +66,7 @@ class Runner:
             return "BROKEN", traceback.format_exc(limit=-3)
 
     def _check(self, case: Case) -> tuple[str, str]:
-        steps, folder = SCENARIOS.get(case, combination), Path(tempfile.mkdtemp(dir=self.folder))
+        steps, folder = STEPS.get(case, combination), Path(tempfile.mkdtemp(dir=self.folder))
         with Network(self.certificates).running() as network, contextlib.ExitStack() as stack:
             if not self.keep:
                 stack.callback(shutil.rmtree, folder)
@@ -100,7 +104,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tests.parity",
         description="Compare commands with and without dpip: scenarios and a pairwise selection.",
-        epilog=f"dimensions:\n{dimensions}\n  scenario=NAME,all,none",
+        epilog=f"dimensions:\n{dimensions}\n  scenario=NAME,reports,all,none",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument

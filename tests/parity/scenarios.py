@@ -41,11 +41,11 @@ def combination(side: Side) -> str:
     return ANYTHING if is_refused(case) else LAMP
 
 
-def scenario(**values: str) -> Callable[[Steps], Steps]:
+def scenario(table: dict[Case, Steps] = SCENARIOS, /, **values: str) -> Callable[[Steps], Steps]:
     """Register steps under the name of their function; `values` are those of their case."""
 
     def register(steps: Steps) -> Steps:
-        SCENARIOS[Case(**values, scenario=steps.__name__.replace("_", "-"))] = steps
+        table[Case(**values, scenario=steps.__name__.replace("_", "-"))] = steps
         return steps
 
     return register
