@@ -109,6 +109,7 @@ test-parity: $(STAMP)
 	$(BIN)/python -m tests.parity
 
 parity: $(STAMP)
+	$(BIN)/python -m tests.parity scenario=reports
 	$(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
 
 # Mutated requests, uploads, questions and recipes, for twenty minutes.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import http.client
 import ssl
 from collections.abc import Iterator
@@ -14,7 +15,7 @@ from urllib.parse import urlsplit
 import pytest
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.parity.indexes import Gate, Index, Wheel
-from tests.parity.network import COMPANY, STORE, Certificates, Network
+from tests.parity.network import COMPANY, STORE, Certificates, Network, Response
 
 from dpip.client import control
 from dpip.client.certificates import certificate_for, trusted
@@ -116,6 +117,32 @@ def test_a_file_is_requested_with_the_tools_signature_not_the_stored_one(world: 
         world.company.link_query = "signature=new"
         assert command.get(COMPANY, f"{FILE}?signature=new") == (200, LAMP.content)
         assert not command.proxy.report.passed_through
+
+
+@pytest.mark.parametrize("has_hash", [True, False])
+def test_a_metadata_file_is_the_hosts_even_if_the_stored_wheel_differs(
+    world: World, has_hash: bool
+) -> None:
+    """pip compares it with the hash on the page, and uv locks what it says."""
+    sent = LAMP.metadata + b"Summary: added by the index\n"
+    digest = f"sha256={hashlib.sha256(sent).hexdigest()}" if has_hash else "true"
+    link = f'<a href="{FILE}" data-core-metadata="{digest}">lamp</a>'
+    world.company.replaced["lamp"] = Response(200, link.encode(), {"Content-Type": "text/html"})
+    world.company.replaced[f"{LAMP.filename}.metadata"] = Response(200, sent)
+    with world.command() as command:
+        command.get(COMPANY, PAGE)
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+        assert command.get(COMPANY, f"{FILE}.metadata") == (200, sent)
+        world.network.is_down = True
+        assert command.get(COMPANY, f"{FILE}.metadata") == (200, sent)
+
+
+def test_a_cookie_goes_to_its_own_host_only(world: World) -> None:
+    world.company.files, world.network.hosts[STORE] = "signed", world.company
+    with world.command() as command:
+        assert command.get(COMPANY, FILE, Cookie="a=b") == (200, LAMP.content)
+    seen = {(request.origin, request.headers["Cookie"]) for request, _ in world.network.requests}
+    assert seen == {(f"https://{COMPANY}", "a=b"), (f"https://{STORE}", None)}
 
 
 def test_what_is_no_page_or_package_is_passed_through_and_reported(world: World) -> None:

@@ -147,4 +147,5 @@ def test_what_is_refused_is_not_kept(running: NodeProcess, built: Path) -> None:
     refused = twine(running, token, built)
     assert refused.returncode != 0
     assert "400" in refused.stdout + refused.stderr
+    assert built.name in (refused.stdout + refused.stderr).rpartition("HTTPError")[2]
     assert sorted(whole.rglob("*.*")) == [path for path in before if path.is_file()]

@@ -12,6 +12,7 @@ EXPLANATIONS = {
     "outage": "stale|outage|does not answer|not reached|offline",
     "offline": "offline|not reached",
     "rule": "cooldown|block|route",
+    "forged": "hash mismatch",
     "uncached": "uncached|not cached|without the cache",
 }
 """For each difference that the law allows, words of which dpip's line must have one."""
@@ -30,7 +31,7 @@ class Outcome:
     stderr: str = ""
     requests: tuple[str, ...] = ()
     allowed: str = ""
-    """Why the law allows a difference: "outage", "offline" or "rule"."""
+    """Why the law allows a difference: "outage", "offline", "rule" or "forged"."""
 
     @property
     def summary(self) -> str:
@@ -76,6 +77,13 @@ def _in_step(expected: Outcome, found: Outcome, before: list[Outcome]) -> Iterat
             yield "message", f"a rule gave {found.summary}, and dpip does not say so"
         return
     has_failed = found.code != 0 and not found.files
+    if found.allowed == "forged":
+        # The tool never sees the file, so it fails in another way than after its own check.
+        if not has_failed:
+            yield "result", f"a forged file was not refused: {found.summary}"
+        elif not found.says("forged"):
+            yield "message", "a forged file was refused, and dpip does not say so"
+        return
     if found.allowed and has_failed and any(each.says("uncached") for each in before):
         return
     if expected.summary != found.summary:

@@ -28,17 +28,7 @@ class Known:
         return case.scenario in self.scenarios.split() if case.scenario else self.when(case)
 
 
-KNOWN = [
-    Known(
-        "The node breaks off a forged file, so uv reports a failed download: exit code 2, not 1.",
-        scenarios="forged-file-with-md5",
-    ),
-    Known(
-        "The node fetches ahead of pip with the login that it found at its start.",
-        scenarios="new-token-in-pip-conf new-token-in-keyring",
-        kind="credentials",
-    ),
-]
+KNOWN: list[Known] = []
 
 
 def verdict(case: Case, kinds: set[str], table: list[Known]) -> tuple[str, list[str]]:

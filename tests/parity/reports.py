@@ -15,10 +15,10 @@ from typing import Any
 
 from tests.parity.cases import Case
 from tests.parity.indexes import JSON, Wheel
-from tests.parity.network import PUBLIC, STORE, Host, Request, Response
-from tests.parity.scenarios import LAMP, LAMP_FILE, NOTHING, Steps, scenario
-from tests.parity.sides import Side
-from tests.parity.tools import Command
+from tests.parity.network import PUBLIC, PUBLIC_FILES, STORE, Host, Request, Response
+from tests.parity.scenarios import LAMP, LAMP_FILE, NEW_LAMP, NOTHING, PUBLIC_URL, Steps, scenario
+from tests.parity.sides import SECRET, Side
+from tests.parity.tools import PYPROJECT, Command
 
 REPORTS: dict[Case, Steps] = {}
 report = partial(scenario, REPORTS)
@@ -30,9 +30,9 @@ HTML = {"Content-Type": "text/html"}
 
 def _thrice(side: Side, command: Command | None = None, expected: str = LAMP) -> str:
     command = command or side.command()
-    has_failed = side.run(command).code != 0
+    side.run(command)
     side.repeat(command, "warm")
-    if not has_failed:
+    if expected != NOTHING:
         side.repeat(command, "outage")
     return expected
 
@@ -219,15 +219,15 @@ def four_hashes(side: Side) -> str:
 
 @report(where="user-file")
 def token_as_user_name(side: Side) -> str:
-    side.gate.login = "s3cr3t-token:"
-    side.url = side.url.replace("://", "://s3cr3t-token@")
+    side.gate.login = f"{SECRET}-token:"
+    side.url = side.url.replace("://", f"://{SECRET}-token@")
     return _thrice(side)
 
 
 @report(tool="uv-pip", page="json", metadata="yes")
 def metadata_has_the_hash_of_the_wheel(side: Side) -> str:
     _edit_rows(side, lambda row, _: row.update({"core-metadata": row["hashes"]}))
-    return _thrice(side, expected="")
+    return _thrice(side, expected=NOTHING)
 
 
 @report(metadata="yes")
@@ -247,5 +247,190 @@ def metadata_differs_from_the_wheel(side: Side) -> str:
 
 @report(page="json", metadata="yes")
 def json_links_have_fragments(side: Side) -> str:
-    _edit_rows(side, lambda row, _: row.update(url=f"{row['url']}#sha256={row['hashes']['sha256']}"))
+    _edit_rows(
+        side, lambda row, _: row.update(url=f"{row['url']}#sha256={row['hashes']['sha256']}")
+    )
+    return _thrice(side)
+
+
+# The second twenty.
+
+
+@report(tool="poetry", where="project-file")
+def negative_range_is_not_found(side: Side) -> str:
+    def quirk(request: Request, index: Host) -> Response:
+        is_negative = request.headers.get("Range", "").startswith("bytes=-")
+        return Response(404) if is_negative else _ranges(request, index)
+
+    _with_quirk(side, quirk)
+    return _thrice(side)
+
+
+@report(tool="poetry", role="explicit", where="project-file", hash="none")
+def source_is_one_page(side: Side) -> str:
+    side.url += "all_links.html"
+    return _thrice(side)
+
+
+@report(tool="poetry", where="project-file")
+def files_are_redirected_to_the_public_index(side: Side) -> str:
+    side.company.wheels = side.public.wheels
+    moved = f"https://{PUBLIC_FILES}"
+    _with_quirk(side, lambda x, index: _redirect(307, moved + x.path) if _is_file(x) else index(x))
+    return _thrice(side, expected="lamp 0.5 by stranger")
+
+
+@report(tool="uv", login="url")
+def expired_token_is_not_found(side: Side) -> str:
+    side.run(side.command())
+    side.gate.login = f"somebody:{SECRET}"
+    _with_quirk(side, lambda x, index: Response(404))
+    side.let_time_pass()
+    side.run(side.command())
+    return NOTHING
+
+
+@report(tool="uv-pip", login="url", metadata="yes")
+def download_fails_once(side: Side) -> str:
+    _once(side, lambda _: Response(500))
+    return _thrice(side)
+
+
+@report(tool="uv", login="url")
+def files_are_below_their_page(side: Side) -> str:
+    def quirk(request: Request, index: Host) -> Response:
+        return index(
+            replace(request, target=re.sub(r"/simple/\w+/1.0/", "/packages/", request.target))
+        )
+
+    _edit_pages(side, '"/packages/', '"1.0/')
+    _with_quirk(side, quirk)
+    return _thrice(side)
+
+
+@report(where="user-file")
+def old_page_without_a_serial(side: Side) -> str:
+    side.company.wheels.append(Wheel("lamp", "2.0", "company"))
+    side.company.page_headers["X-PyPI-Last-Serial"] = "9"
+    side.run(side.command())
+    side.company.wheels.pop()
+    side.company.page_headers.clear()
+    side.let_time_pass()
+    return _thrice(side)
+
+
+@report(tool="uv-pip", server="devpi", where="user-file", login="variables")
+def login_is_sent_at_once(side: Side) -> str:
+    command = side.command()
+    command.append("user/.config/uv/uv.toml", "authenticate = 'always'")
+    return _thrice(side, command)
+
+
+@report(metadata="yes")
+def announced_metadata_is_missing(side: Side) -> str:
+    side.company.replaced[f"{LAMP_FILE}.metadata"] = Response(404)
+    return _thrice(side, expected=NOTHING)
+
+
+@report(tool="uv")
+def index_is_the_whole_host(side: Side) -> str:
+    def quirk(request: Request, index: Host) -> Response:
+        return index(
+            request if _is_file(request) else replace(request, target=f"/simple{request.target}")
+        )
+
+    side.url = side.url.removesuffix("/simple/")
+    _with_quirk(side, quirk)
+    return _thrice(side)
+
+
+@report(role="extra", login="keyring")
+def anonymous_clients_are_forbidden(side: Side) -> str:
+    """pip asks its keyring only after a 401."""
+    _with_quirk(side, lambda x, index: index(x) if x.login == side.gate.login else Response(403))
+    return _thrice(side, expected="lamp 0.5 by stranger")
+
+
+@report(tool="uv", page="json")
+def only_the_sdist_has_a_hash(side: Side) -> str:
+    def quirk(request: Request, index: Host) -> Response:
+        response = index(request)
+        if request.path.endswith("/lamp/") and response.status == 200:
+            page = json.loads(response.body)
+            [row] = page["files"]
+            sdist = row | {"filename": "lamp-1.0.tar.gz", "url": "/packages/lamp-1.0.tar.gz"}
+            response.body = json.dumps(page | {"files": [sdist, row | {"hashes": {}}]}).encode()
+        return response
+
+    _with_quirk(side, quirk)
+    return _thrice(side)
+
+
+@report(tool="uv-pip", role="extra", login="url")
+def password_is_a_key_file(side: Side) -> str:
+    side.issue_password("ewogICJ0eXBlIjog+/=" * 170)
+    return _thrice(side)
+
+
+@report(tool="uv")
+def index_url_without_slash(side: Side) -> str:
+    side.url = side.url.removesuffix("/")
+    return _thrice(side)
+
+
+@report(tool="uv", where="project-file", login="url")
+def insecure_host_in_project(side: Side) -> str:
+    side.network.contexts[side.host] = side.network.certificates.untrusted
+    command = side.command()
+    allowed = f"[tool.uv]\nallow-insecure-host = ['{side.host}']\n"
+    command.files[PYPROJECT] = command.files[PYPROJECT].replace("[tool.uv]\n", allowed)
+    return _thrice(side, command)
+
+
+@report()
+def user_name_is_an_address(side: Side) -> str:
+    side.gate.login = f"me@company.test:{SECRET}"
+    side.url = side.url.replace("://", f"://{side.gate.login}@")
+    return _thrice(side)
+
+
+@report(tool="uv")
+def pages_have_no_validators(side: Side) -> str:
+    def quirk(request: Request, index: Host) -> Response:
+        del request.headers["If-None-Match"]
+        response = index(request)
+        response.headers.pop("ETag", None)
+        return response
+
+    _with_quirk(side, quirk)
+    side.run(side.command())
+    side.company.wheels.append(Wheel("lamp", "2.0", "company"))
+    side.let_time_pass()
+    return _thrice(side, expected=NEW_LAMP)
+
+
+@report()
+def extra_index_sends_no_media_type(side: Side) -> str:
+    _with_quirk(side, lambda x, index: Response(200), PUBLIC)
+    command = side.command()
+    command.arguments += ["--extra-index-url", PUBLIC_URL]
+    return _thrice(side, command)
+
+
+@report(role="find-links")
+def find_links_is_xml(side: Side) -> str:
+    listing = f'<svn><index><file href="{LAMP_FILE}"/></index></svn>'.encode()
+    side.company.replaced["all_links.html"] = Response(200, listing, {"Content-Type": "text/xml"})
+    return _thrice(side, expected="lamp 0.5 by stranger")
+
+
+@report(tool="uv", page="gzip")
+def compressed_page_is_older(side: Side) -> str:
+    older = replace(side.company, wheels=list(side.company.wheels))
+    side.company.wheels.append(Wheel("lamp", "2.0", "company"))
+
+    def quirk(request: Request, index: Host) -> Response:
+        return (older if "gzip" in request.headers.get("Accept-Encoding", "") else index)(request)
+
+    _with_quirk(side, quirk)
     return _thrice(side)

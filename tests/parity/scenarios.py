@@ -9,13 +9,14 @@ from __future__ import annotations
 import datetime as dt
 import subprocess
 from collections.abc import Callable
+from urllib.parse import quote
 
 from tests.parity.cases import Case, is_refused
 from tests.parity.compare import Difference
 from tests.parity.indexes import Wheel
-from tests.parity.network import PUBLIC, Response
+from tests.parity.network import PUBLIC, Request, Response
 from tests.parity.sides import SECRET, Side
-from tests.parity.tools import PIP_CONF, Command, bare
+from tests.parity.tools import PIP_CONF, USER, Command, bare
 
 Steps = Callable[[Side], str]
 LAMP, NEW_LAMP = "lamp 1.0 by company", "lamp 2.0 by company"
@@ -136,7 +137,7 @@ def anonymous_clients_are_redirected(side: Side) -> str:
 def forged_file_with_md5(side: Side) -> str:
     side.company.replaced[LAMP_FILE] = Response(200, Wheel("lamp", "1.0", "forger").content)
     for _ in range(2):
-        side.run(_also_in_pip_conf(side, side.command()))
+        side.run(_also_in_pip_conf(side, side.command()), allowed="forged")
     return "exit code 1"
 
 
@@ -221,6 +222,27 @@ def password_in_setting_of_dpip(side: Side) -> str:
     command = side.command()
     command.variables["DPIP_INDEX_URL"] = command.variables["PIP_INDEX_URL"]
     side.run(command)
+    return LAMP
+
+
+@scenario(login="url")
+def session_in_a_cookie(side: Side) -> str:
+    def index(request: Request) -> Response:
+        if request.path.endswith(".whl") and request.headers["Cookie"] != f"session={SECRET}":
+            return Response(403)
+        return side.company(request)
+
+    side.company.page_headers["Set-Cookie"] = f"session={SECRET}; Path=/"
+    side.gate.index = index
+    side.run(side.command())
+    side.repeat(side.command(), "outage")
+    return LAMP
+
+
+@scenario(tool="uv-pip", login="url", files="other-host")
+def password_in_links(side: Side) -> str:
+    side.company.file_host = f"{USER}:{quote(side.password, safe='')}@{side.host}"
+    side.run(side.command())
     return LAMP
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from tests.parity.__main__ import select
 from tests.parity.cases import Case
 from tests.parity.compare import Outcome, differences
 from tests.parity.known import KNOWN, Known, verdict
+from tests.parity.reports import REPORTS
 from tests.parity.scenarios import SCENARIOS
 
 LOGIN = ("company", "me:password")
@@ -37,6 +39,9 @@ def kinds(*through: Outcome) -> set[str]:
         (replace(FAILED, allowed="rule"), {"message"}),
         (replace(FAILED, allowed="rule", stderr="dpip: lamp is in cooldown"), set()),
         (replace(PLAIN, allowed="rule", stderr="dpip: lamp is in cooldown"), {"result"}),
+        (replace(FAILED, allowed="forged"), {"message"}),
+        (replace(FAILED, allowed="forged", stderr="dpip: lamp: hash mismatch"), set()),
+        (replace(PLAIN, allowed="forged", stderr="dpip: lamp: hash mismatch"), {"result"}),
     ],
 )
 def test_differences_of_one_command(outcome: Outcome, expected: set[str]) -> None:
@@ -80,8 +85,13 @@ def test_pairwise_selection_has_all_pairs_and_shows_every_known_difference() -> 
 
 
 def test_a_case_is_selected_by_what_it_prints() -> None:
-    for case in [*cases.seeded(20, 1, {}), *SCENARIOS]:
+    for case in [*cases.seeded(20, 1, {}), *SCENARIOS, *REPORTS]:
         assert select(str(case).split(), None, 1) == [case]
+
+
+def test_every_bug_report_is_documented() -> None:
+    page = (Path(__file__).parents[2] / "docs/development/bug-reports.md").read_text("utf-8")
+    assert re.findall(r"(?m)^\| \[.*`([a-z-]+)`", page) == [case.scenario for case in REPORTS]
 
 
 def test_a_misspelled_value_is_an_error() -> None:

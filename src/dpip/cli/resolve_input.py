@@ -80,7 +80,9 @@ def read(args: argparse.Namespace, where: DefaultIndex) -> CommandInputs:
         sys.stderr.writelines(f"warning: {line}\n" for line in dict.fromkeys(inputs.warnings))
     node = args.node if inputs.index_url or inputs.no_index else where.node
     named = _places(args, inputs, where, node)
-    places = named if args.node else _through_node(named, node)
+    places = (
+        named if args.node else _through_node(named, node, has_sources=_may_have_sources(inputs))
+    )
     return CommandInputs(inputs, places, node, named.indexes)
 
 
@@ -225,7 +227,7 @@ def _places(
         main = where.index_url
         extra += where.extra_index_urls
         find_links += where.find_links
-        has_others = extra or inputs.sources or any(g.requirement.url for g in inputs.requirements)
+        has_others = extra or _may_have_sources(inputs)
         routes = _home_routes() if node and has_others else where.routes
     connection = _without_proxy(where.connection, node)
     indexes = () if without else (*extra, *([main] if main else []))
@@ -247,34 +249,39 @@ def _places(
     )
 
 
-def _through_node(places: IndexConfig, node: str | None) -> IndexConfig:
+def _through_node(places: IndexConfig, node: str | None, *, has_sources: bool) -> IndexConfig:
     """Read other indexes through the home's node too, if it has rules, or offline its store.
 
-    `node` is that node if it is the last index. Raises UsageError, and the errors of starting it.
+    `node` is that node if it is the last index. `has_sources`: a package may have an index of its
+    own. Raises UsageError, and the errors of starting the node.
     """
     loaded = settings.load()
     others = places.indexes[:-1] if node else places.indexes
-    has_rules = bool(others) and _needs_node(loaded)
-    if not (has_rules or (others and places.offline and Home(loaded.home).catalog.is_file())):
+    has_others = has_sources or bool(others)
+    has_rules = has_others and _needs_node(loaded)
+    if not (has_rules or (has_others and places.offline and Home(loaded.home).catalog.is_file())):
         return msgspec.structs.replace(places, home_node=node or "")
     from dpip.client.node_indexes import NodeIndexes
 
     if not (url := node or _optional_node(loaded)):
         return places
-    on_node, indexes = NodeIndexes(loaded, url), list[str]()
-    for index in others:
-        if has_rules:
-            on_node.prepare(index, places.logins, offline=places.offline)
-        indexes.append(on_node.url_of(index))
-        # What was resolved online without the node is in the resolver's own cache.
-        indexes += [] if has_rules else [index]
+    logins = (*places.indexes, *places.logins)
+    on_node = NodeIndexes(loaded, url, logins, has_rules=has_rules, offline=places.offline)
+    indexes = [each for index in others for each in on_node.urls_of(index)]
     return msgspec.structs.replace(
         places,
         indexes=(*indexes, *places.indexes[len(others) :]),
+        logins=(on_node.as_owner, *logins),
+        through=on_node,
         home_node=url,
         revalidate=not places.offline,
         connection=_without_proxy(places.connection or ConnectionSettings(), url),
     )
+
+
+def _may_have_sources(inputs: Inputs) -> bool:
+    # A project that is not read yet may have sources, too.
+    return bool(inputs.sources) or any(each.requirement.url for each in inputs.requirements)
 
 
 def _without_proxy(connection: ConnectionSettings, node: str | None) -> ConnectionSettings:

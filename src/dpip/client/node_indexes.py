@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from contextlib import closing
 from typing import TYPE_CHECKING
 
@@ -15,42 +16,73 @@ from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, extra_path
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Sequence
 
     from dpip.settings import Settings
 
 
 class NodeIndexes:
-    """The indexes on the node at `url`. Raises NotRunning."""
+    """The indexes on the node at `url`, for one resolve. Thread-safe. Raises NotRunning.
 
-    def __init__(self, settings: Settings, url: str) -> None:
+    `logins` are URLs with credentials. Unless the home `has_rules`, the node only adds what it has
+    stored to the resolver's own cache.
+    """
+
+    def __init__(
+        self, settings: Settings, url: str, logins: Sequence[str], *, has_rules: bool, offline: bool
+    ) -> None:
         url = without_credentials(url)
         self._settings = settings
-        self._as_owner = url.replace("://", f"://__token__:{Owner(settings.home).token()}@")
+        self._logins = logins
+        self._has_rules = has_rules
+        self._offline = offline
+        self.as_owner = url.replace("://", f"://__token__:{Owner(settings.home).token()}@")
+        """The URL of the node, with the owner's token."""
         own = (*control.indexes(settings.home, url)["urls"], f"{url}/simple/")
         self._own = set(map(index_root, own))
+        self._lock = threading.Lock()
+        self._extra: dict[str, tuple[str, Credentials]] = {}
+        """The extra indexes in use and their credentials, by their URL on the node."""
 
-    def url_of(self, index: str) -> str:
-        """Return the URL at which the node serves an index. Raises UsageError."""
-        return f"{self._base(index)}/simple/"
-
-    def prepare(self, index: str, logins: Iterable[str], *, offline: bool) -> None:
-        """Give the node the login of an index, which may be in one of the URLs `logins`.
+    def urls_of(self, index: str) -> tuple[str, ...]:
+        """Return the URLs to ask in place of an index, and give the node its login.
 
         Raises UsageError if the node must not cache the index.
         """
-        if index_root(index) in self._own:
-            return
+        if (root := index_root(index)) is None:
+            raise UsageError(f"{without_credentials(index)!r} is not an index URL")
+        base = self.as_owner + ("" if root in self._own else extra_path(root))
+        if not self._has_rules:
+            return f"{base}/simple/", index
+        if root not in self._own:
+            self._prepare(base, index)
+        return (f"{base}/simple/",)
+
+    def log_in(self, url: str) -> bool:
+        """Give the node the keyring's login for a URL; return whether it is of an extra index.
+
+        The command asks the keyring, because the node has other variables and no terminal.
+        """
+        with self._lock:
+            for base, (index, credentials) in self._extra.items():
+                if without_credentials(url).startswith(f"{without_credentials(base)}/"):
+                    self._hand_over(base, credentials.ask_keyring(index))
+                    return True
+        return False
+
+    def _prepare(self, base: str, index: str) -> None:
         if not self._settings.cache_extra_indexes:
             raise UsageError(
                 f"the rules of this home do not apply to {without_credentials(index)}",
                 hint="run `dpip config unset cache_extra_indexes`",
             )
-        if not offline and (login := Credentials(logins).find(index)):
-            with closing(Transport([self._as_owner], ConnectionSettings())) as transport:
-                get(transport, f"{self._base(index)}/login", {INDEX_AUTHORIZATION: login}, 2**16)
+        with self._lock:
+            if base not in self._extra:
+                credentials = Credentials([index, *self._logins])
+                self._hand_over(base, credentials.find(index))
+                self._extra[base] = index, credentials
 
-    def _base(self, index: str) -> str:
-        if (root := index_root(index)) is None:
-            raise UsageError(f"{without_credentials(index)!r} is not an index URL")
-        return self._as_owner + ("" if root in self._own else extra_path(root))
+    def _hand_over(self, base: str, login: str | None) -> None:
+        if login and not self._offline:
+            with closing(Transport([self.as_owner], ConnectionSettings())) as transport:
+                get(transport, f"{base}/login", {INDEX_AUTHORIZATION: login}, 2**16)

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
     from aiohttp import AddrInfoType
 
-    from dpip.http.credentials import FixedLogin
+    from dpip.http.credentials import FixedLogin, RenewedLogin
 
 CONNECTIONS = 64
 """Connections to one host."""
@@ -96,8 +96,8 @@ class AsyncTransport:
     """Sends requests to an index and the hosts that it links to. Close it with `aclose`.
 
     Credentials in `index_url` are used for all requests to the same host, unless there is a
-    `login`. `headers` are added to each request. `timeout` is the maximum number of seconds without
-    data, not the limit for a whole transfer.
+    `login`. `headers` are added to each request, `cookie` to those for the index's host. `timeout`
+    is the maximum number of seconds without data, not the limit for a whole transfer.
     """
 
     def __init__(
@@ -107,8 +107,9 @@ class AsyncTransport:
         *,
         timeout: float = 30.0,
         pool: AsyncPool | None = None,
-        login: FixedLogin | None = None,
+        login: FixedLogin | RenewedLogin | None = None,
         headers: Mapping[str, str] | None = None,
+        cookie: str | None = None,
     ) -> None:
         self._settings = from_environment() if settings is None else settings
         self.credentials = login or Credentials([index_url])
@@ -116,6 +117,7 @@ class AsyncTransport:
         self.timeout = timeout
         self.pool = pool or AsyncPool()
         self._headers = headers or {}
+        self._cookie = cookie
         self._is_inside = is_public(self._index.hostname or "") is False
 
     async def request(
@@ -192,6 +194,8 @@ class AsyncTransport:
         options: dict[str, Any] = {"proxy": proxy or None, "data": data, "allow_redirects": False}
         options["headers"] = {**headers, **self._headers}
         options["headers"] |= {"Authorization": secret} if secret else {}
+        if self._cookie and origin(url) == origin(self._index.geturl()):
+            options["headers"]["Cookie"] = self._cookie
         options["timeout"] = aiohttp.ClientTimeout(
             sock_connect=self.timeout, sock_read=self.timeout
         )

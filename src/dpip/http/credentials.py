@@ -9,19 +9,23 @@ from __future__ import annotations
 
 import os
 import threading
+import time
 from functools import cached_property
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip.http.urls import origin, split_credentials
+from dpip.http.urls import origin, split_credentials, without_credentials
 
 if TYPE_CHECKING:
     import netrc
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     Login = tuple[str, str]
+
+RENEWAL_PAUSE = 10.0
+"""Seconds after a refusal in which further ones do not make a node read its login again."""
 
 
 class Credentials:
@@ -100,6 +104,47 @@ class Credentials:
             return netrc.netrc(str(path))
         except (netrc.NetrcParseError, OSError, UnicodeDecodeError):
             return None
+
+
+class RenewedLogin:
+    """The credentials of a process that outlives its tokens. Thread-safe.
+
+    `read_url` returns the index URL as it is configured now, and `url` is its first result. After a
+    401, that URL, netrc and the keyring are read again.
+    """
+
+    def __init__(
+        self, url: str, read_url: Callable[[], str], now: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._read_url = read_url
+        self._now = now
+        self._lock = threading.RLock()
+        self._credentials = Credentials([url])
+        self._written = self._credentials.find(without_credentials(url))
+        self._paused_until = 0.0
+        self._has_changed = False
+
+    def read_again(self) -> None:
+        """Forget what was found. The keyring is asked at the next 401."""
+        with self._lock:
+            url, before = self._read_url(), self._written
+            fresh = Credentials([url])
+            self._credentials, self._written = fresh, fresh.find(without_credentials(url))
+            self._has_changed, self._paused_until = self._written != before, 0.0
+
+    def find(self, url: str) -> str | None:
+        """Return the Authorization value of a URL."""
+        return self._credentials.find(url)
+
+    def ask_keyring(self, url: str) -> str | None:
+        """Return the Authorization value for a second attempt, after a 401."""
+        with self._lock:
+            if self._now() >= self._paused_until:
+                self.read_again()
+                self._paused_until = self._now() + RENEWAL_PAUSE
+            if not self._has_changed:
+                self._credentials.ask_keyring(url)
+            return self.find(url)
 
 
 class FixedLogin:

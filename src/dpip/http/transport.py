@@ -64,7 +64,8 @@ class Transport:
 
     Credentials in `index_urls` are used for all requests to the same host. `attempts` is the
     maximum number of tries after temporary errors. The server at the URL `store` is asked only for
-    what it has stored (`only-if-cached`).
+    what it has stored (`only-if-cached`). `log_in` is called with a URL that has answered 401; if
+    it returns true, the request is sent once more as it is, and the keyring is not asked.
     """
 
     def __init__(
@@ -76,7 +77,9 @@ class Transport:
         attempts: int = 4,
         use_keyring: bool = True,
         store: str = "",
+        log_in: Callable[[str], bool] | None = None,
     ) -> None:
+        self._log_in = log_in
         self._store = store and f"{without_credentials(store)}/"
         self._settings = from_environment() if settings is None else settings
         self._credentials = Credentials(index_urls, use_keyring=use_keyring)
@@ -139,8 +142,9 @@ class Transport:
         response = self._send_with_retries(request, known)
         if response.status != 401:
             return response
-        found = self._credentials.ask_keyring(request.url)
-        if found in {None, known}:
+        if self._log_in is not None and self._log_in(request.url):
+            found = known
+        elif (found := self._credentials.ask_keyring(request.url)) in {None, known}:
             return response
         response.close()
         return self._send_with_retries(request, found)

@@ -13,19 +13,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
+from dpip.cache_directory import state
 from dpip.errors import DpipError
-from dpip.http.async_transport import accepts_connections
+from dpip.http.async_transport import AsyncTransport, accepts_connections
 from dpip.http.connection_settings import Identity
-from dpip.http.pip_config import upstream_of
+from dpip.http.credentials import RenewedLogin
+from dpip.http.pip_config import configuration, upstream_of
 from dpip.http.urls import index_root, without_credentials
 from dpip.simple.client.upstream import TEMPORARY_STATUSES, Upstream
 from dpip.simple.filenames import project_from_filename
-from dpip.simple.repository import NoResponse, NotStored, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import (
+    AccessDenied,
+    NoResponse,
+    NotStored,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -80,6 +89,9 @@ class ConfiguredUpstream:
         self._recovered = recovered
         self._asked: asyncio.Task[Upstream] | None = None
         self._connection: ConnectionSettings | None = None
+        self._configured: tuple[str, list[str]] = "", []
+        """The URL with credentials, and the state of pip's files when it was read."""
+        self._login: RenewedLogin | None = None
         self._failed: Probe | None = None
         self._has_failed = asyncio.Event()
         self._is_watched = False
@@ -104,6 +116,11 @@ class ConfiguredUpstream:
         if self.exchange is not None:
             await self.exchange()
 
+    async def read_login_again(self) -> None:
+        """Use the login that is configured now, if the node has one."""
+        if self._login is not None and self._login.find(self.url):
+            await asyncio.to_thread(self._login.read_again)
+
     async def aclose(self) -> None:
         """Close all connections."""
         if self._asked is not None:
@@ -118,7 +135,14 @@ class ConfiguredUpstream:
         await self.prepare()
         peers = await self.exchange() if self.exchange else None
         with self._noting(Probe(name, lambda upstream: upstream.fetch(name))):
-            return await (await self.upstream()).fetch(name, known, insist=insist, peers=peers)
+            try:
+                return await (await self.upstream()).fetch(name, known, insist=insist, peers=peers)
+            except AccessDenied as error:
+                # Indexes on object stores answer 403 for the names that they lack.
+                if known is not None or error.status != 403:
+                    raise
+                unknown_name = error
+        raise unknown_name
 
     async def relay(
         self, client: Upstream, url: str, name: str, known: Validators | None
@@ -279,6 +303,7 @@ class ConfiguredUpstream:
             )
 
     async def _open(self) -> Upstream:
+        states = _pip_files()
         try:
             found = await asyncio.to_thread(upstream_of, self._settings)
         except DpipError as error:
@@ -288,14 +313,31 @@ class ConfiguredUpstream:
         self.url = without_credentials(found.index_url)
         self._connection = found.connection
         log.info("upstream is %s", self.url)
+        self._configured = found.index_url, states
+        self._login = RenewedLogin(found.index_url, self._current_url)
+        transport = AsyncTransport(
+            self.url, found.connection, timeout=self._settings.upstream_timeout, login=self._login
+        )
         upstream = Upstream(
-            found.index_url,
-            found.connection,
-            timeout=self._settings.upstream_timeout,
-            max_page_size=self._settings.max_page_size,
+            self.url, transport=transport, max_page_size=self._settings.max_page_size
         )
         await upstream.prepare()
         return upstream
+
+    def _current_url(self) -> str:
+        """Return the URL of upstream with the login that pip's configuration has for it now."""
+        url, states = self._configured
+        if not self._settings.index_url and (current := _pip_files()) != states:
+            with contextlib.suppress(DpipError):
+                found = upstream_of(self._settings).index_url
+                # The login of another index is not for this one, even on the same host.
+                self._configured = found if index_root(found) == self.root else url, current
+        return self._configured[0]
+
+
+def _pip_files() -> list[str]:
+    """Return the state of pip's configuration, which takes long to read."""
+    return [state(str(path)) for path in configuration(None, os.environ)]
 
 
 def _failed(task: asyncio.Task[Upstream]) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import time
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -47,6 +48,7 @@ OUTAGE = 3.0
 """Seconds of failures after which tools are told not to retry."""
 MAX_HOSTS = 256
 _HINT = "stored packages can still be installed; check the network"
+_LINK_WITH_LOGIN = re.compile(rb"""(?:^|["'=])https?:\\?/\\?/[^/\s"'<>@]{1,8192}@""")
 Client = TypeVar("Client", bound=Upstream)
 
 
@@ -105,8 +107,22 @@ class ToolRequest:
     @property
     def authorization(self) -> str | None:
         """The login of the tool. It is meant for one host only."""
-        is_same_host = origin(self.url) == origin(self._target)
-        return header(self.scope, INDEX_AUTHORIZATION.encode()) if is_same_host else None
+        return self._for_host(INDEX_AUTHORIZATION.encode())
+
+    @property
+    def cookie(self) -> str | None:
+        """The cookies of the tool, which the host has set."""
+        return self._for_host(b"cookie")
+
+    def _for_host(self, name: bytes) -> str | None:
+        return header(self.scope, name) if origin(self.url) == origin(self._target) else None
+
+    def has_password_in(self, response: PageResponse) -> bool:
+        """Return whether a response to a login has links with credentials in them."""
+        if not self.authorization:
+            return False
+        texts = response.body, response.headers.get("location", "").encode()
+        return any(map(_LINK_WITH_LOGIN.search, texts))
 
     @property
     def has_login(self) -> bool:
@@ -240,6 +256,7 @@ class Hosts:
             pool=self._host(request).pool,
             login=FixedLogin(request.url, request.authorization),
             headers=headers,
+            cookie=request.cookie,
         )
         return kind(request.url, transport=transport, max_page_size=self._settings.max_page_size)
 

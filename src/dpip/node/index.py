@@ -201,8 +201,8 @@ class Index:
     def pages_of_extra(self, url: str) -> Pages:
         """Return the pages of an index that is not part of the node's own."""
         if url not in self._extra:
-            client = self.client(url)
-            self._extra[url] = self._pages_of(client, client, self._stored.catalog.for_index(url))
+            client, catalog = self.client(url), self._stored.catalog.for_index(url)
+            self._extra[url] = self._pages_of(client, client, catalog, passes_refusals=True)
         return self._extra[url]
 
     def available_files(self, catalog: Catalog) -> AvailableFiles:

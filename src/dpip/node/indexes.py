@@ -38,12 +38,16 @@ class CachedIndex:
     offline: bool
 
     def application(self, files: Files | None = None) -> Application:
-        """Return an application for `/simple/` and `/files/`, without access control."""
+        """Return an application for `/simple/` and `/files/`, without access control.
+
+        `files` are those for the request of a tool, which has the link and the login itself.
+        """
         simple = SimpleApplication(
             pages=self.pages,
             files=files or self.files,
             offline=self.offline,
             stored_metadata=self.catalog.metadata,
+            renews_links=files is None,
         )
         guarded = GuardedFiles(simple, self.guard)
 

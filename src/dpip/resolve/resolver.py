@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from functools import cached_property, partial
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
@@ -40,6 +40,18 @@ if TYPE_CHECKING:
     from dpip.simple.routing import Routes
 
 
+class IndexCache(Protocol):
+    """A server through which indexes are read: the home's node."""
+
+    def urls_of(self, index: str) -> tuple[str, ...]:
+        """Return the URLs to ask in place of an index, in order. Raises DpipError."""
+        ...
+
+    def log_in(self, url: str) -> bool:
+        """Find a login after a 401; return whether the URL is below one from `urls_of`."""
+        ...
+
+
 class IndexConfig(msgspec.Struct, frozen=True):
     """Indexes in order of priority, and how to reach them. URLs may contain credentials."""
 
@@ -65,6 +77,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """Names, or ":all:", for which the sources in directories and repositories are ignored."""
     logins: tuple[str, ...] = ()
     """URLs with the credentials for their hosts, besides those in `indexes`."""
+    through: IndexCache | None = None
+    """What the indexes of sources are read through; `indexes` have its URLs already."""
 
 
 class Resolver:
@@ -90,7 +104,10 @@ class Resolver:
         self._built: dict[str, Path] = {}
         store = config.home_node if config.offline else ""
         self.transport = Transport(
-            (*config.indexes, *config.logins), config.connection, store=store
+            (*config.indexes, *config.logins),
+            config.connection,
+            store=store,
+            log_in=config.through.log_in if config.through else None,
         )
         self._progress = progress
 
@@ -213,6 +230,7 @@ class Resolver:
             revalidate=self.config.revalidate,
             routes=self.config.routes,
             last_is_node=self.config.last_is_node,
+            source_urls=self.config.through.urls_of if self.config.through else lambda url: (url,),
         )
 
     def _find_links(self) -> FindLinks | None:

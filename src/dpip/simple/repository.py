@@ -62,6 +62,11 @@ class NoResponse(UpstreamUnavailable):
 class AccessDenied(UpstreamUnavailable):
     """The index requires credentials, or does not accept ours."""
 
+    @property
+    def status(self) -> int:
+        """The HTTP status with which it has said so."""
+        return int(self.context["status"])
+
 
 class NotStored(UpstreamUnavailable):
     """The file is not stored, and the node is offline or upstream does not respond."""

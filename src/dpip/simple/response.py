@@ -39,6 +39,8 @@ class PageResponse(msgspec.Struct, frozen=True):
     body: bytes = b""
     accepts_json: bool = True
     has_login: bool = False
+    cookies: tuple[str, ...] = ()
+    """The Set-Cookie headers. They are for one client, and are never stored."""
 
     @property
     def content_type(self) -> str:

@@ -23,6 +23,7 @@ from dpip.ipfs.disk.archive_store import RemoteStoreError
 from dpip.simple.archive_metadata import MAX_METADATA
 from dpip.simple.client.upstream import metadata_url
 from dpip.simple.repository import (
+    AccessDenied,
     ArrivingFile,
     FileNotFound,
     FileNotListed,
@@ -88,7 +89,7 @@ class Files:
         self._on_use = on_use
         self._on_new_hashes = on_new_hashes
         self._requested: FileRecord | None = None
-        self._must_download = False
+        self._must_download = self._relays_metadata = False
         self._store_paused_until = 0.0
         self._sizes: dict[str, int] = {}
         self._verified: set[str] = set()
@@ -104,13 +105,22 @@ class Files:
         files._verified, files._metadata = set(), {}
         return files
 
-    def for_file(self, record: FileRecord, origin: FileFetcher, *, download: bool = False) -> Files:
+    def for_file(
+        self,
+        record: FileRecord,
+        origin: FileFetcher,
+        *,
+        download: bool = False,
+        relays_metadata: bool = False,
+    ) -> Files:
         """Return these files for one request: `record` comes from `origin`.
 
-        With `download`, a stored copy is not used.
+        With `download`, a stored copy is not used. With `relays_metadata`, the client has the
+        page of the index itself, so it gets that index's metadata file, even if the wheel differs.
         """
         files = copy.copy(self)
         files._requested, files._upstream, files._must_download = record, origin, download
+        files._relays_metadata = relays_metadata
         return files
 
     def whole(self, key: str, filename: str) -> WholeFile | None:
@@ -241,6 +251,50 @@ class Files:
         if not filename.endswith(".whl"):
             # As for unknown and private files: other words would tell which hashes are private.
             raise FileNotFound(f"no page lists a file {filename!r} with that hash")
+        if self._relays_metadata:
+            return await self._relayed_metadata(self._record(key, filename))
+        return await self._own_metadata(key, filename)
+
+    async def _relayed_metadata(self, record: FileRecord) -> bytes:
+        """Return the metadata file of the index; in an outage, at least that of the wheel."""
+        key, filename, expected = record.key, record.filename, record.metadata_sha256
+        has_own = bool(
+            key in self._metadata or self._catalog.metadata(key) or self._find_stored(key, filename)
+        )
+        if expected and has_own:
+            with contextlib.suppress(NotAWheel):
+                if _is_of(body := await self._own_metadata(key, filename), expected):
+                    return body
+        # Clients must not keep the following for ever.
+        self._verified = set()
+        # The wheel's own metadata replaces that under its key, so a doubtful file is kept apart.
+        place = key if expected and not has_own else f"{key}.metadata"
+        stored = self._catalog.metadata(place)
+        if stored is not None and _is_of(stored, expected):
+            return stored
+        sent = await self._sent_metadata(record)
+        if sent is not None and sent != stored and _is_metadata(sent, expected):
+            await self._store_metadata(place, sent)
+        return sent or stored or await self._own_metadata(key, filename)
+
+    async def _sent_metadata(self, record: FileRecord) -> bytes | None:
+        """Return the metadata file of a peer or the index, even a wrong one; None in an outage."""
+        sent: bytes | None = None
+
+        async def download() -> bytes | None:
+            nonlocal sent
+            try:
+                if not self._offline:
+                    sent = await self._upstream.read(metadata_url(record.url), MAX_METADATA)
+            except UpstreamUnavailable as error:
+                if isinstance(error, AccessDenied):
+                    raise
+            return sent if sent and _is_of(sent, record.metadata_sha256) else None
+
+        is_own = record.index_url == OWN_INDEX
+        return await (self._share_metadata(record, download) if is_own else download()) or sent
+
+    async def _own_metadata(self, key: str, filename: str) -> bytes:
         stored = self._catalog.metadata(key)
         if stored is not None and not self._needs_verification(key, filename, stored):
             return stored
@@ -417,7 +471,7 @@ class Files:
                 )
             except DpipError:
                 return None
-            if _is_of(body, expected) or (expected is None and b"name:" in body.lower()):
+            if _is_metadata(body, expected):
                 return body
         return None
 
@@ -442,6 +496,10 @@ class Files:
 
 def _is_of(body: bytes, sha256: str | None) -> bool:
     return sha256 is not None and hashlib.sha256(body).hexdigest() == sha256.lower()
+
+
+def _is_metadata(body: bytes, sha256: str | None) -> bool:
+    return b"name:" in body.lower() if sha256 is None else _is_of(body, sha256)
 
 
 async def stream_unstored(

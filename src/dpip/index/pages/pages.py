@@ -30,6 +30,7 @@ from dpip.simple.client.upstream import Validators
 from dpip.simple.model import ProjectEntry
 from dpip.simple.render import render
 from dpip.simple.repository import (
+    AccessDenied,
     ProjectNotFound,
     StoredPage,
     UpstreamInvalid,
@@ -70,6 +71,7 @@ class Pages:
     Pages that were last confirmed before `valid_since` are ignored, even during an outage. So are
     those of another index than that at `index_url`, if it returns one.
     `has_changed` returns whether upstream has announced a new page that has not arrived yet.
+    With `passes_refusals`, a refused login is an error even if the page is stored.
     """
 
     def __init__(
@@ -88,11 +90,13 @@ class Pages:
         prepare: Callable[[], Awaitable[None]] | None = None,
         valid_since: float = 0.0,
         index_url: Callable[[], str] = str,
+        passes_refusals: bool = False,
     ) -> None:
         self._upstream = upstream
         self._source = source
         self._catalog = catalog
         self._index_url = index_url
+        self._passes_refusals = passes_refusals
         self.policy = policy
         self._now = now
         self._max_wait = max_wait
@@ -371,9 +375,17 @@ class Pages:
         except ProjectNotFound:
             raise
         except DpipError as error:
+            if self._is_for_client(name, error):
+                raise
             log.warning("serving the stale page of %s: %s", name, error.message)
             outage = isinstance(error, UpstreamUnavailable)
             return await self._during_failure(name, outage=outage)
+
+    def _is_for_client(self, name: str, error: BaseException | None) -> bool:
+        """Return whether an error is a refusal that the client must see, and not an outage."""
+        if not isinstance(error, AccessDenied):
+            return False
+        return self._passes_refusals or (error.status == 403 and not self._state(name).stored)
 
     async def _before_response(
         self, name: str, task: asyncio.Task[StoredPage], answers: int
@@ -402,11 +414,12 @@ class Pages:
         if task.cancelled():
             return
         error = task.exception()
-        outage = isinstance(error, UpstreamUnavailable)
+        is_answer = isinstance(error, ProjectNotFound) or self._is_for_client(name, error)
+        outage = isinstance(error, UpstreamUnavailable) and not is_answer
         if not outage:
             self._answers += 1
             self._silent_until = 0.0
-        if error is None or isinstance(error, ProjectNotFound):
+        if error is None or is_answer:
             self._failures.pop(name, None)
         elif isinstance(error, DpipError):
             failures = self._failures.get(name, PageState()).failures + 1

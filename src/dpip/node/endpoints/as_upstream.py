@@ -327,7 +327,7 @@ class AsUpstream:
             urls |= canonical
         elif not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
-            base = f"{PREFIX}{self._hosts.public.files}/packages"
+            base = f"{_prefix(scope)}{self._hosts.public.files}/packages"
             return with_links(page, lambda _, served: base + served.removeprefix("../.."))
         elif not (through_proxy and writes_no_lock(scope)):
             raise NotOnThisIndex(
@@ -341,9 +341,17 @@ class AsUpstream:
             url = urls.get(filename, "")
             if not url.startswith("http"):
                 return own + served.removeprefix("../..")
-            return url if keeps_links else PREFIX + location_of(url)
+            return url if keeps_links else _prefix(scope) + location_of(url)
 
         return with_links(page, link)
+
+
+def _prefix(scope: Scope) -> str:
+    """Return PREFIX for links. On pages it is relative, since a reverse proxy may add a path."""
+    if not scope["path"].startswith(PREFIX):
+        return PREFIX
+    path: bytes = scope.get("raw_path") or scope["path"].encode()
+    return "../" * (path.count(b"/") - PREFIX.count("/"))
 
 
 def writes_no_lock(scope: Scope) -> bool:

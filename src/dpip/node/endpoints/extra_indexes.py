@@ -15,13 +15,13 @@ from dpip.node.http.mounts import send_json
 from dpip.resolve.closure.protocol import ORIGINS_PATH, Origin
 from dpip.resolve.closure.server import ClosureApplication
 from dpip.simple.names import normalize
-from dpip.simple.repository import ProjectNotFound
+from dpip.simple.repository import AccessDenied, ProjectNotFound
 from dpip.simple.server.asgi import BadRequest, header
 
 if TYPE_CHECKING:
     from dpip.node.index import Index
     from dpip.node.indexes import CachedIndexes
-    from dpip.simple.server.asgi import Receive, Scope, Send
+    from dpip.simple.server.asgi import Message, Receive, Scope, Send
     from dpip.store.catalog.catalog import Catalog
 
 
@@ -57,7 +57,18 @@ class ExtraIndexes:
         name = normalize(path.split("/")[1]) if path.startswith("simple/") else ""
         if name and not await self._index.may_ask(name, url):
             raise ProjectNotFound(f"{name!r} has another source, so it is not requested from {url}")
-        await index.application()(scope, receive, send)
+        await index.application()(scope, receive, _with_refusals(send))
+
+
+def _with_refusals(send: Send) -> Send:
+    """Return a `send` that passes on a 401 of the index, so that the command asks its keyring."""
+
+    async def sending(message: Message) -> None:
+        error = message.get("error")
+        is_refused = isinstance(error, AccessDenied) and error.status == 401
+        await send({**message, "status": 401} if is_refused else message)
+
+    return sending
 
 
 def _origin(catalog: Catalog, key: str, filename: str) -> Origin | None:

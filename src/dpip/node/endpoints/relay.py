@@ -6,7 +6,7 @@ status and bytes. On the way it keeps pages and files, for outages and for the n
 
     a page     is relayed and then stored. It is rewritten only for a rule or an outage.
     a file     that a stored page lists at this URL comes from the store, else from peers or the
-               host, and is verified.
+               host, and is verified. `file_claims.py` decides which page is believed.
     the rest   gets the status PASS_THROUGH: the proxy asks the host itself. So does a file that the
                host refuses, so that the tool sees the real response. Blocked files never do.
 
@@ -44,6 +44,7 @@ from dpip.node.endpoints.as_upstream import (
     project_in_json_api,
     writes_no_lock,
 )
+from dpip.node.endpoints.file_claims import FileClaim, FileDecision, WantedFile, decide
 from dpip.node.endpoints.relayed_pages import naming_withheld, rewritten, send_response
 from dpip.node.hosts import Hosts, ToolRequest
 from dpip.node.http.mounts import send_json
@@ -187,6 +188,8 @@ class Relay:
             return sorted(found)[:MAX_FILE_HOSTS]
 
         await self._all_stored()
+        # The node fetches ahead of the command, and must not use an older login than the tool.
+        await self._index.upstream.read_login_again()
         found = await self._upstream_hosts.describe()
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
         is_guarded = self._guards.main.policy.has_rules or self._index.is_composed
@@ -295,6 +298,8 @@ class Relay:
             response = await self._guarded(request, page, response)
         elif response.status == 200 and request.url != page.url:
             raise NotForPackages("only the pages of projects are cached")
+        elif request.has_password_in(response):
+            raise NotForPackages("a page with a password is not cached")
         await send_response(request, send, response, page.name)
 
     async def _current(self, request: ToolRequest, page: _Page) -> PageResponse:
@@ -323,8 +328,8 @@ class Relay:
             self._in_background(
                 page, asyncio.wrap_future(page.cache.catalog.put_page_record(confirmed))
             )
-            return stored
-        if request.url == page.url:
+            return msgspec.structs.replace(stored, cookies=response.cookies)
+        if request.url == page.url and not request.has_password_in(response):
             self._in_background(page, self._store(request, page, response))
         return response
 
@@ -439,39 +444,42 @@ class Relay:
 
     async def _file(self, request: ToolRequest, name: str, receive: Receive, send: Send) -> None:
         await self._stored(name)
-        found = await self._listed(request, name)
+        listed = await self._listed(request, name)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
-        for page in [] if found else await self._pages_listing(request, name):
+        for page in [] if listed else await self._pages_listing(request, name):
             with contextlib.suppress(DpipError):
                 await self._current(request.for_page(page.url), page)
                 await self._stored(name)
-            if found := await self._listed(request, name):
+            if listed := await self._listed(request, name):
                 break
-        if found is None:
+        if listed is None:
             if self._settings.offline:
                 raise NotStored(f"{request.filename} is not stored, and the node is offline")
             if self._index.is_private(name) and self._upstream_hosts.is_public(request.location):
                 raise FileNotFound(f"{name!r} has another source than the public index")
             raise NotForPackages(f"no stored page lists {request.filename}")
+        found, decision = listed
         is_metadata = request.filename.endswith(METADATA_SUFFIX)
-        # The node's own pages offer a metadata file for every wheel.
-        hosts = self._upstream_hosts
-        is_offered = found.sidecar or (
-            found.index_url == OWN_INDEX and hosts.replaces(hosts.roots[-1])
-        )
+        is_offered = found.sidecar or self._has_own_pages(found)
         if is_metadata and not is_offered and not self._hosts.is_down(request):
             raise NotForPackages("the index offers no metadata file")
-        cache = self._indexes.get(found.index_url)
-        if not is_metadata and (again := self._to_download_again(request, cache, found)):
+        if not is_metadata and decision is not FileDecision.USE:
+            has_fallback = decision is FileDecision.REVALIDATE
+            again = self._as_listed(found) if has_fallback else found
             try:
                 await self._send_file(request, again, receive, send, download=True)
             except _HostFailed as error:
                 is_outage = isinstance(error.cause, UpstreamUnavailable)
-                if not is_outage or isinstance(error.cause, AccessDenied) or again.sha256:
+                if not (has_fallback and is_outage) or isinstance(error.cause, AccessDenied):
                     raise
             else:
                 return
         await self._send_file(request, found, receive, send)
+
+    def _has_own_pages(self, file: FileRecord) -> bool:
+        """Return whether tools may get the node's pages for a file, which offer all metadata."""
+        hosts = self._upstream_hosts
+        return file.index_url == OWN_INDEX and hosts.replaces(hosts.roots[-1])
 
     async def _send_file(
         self,
@@ -491,12 +499,19 @@ class Relay:
             await send(message)
 
         cache = self._indexes.get(file.index_url)
-        files = cache.files.for_file(file, self._hosts.files(request), download=download)
+        files = cache.files.for_file(
+            file,
+            self._hosts.files(request),
+            download=download,
+            relays_metadata=file.sidecar and not self._has_own_pages(file),
+        )
         scope = {**request.scope, "path": f"/files/{file.key}/{request.filename}"}
         await self._counted(cache.application(files))(scope, receive, sending)
 
-    async def _listed(self, request: ToolRequest, name: str) -> FileRecord | None:
-        """Return the file that a stored page lists at the URL of a request."""
+    async def _listed(
+        self, request: ToolRequest, name: str
+    ) -> tuple[FileRecord, FileDecision] | None:
+        """Return the file that a stored page lists at the URL of a request, and how to use it."""
         filename = request.filename.removesuffix(METADATA_SUFFIX)
         wanted = _without_query(request.url).removesuffix(METADATA_SUFFIX)
         catalog = self._indexes.own.catalog
@@ -509,23 +524,45 @@ class Relay:
                 catalog.for_index(url).files_named, name, filename, listed=False
             )
             for file in files:
-                if _without_query(file.url) == wanted and self._may_use(request, file):
-                    return file
+                if _without_query(file.url) != wanted:
+                    continue
+                decision = decide(self._claim(file), self._wanted(request))
+                if decision is not FileDecision.IGNORE:
+                    return file, decision
         return None
 
-    def _may_use(self, request: ToolRequest, file: FileRecord) -> bool:
-        """Return whether what an index says about a file, or has stored, counts for a request."""
-        if self._is_unverified(file.index_url):
-            if request.is_verified:
-                return False
-        elif not request.is_verified and file.key.startswith("url-") and not file.other_hashes:
-            # Nothing would check this download, and verified requests would get it later.
-            return False
-        if self._is_vouched(request, file):
-            return True
-        # A wrong hash must not break commands that have nothing to do with this index.
-        is_used = file.index_url.removesuffix(UNVERIFIED) in request.context.indexes
-        return is_used or self._indexes.get(file.index_url).catalog.was_downloaded(file)
+    def _claim(self, file: FileRecord) -> FileClaim:
+        catalog = self._indexes.get(file.index_url).catalog
+        is_own = file.index_url == OWN_INDEX
+        url = self._index.upstream.root if is_own else file.index_url.removesuffix(UNVERIFIED)
+        is_stored = bool(file.sha256 and catalog.archive(file.sha256))
+        listed = self._as_listed(file) if is_stored else file
+        return FileClaim(
+            index_url=url,
+            is_verified=not self._is_unverified(file.index_url),
+            is_default=self._is_default(url),
+            has_hash=bool(file.other_hashes) or not listed.key.startswith("url-"),
+            is_stored=is_stored,
+            was_downloaded=catalog.was_downloaded(file),
+        )
+
+    def _wanted(self, request: ToolRequest) -> WantedFile:
+        return WantedFile(
+            url=request.url,
+            is_verified=request.is_verified,
+            has_login=bool(request.authorization),
+            indexes=request.context.indexes,
+            is_at_default_host=bool(self._upstream_hosts.roots_with_files_at(request.location)),
+            may_revalidate=request.scope["method"] == "GET" and not self._hosts.is_down(request),
+        )
+
+    def _as_listed(self, file: FileRecord) -> FileRecord:
+        """Return a file without its SHA-256, if that is known only from a download."""
+        catalog = self._indexes.get(file.index_url).catalog
+        for each in catalog.files_with_hash(file.sha256) if file.sha256 else ():
+            if each.filename == file.filename and each.key.startswith("url-"):
+                return file._replace(key=each.key, sha256=None, size=None)
+        return file
 
     def _is_unverified(self, index_url: str) -> bool:
         """Return whether the pages of a cached index came without a check of its certificate."""
@@ -533,21 +570,6 @@ class Relay:
             identity = self._index.upstream.identity()
             return identity is not None and not identity.is_verified
         return index_url.endswith(UNVERIFIED)
-
-    def _is_vouched(self, request: ToolRequest, file: FileRecord) -> bool:
-        """Return whether the index of a file may speak for its host.
-
-        Any index can claim that the hash of its own file is at the URL of another host.
-        """
-        url = self._index.upstream.root if file.index_url == OWN_INDEX else file.index_url
-        host = origin(request.url)
-        if origin(url) == host:
-            return True
-        # Upstream has hosts for its files. Those of other indexes and logins are not among them.
-        if request.authorization or host in map(origin, request.context.indexes):
-            return False
-        has_files = self._upstream_hosts.roots_with_files_at(request.location)
-        return self._is_default(url) and bool(has_files)
 
     async def _pages_listing(self, request: ToolRequest, name: str) -> list[_Page]:
         """Return the pages that may list the file of a request."""
@@ -560,24 +582,6 @@ class Relay:
             for root, length in shared.items()
             if length == max(shared.values()) and await self._may_ask(request, root, name)
         ]
-
-    def _to_download_again(
-        self, request: ToolRequest, cache: CachedIndex, file: FileRecord
-    ) -> FileRecord | None:
-        """Return what to download if a stored copy may differ from what the host has at the URL."""
-        if file.sha256 is None or not cache.catalog.archive(file.sha256):
-            return None
-        if not self._is_vouched(request, file) and not cache.catalog.was_downloaded(file):
-            return file
-        if file.other_hashes or request.scope["method"] != "GET" or self._hosts.is_down(request):
-            return None
-        # If the index gives no hash, it may have replaced the file.
-        keys = (
-            each.key
-            for each in cache.catalog.files_with_hash(file.sha256)
-            if each.filename == file.filename and each.key.startswith("url-")
-        )
-        return next((file._replace(key=key, sha256=None, size=None) for key in keys), None)
 
 
 def _raising_pass_through(send: Send) -> Send:

@@ -58,7 +58,9 @@ async def rewritten(
         "content-type": (PageFormat.JSON if is_json else PageFormat.TEXT_HTML).value,
         "etag": f'"dpip-{hashlib.sha256(body).hexdigest()[:24]}"',
     }
-    return PageResponse(request.url, 200, headers, body)
+    return PageResponse(
+        request.url, 200, headers, body, cookies=response.cookies if response else ()
+    )
 
 
 def _encode(project: Project, shown: StoredPage, *, is_json: bool) -> bytes:
@@ -108,7 +110,8 @@ async def send_response(
     # For pip, writing a page also takes longer than getting it again.
     is_kept = request.context.started is None and not is_stale and response.status == 200
     fields["cache-control"] = "max-age=0" if is_kept else "no-store"
-    headers = [(key.encode(), value.encode("latin-1", "replace")) for key, value in fields.items()]
+    pairs = (*fields.items(), *(("set-cookie", cookie) for cookie in response.cookies))
+    headers = [(key.encode(), value.encode("latin-1", "replace")) for key, value in pairs]
     if is_stale or response.is_stale:
         headers = [field for field in headers if field[0] != b"warning"] + list(STALE)
     etag = fields.get("etag") if response.status == 200 else None

@@ -31,14 +31,10 @@ def find_origins(
 ) -> dict[str, Origin]:
     """Return the origins of files by their URL on the node. Raises DpipError."""
     on_node = f"{without_credentials(node).rstrip('/')}/"
-    # The node serves each further index below a path of its own.
-    bases = {
-        url.removesuffix("/simple/")
-        for url in resolver.config.indexes
-        if without_credentials(url).startswith(on_node)
-    }
     files = list(files)
-    found = (_origins_at(resolver, base, files) for base in {node, *bases})
+    # The node serves each further index below a path of its own.
+    bases = {file.url.rpartition("/files/")[0] for file in files if file.url.startswith(on_node)}
+    found = (_origins_at(resolver, base, files) for base in bases - {""})
     return {url: origin for origins in found for url, origin in origins.items()}
 
 

@@ -27,7 +27,7 @@ from dpip.resolve.search.facts import ProjectPage, UnavailableFact, split_page_k
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     from dpip.http.transport import Response, Transport
     from dpip.resolve.fetch.cache import ResolveCache
@@ -61,7 +61,8 @@ class IndexClient:
     """Reads project pages from all indexes. Thread-safe.
 
     `urls` are in order of priority and may contain credentials. `now` is used as the current time
-    for the whole run, in seconds since the epoch.
+    for the whole run, in seconds since the epoch. `source_urls` returns the URLs to ask in place of
+    the index in a `page_key`.
     """
 
     def __init__(
@@ -77,7 +78,9 @@ class IndexClient:
         revalidate: bool = False,
         routes: Routes | None = None,
         last_is_node: bool = False,
+        source_urls: Callable[[str], tuple[str, ...]] = lambda url: (url,),
     ) -> None:
+        self._source_urls = source_urls
         self._urls = tuple(url if url.endswith("/") else url + "/" for url in urls)
         self._transport = transport
         self._cache = cache
@@ -135,7 +138,7 @@ class IndexClient:
     def _indexes_for(self, name: str, source: str) -> tuple[str, ...]:
         if self._is_routed_elsewhere(name):
             return self._for_routed
-        return (f"{source.rstrip('/')}/",) if source else self._urls
+        return self._source_urls(f"{source.rstrip('/')}/") if source else self._urls
 
     def _is_routed_elsewhere(self, name: str) -> bool:
         return self._routes is not None and self._routes.source_of(name) != DEFAULT_SOURCE

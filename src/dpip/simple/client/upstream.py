@@ -278,7 +278,10 @@ class Upstream:
     def _response(self, answer: aiohttp.ClientResponse, page: bytes) -> PageResponse:
         url = str(answer.url.with_user(None))
         has_login = "Authorization" in answer.request_info.headers
-        return PageResponse(url, answer.status, _headers(answer), page, has_login=has_login)
+        cookies = tuple(answer.headers.getall("Set-Cookie", ()))
+        return PageResponse(
+            url, answer.status, _headers(answer), page, has_login=has_login, cookies=cookies
+        )
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Yield the project list in the order of the index, in constant memory."""
@@ -445,6 +448,7 @@ def _check_status(status: int, headers: Mapping[str, str], url: str) -> None:
         raise AccessDenied(
             f"{shown} denied access ({status})",
             hint="add credentials to the index URL or to .netrc",
+            status=status,
         )
     raise UpstreamUnavailable(
         f"{shown} returned {status} {http.client.responses.get(status, '')}".rstrip(),

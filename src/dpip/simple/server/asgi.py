@@ -11,6 +11,7 @@ import msgspec
 
 from dpip.errors import DpipError
 from dpip.simple.repository import (
+    AccessDenied,
     FileNotFound,
     ForbiddenAddress,
     NotStored,
@@ -69,6 +70,9 @@ def status_of(error: DpipError) -> int:
     """Return the HTTP status for an error."""
     if isinstance(error, UpstreamUnavailable) and error.retry_after is not None:
         return 503
+    # A 401 would make the client send its own login, but it is the node's that was refused.
+    if isinstance(error, AccessDenied) and error.status == 403:
+        return 403
     for kind, status in STATUSES:
         if isinstance(error, kind):
             return status

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from dpip.errors import DpipError
 from dpip.simple.filenames import release_of
 from dpip.simple.repository import (
+    AccessDenied,
     FileNotFound,
     FileNotListed,
     FileUnreadable,
@@ -40,6 +41,7 @@ class SimpleApplication:
     """Serves the Simple repository API from a PageSource and a FileSource.
 
     `stored_metadata` returns the metadata of a file by its key, if that needs no download.
+    With `renews_links`, a download that is refused is tried again with the link on a new page.
     """
 
     def __init__(
@@ -49,7 +51,9 @@ class SimpleApplication:
         files: FileSource,
         offline: bool = False,
         stored_metadata: Callable[[str], bytes | None] = lambda _: None,
+        renews_links: bool = True,
     ) -> None:
+        self._renews_links = renews_links
         self._stored_metadata = stored_metadata
         self._source = pages
         self._offline = offline
@@ -103,6 +107,14 @@ class SimpleApplication:
                 raise
             # The client has to retry, because access control must check the file with the new page.
             raise FileUnreadable("the project page had to be fetched again") from None
+        except AccessDenied as error:
+            # Signed links expire.
+            if not (self._renews_links and await self._may_be_listed(key, filename)):
+                raise
+            try:
+                await self._files.answer(scope, send, key, filename)
+            except FileNotListed:
+                raise error from None
         except UpstreamUnavailable:
             other = await self._other_metadata(filename) if locks_all_files(scope) else None
             if other is None:

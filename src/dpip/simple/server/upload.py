@@ -24,7 +24,7 @@ from python_multipart.multipart import MultipartParser
 from dpip.errors import DpipError
 from dpip.simple.archive_metadata import Distribution, DistributionInvalid, read_distribution
 from dpip.simple.names import normalize
-from dpip.simple.server.asgi import send_whole
+from dpip.simple.server.asgi import MethodNotAllowed, send_whole
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping
@@ -310,6 +310,7 @@ def _attestations(text: str) -> str | None:
     return text
 
 
+_TEXT = (b"content-type", b"text/plain; charset=utf-8")
 STATUS: Mapping[type[DpipError], int] = {
     UploadForbidden: 403,
     FileExists: 400,
@@ -337,16 +338,15 @@ class UploadServer:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
         if scope["method"] != "POST":
-            await _answer(send, 405, "method-not-allowed", "use POST for uploads")
+            await _refuse(send, 405, MethodNotAllowed("use POST for uploads"))
             return
         headers = {key.decode("latin-1"): value for key, value in scope["headers"]}
         try:
             await self._receive(headers, _body(receive))
         except DpipError as error:
-            status = STATUS.get(type(error), 500)
-            await _answer(send, status, error.slug, error.message, error.hint)
+            await _refuse(send, STATUS.get(type(error), 500), error)
             return
-        await _answer(send, 200, "accepted", "accepted")
+        await send_whole(send, 200, [_TEXT], b"accepted (accepted)\n")
 
     async def _receive(self, headers: dict[str, bytes], body: AsyncIterator[bytes]) -> None:
         secret = token_from_header(headers.get("authorization", b"").decode("latin-1"))
@@ -370,10 +370,11 @@ async def _body(receive: Receive) -> AsyncIterator[bytes]:
             return
 
 
-async def _answer(send: Send, status: int, slug: str, message: str, hint: str = "") -> None:
-    """Send a plain-text response. twine shows the body, and searches it for "already exists"."""
-    headers = [(b"content-type", b"text/plain; charset=utf-8")]
-    if status == 403:
-        headers.append((b"www-authenticate", b'Basic realm="dpip"'))
-    text = f"{message} ({slug})\n" + (f"hint: {hint}\n" if hint else "")
-    await send_whole(send, status, headers, text.encode())
+async def _refuse(send: Send, status: int, error: DpipError) -> None:
+    """Send an error as plain text. twine shows the status line, and with --verbose the body."""
+    headers = [_TEXT, *[(b"www-authenticate", b'Basic realm="dpip"')] * (status == 403)]
+    text = f"{error.message} ({error.slug})\n" + (f"hint: {error.hint}\n" if error.hint else "")
+    await send(
+        {"type": "http.response.start", "status": status, "headers": headers, "error": error}
+    )
+    await send({"type": "http.response.body", "body": text.encode()})

@@ -35,6 +35,7 @@ _decoder = msgspec.msgpack.Decoder(tuple[PageResponse | None, Project | None])
 
 def encode_value(project: Project, response: PageResponse | None = None) -> bytes:
     """Return the value of a page. `response` is what `project` was decoded from."""
+    response = response and msgspec.structs.replace(response, cookies=())
     value = msgspec.msgpack.encode((response, None if response else project))
     return zstandard.ZstdCompressor(level=1, write_checksum=True).compress(value)
 

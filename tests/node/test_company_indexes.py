@@ -1,0 +1,146 @@
+"""The node's own requests to indexes with logins, 403 for unknown names, and signed links."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urljoin, urlsplit
+
+import pytest
+from tests.node.nodes import dpip, node
+from tests.parity.indexes import Gate, Index, Wheel
+from tests.parity.network import LOOPBACK, Certificates, Network
+from tests.peers.processes import until
+
+from dpip.http.credentials import RENEWAL_PAUSE, RenewedLogin, basic
+
+LAMP, BULB = Wheel("lamp", "1.0", "company"), Wheel("bulb", "1.0", "company")
+KEYRING = """
+import os, types
+
+def get_credential(service, user):
+    password = os.environ.get("PASSWORD")
+    return password and types.SimpleNamespace(username="me", password=password)
+"""
+PROJECT = """[project]
+name = "room"
+dependencies = ["lamp"]
+[tool.uv]
+sources.lamp = {{ index = "company" }}
+sources.bulb = {{ index = "company" }}
+index = [{{ name = "company", url = "{url}", explicit = true }}]
+"""
+
+
+@dataclass
+class Company:
+    url: str
+    index: Index
+    gate: Gate
+
+
+@pytest.fixture
+def company(tmp_path: Path) -> Iterator[Company]:
+    with Network(Certificates(tmp_path)).running() as network:
+        index = Index([LAMP, BULB])
+        network.hosts[LOOPBACK] = gate = Gate(index)
+        yield Company(f"http://{network.address}/simple/", index, gate)
+
+
+def get(url: str) -> tuple[int, bytes]:
+    try:
+        with urllib.request.urlopen(url, timeout=60) as response:
+            return response.status, response.read()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, error.read()
+
+
+def link_on(page: str) -> str:
+    found = re.search(r'href="([^"#]+)', get(page)[1].decode())
+    assert found
+    return found[1]
+
+
+def test_the_keyring_is_asked_again_but_not_for_each_refusal(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    url, now, tokens = "https://me@company.example/simple/", [1.0], iter("123")
+    monkeypatch.setattr("dpip.http.credentials._from_keyring", lambda *_: ("me", next(tokens)))
+    login = RenewedLogin(url, lambda: url, lambda: now[0])
+    assert login.ask_keyring(url) == login.ask_keyring(url) == basic("me", "1")
+    now[0] += RENEWAL_PAUSE
+    assert login.ask_keyring(url) == login.find(url) == basic("me", "2")
+    login.read_again()
+    assert login.find(url) == basic("me", "")
+    assert login.ask_keyring(url) == basic("me", "3")
+
+
+@pytest.mark.process
+def test_a_node_finds_a_new_token_in_the_configuration_of_pip(
+    company: Company, tmp_path: Path
+) -> None:
+    def log_in(token: str) -> None:
+        company.gate.login = f"me:{token}"
+        config.write_text(f"[global]\nindex-url = {company.url.replace('//', f'//me:{token}@')}")
+
+    config = tmp_path / "pip.conf"
+    log_in("first")
+    with node(tmp_path / "home", PIP_CONFIG_FILE=str(config)) as running:
+        assert get(f"{running.simple}lamp/")[0] == 200
+        log_in("the-second")
+        assert get(f"{running.simple}bulb/")[0] == 200
+
+
+@pytest.mark.process
+def test_a_node_in_front_of_an_object_store(company: Company, tmp_path: Path) -> None:
+    company.gate.unknown_status, company.index.link_query = 403, "signature=1"
+    with node(tmp_path / "home", "--index-url", company.url) as running:
+        assert [get(f"{running.simple}desk/")[0] for _ in range(2)] == [403, 403]
+        assert json.loads(get(f"{running.url}/readyz")[1]).get("problems", []) == []
+
+        link = urljoin(page := f"{running.simple}lamp/", link_on(page))
+        company.index.link_query = "signature=2"
+        # Clients of one moment share a page.
+        until(lambda: get(link) == (200, LAMP.content))
+
+        # Behind a reverse proxy, the node is below a path.
+        host = urlsplit(company.url).netloc
+        path = f"/upstream/{host}/simple/lamp/"
+        linked = urljoin(f"https://team.example/python{path}", link_on(running.url + path))
+        assert linked == f"https://team.example/python/upstream/{host}/packages/{LAMP.filename}"
+
+
+@pytest.mark.process
+def test_resolve_applies_blocks_to_a_source_with_the_login_of_its_own_keyring(
+    company: Company, tmp_path: Path
+) -> None:
+    def resolve(password: str) -> str:
+        company.gate.login = f"me:{password}"
+        words = ("resolve", "--no-cache", "--format", "pylock", "-r", str(project))
+        done = dpip(*words, PYTHONPATH=str(tmp_path / "lib"), PASSWORD=password)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    (tmp_path / "lib").mkdir()
+    (tmp_path / "lib/keyring.py").write_text(KEYRING)
+    project = tmp_path / "pyproject.toml"
+    project.write_text(PROJECT.format(url=company.url.replace("//", "//me@")))
+    company.index.wheels.append(Wheel("lamp", "2.0", "company"))
+    assert dpip("block", "lamp==2.0", "--why", "steals").returncode == 0
+    assert dpip("config", "set", "page_max_age", "0").returncode == 0
+    home, nowhere = Path(os.environ["DPIP_HOME"]), "http://127.0.0.1:9/simple/"
+    with node(home, "--index-url", nowhere) as running:
+        lock = resolve("first")
+        assert urljoin(company.url, f"/packages/{LAMP.filename}") in lock
+        assert "lamp-2.0" not in lock
+        assert running.url not in lock
+
+        company.index.wheels.append(Wheel("lamp", "1.1", "company"))
+        assert "lamp-1.1" in resolve("second")

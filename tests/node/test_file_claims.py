@@ -1,0 +1,76 @@
+"""Which index is believed about the file at a URL."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import product
+from typing import Any
+
+import pytest
+
+from dpip.node.endpoints.file_claims import FileClaim, FileDecision, WantedFile, decide
+
+COMPANY, STRANGER = "https://company.example/simple/", "https://stranger.example/simple/"
+CLAIM = FileClaim(
+    index_url=COMPANY,
+    is_verified=True,
+    is_default=False,
+    has_hash=True,
+    is_stored=True,
+    was_downloaded=False,
+)
+WANTED = WantedFile(
+    url="https://company.example/packages/lamp-1.0.tar.gz",
+    is_verified=True,
+    has_login=False,
+    indexes=(),
+    is_at_default_host=False,
+    may_revalidate=True,
+)
+OTHER = {"index_url": STRANGER}
+DEFAULT = {"index_url": STRANGER, "is_default": True}
+CASES: dict[str, tuple[dict[str, Any], dict[str, Any], str]] = {
+    "own host": ({}, {}, "USE"),
+    "own host, other port": ({"index_url": "https://company.example:444/simple/"}, {}, "IGNORE"),
+    "own host, without TLS": ({"index_url": "http://company.example/simple/"}, {}, "IGNORE"),
+    "other host": (OTHER, {}, "IGNORE"),
+    "other host, index in use": (OTHER, {"indexes": (STRANGER,)}, "CONFIRM"),
+    "other host, not stored": (OTHER | {"is_stored": False}, {"indexes": (STRANGER,)}, "USE"),
+    "other host, confirmed": (OTHER | {"was_downloaded": True}, {}, "USE"),
+    "other host, that of upstream's files": (OTHER, {"is_at_default_host": True}, "IGNORE"),
+    "upstream, any host": (DEFAULT, {}, "IGNORE"),
+    "upstream, host of its files": (DEFAULT, {"is_at_default_host": True}, "USE"),
+    "upstream, login there": (DEFAULT, {"is_at_default_host": True, "has_login": True}, "IGNORE"),
+    "upstream, index there": (
+        DEFAULT,
+        {"is_at_default_host": True, "indexes": (COMPANY,)},
+        "IGNORE",
+    ),
+    "no hash": ({"has_hash": False}, {}, "REVALIDATE"),
+    "no hash, host down": ({"has_hash": False}, {"may_revalidate": False}, "USE"),
+    "no hash, not stored": ({"has_hash": False, "is_stored": False}, {}, "USE"),
+    "unverified request": ({}, {"is_verified": False}, "USE"),
+    "unverified request, no hash": ({"has_hash": False}, {"is_verified": False}, "IGNORE"),
+    "both unverified": ({"is_verified": False}, {"is_verified": False}, "USE"),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_decision(name: str) -> None:
+    claim, wanted, expected = CASES[name]
+    assert decide(replace(CLAIM, **claim), replace(WANTED, **wanted)).name == expected
+
+
+def test_nothing_makes_up_for_an_unverified_page_or_an_unconfirmed_stranger() -> None:
+    for default, has_hash, *flags in product([False, True], repeat=5):
+        claim = replace(CLAIM, is_default=default, has_hash=has_hash)
+        wanted = replace(
+            WANTED,
+            indexes=(COMPANY, STRANGER),
+            has_login=flags[0],
+            is_at_default_host=flags[1],
+            may_revalidate=flags[2],
+        )
+        unverified = replace(claim, is_verified=False, was_downloaded=True)
+        assert decide(unverified, wanted) is FileDecision.IGNORE
+        assert decide(replace(claim, index_url=STRANGER), wanted) is FileDecision.CONFIRM
