@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
+from dpip.cli.main import main
 from dpip.errors import UsageError
 from dpip.mirror import mirror
 from dpip.mirror.dependency_closure import closure_finder
@@ -91,3 +92,22 @@ def test_dependencies_are_also_resolved_under_the_constraints(tmp_path: Path) ->
         closure, _ = find(found.selection.roots, [], [], 1)
     assert "lamp-1-py3-none-any.whl" in closure["lamp"]
     assert index.count("/simple/inhouse") == 0
+
+
+def test_a_mirror_of_a_file_has_what_pip_needs_to_install_it(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    home, path = tmp_path / "home", tmp_path / "a.txt"
+    path.write_text("--extra-index-url https://me:secret@own.example/simple\nshade")
+    assert main(["mirror", "init", "--home", str(home), "-r", str(path)]) == 0
+    assert "name the index https://own.example/simple, but" in capsys.readouterr().err
+    found = mirror.read(home)
+    assert found.selection.with_dependencies
+    with FixtureIndex() as index:
+        index.add("shade", wheel("shade", "1", requires=["lamp"]))
+        index.add("lamp", sdist("lamp", "1"))
+        index.add("setuptools", wheel("setuptools", "80"))
+        index.add("wheel", wheel("wheel", "1"))
+        find = closure_finder(Settings(home=home, index_url=index.url), found.inputs.installs)
+        closure, problems = find(found.selection.roots, [], [], 1)
+    assert (set(closure), problems) == ({"shade", "lamp", "setuptools", "wheel"}, [])

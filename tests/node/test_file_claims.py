@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from dpip.node.endpoints.file_claims import FileClaim, FileDecision, WantedFile, decide
+from dpip.node.endpoints.file_claims import FileDecision, PageClaim, WantedFile, decide
 
 COMPANY, STRANGER = "https://company.example/simple/", "https://stranger.example/simple/"
-CLAIM = FileClaim(
+CLAIM = PageClaim(
     index_url=COMPANY,
     is_verified=True,
     is_default=False,

@@ -25,7 +25,7 @@ from dpip.cache_directory import default_directory
 from dpip.client import control
 from dpip.client.installed_archives import import_cached, pip_cache
 from dpip.client.project_indexes import MAX_INDEXES
-from dpip.client.projects import build_requires, read
+from dpip.client.projects import read
 from dpip.errors import DpipError
 from dpip.home import Home
 from dpip.http.connection_settings import ConnectionSettings
@@ -38,7 +38,6 @@ from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, extra_path
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.fetcher import in_parallel
-from dpip.resolve.formats.pyproject import PROJECT_FILE
 from dpip.resolve.metadata import core_metadata, records
 from dpip.resolve.metadata.local_archives import wheel_metadata
 from dpip.resolve.metadata.sdist import UnbuiltSdistReader
@@ -54,7 +53,7 @@ from dpip.resolve.search.facts import (
 )
 from dpip.resolve.search.request import ResolveRequest, UserRequirement
 from dpip.resolve.search.result import Solution
-from dpip.simple.archive_metadata import read_source
+from dpip.resolve.without_builds import archive_build_requires
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
 
@@ -165,8 +164,7 @@ class StoredIndex:
     def build_requires(self, file: CandidateFile) -> tuple[UserRequirement, ...]:
         """Return what the build of a stored source archive requires. Raises DpipError."""
         with self._opened(file) as path:
-            found = read_source(path, (PROJECT_FILE,)).get(PROJECT_FILE, b"")
-        return build_requires(found.decode("utf-8", "replace"), file.filename)
+            return archive_build_requires(path, file.filename)
 
     @contextmanager
     def _opened(self, file: CandidateFile) -> Iterator[Path]:

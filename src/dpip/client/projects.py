@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-import tomllib
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
@@ -24,18 +23,17 @@ from dpip.client.target_environment import target_python
 from dpip.errors import DpipError, UsageError
 from dpip.http.pip_config import environment_python
 from dpip.http.urls import index_root, split_credentials
-from dpip.resolve.formats import read_locks, requirements_txt
+from dpip.resolve.formats import read_locks
 from dpip.resolve.formats.lock_summary import is_lock
 from dpip.resolve.formats.pyproject import PROJECT_FILE
 from dpip.resolve.formats.read_locks import LockedPackage
 from dpip.resolve.markers import environment
 from dpip.resolve.markers.environment import ALIASES, current_target
-from dpip.resolve.metadata.isolated_build import BuildSystem
 from dpip.resolve.names import normalize, version
 from dpip.resolve.project.files import ProjectFiles, repository_of
 from dpip.resolve.project.reader import is_project, to_request
-from dpip.resolve.search.request import ResolveRequest, UserRequirement
-from dpip.resolve.without_builds import read_everything
+from dpip.resolve.search.request import ResolveRequest
+from dpip.resolve.without_builds import build_requires, read_everything
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
@@ -54,13 +52,6 @@ _NAMES_PYTHON = {
     PROJECT_FILE: rf"(?m)^requires-python\s*=\s*[\"'][^\"'\n]*>=\s*{_VERSION}",
 }
 """Where the Python version of a project is found, in order; the last one is a lower bound."""
-HOOK_REQUIRES = {
-    "hatchling": ("editables",),
-    "mesonpy": ("ninja", "patchelf; sys_platform == 'linux'"),
-    "scikit_build_core": ("cmake", "ninja"),
-    "setuptools": ("wheel",),
-}
-"""What the hooks of build backends may require, besides `[build-system] requires`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -304,24 +295,6 @@ def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) 
     text = files.text(path) if path.exists() else ""
     if "[build-system]" in text or (folder / "setup.py").exists():
         needs.requests.append((ResolveRequest(build_requires(text, str(path)), target),))
-
-
-def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
-    """Return what building a project requires, as far as its pyproject.toml tells.
-
-    Raises BadMetadata and InvalidRequirement.
-    """
-    try:
-        system = BuildSystem.of(tomllib.loads(text), where)
-    except ValueError as error:
-        raise UsageError(f"{where} is not valid TOML: {error}") from None
-    backend = re.split(r"[.:]", system.backend)[0]
-    lines = (*system.requires, *HOOK_REQUIRES.get(backend, ()))
-    given = (
-        requirements_txt.parse_requirement(line, working_directory=".", origin=where)
-        for line in lines
-    )
-    return tuple(each for each in given if not each.requirement.url)
 
 
 def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:

@@ -2,6 +2,7 @@
 
 The projects of a mirror need not be compatible with each other, so each one is resolved on its own,
 for every Python and platform. If the mirror keeps the newest N releases, each of them is resolved.
+Where there is no wheel, the requirements of the build are dependencies too.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.cache_directory import FILE_NAME
-from dpip.errors import UsageError
+from dpip.errors import DpipError, UsageError
 from dpip.guard.routing_table import routes_at
 from dpip.home import Home
 from dpip.http.pip_config import upstream_of
@@ -23,11 +24,12 @@ from dpip.resolve.markers.environment import ALIASES, target
 from dpip.resolve.project.reader import to_request
 from dpip.resolve.resolver import IndexConfig, Resolver
 from dpip.resolve.search.facts import Requirement
-from dpip.resolve.search.request import UserRequirement
+from dpip.resolve.search.request import ResolveRequest, UserRequirement
 from dpip.resolve.search.result import Impossible
+from dpip.resolve.without_builds import archive_build_requires
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence, Set
+    from collections.abc import Iterable, Iterator, Sequence, Set
 
     from dpip.mirror.rules.scope import ClosureResult, FindClosure
     from dpip.resolve.markers.environment import Target
@@ -68,11 +70,22 @@ def _find(
 ) -> ClosureResult:
     chosen: dict[str, set[str]] = {}
     problems: list[str] = []
+    built: set[tuple[str, str]] = set()
+
+    def add(pins: Iterable[Pin], name: str, environment: Target) -> None:
+        for pin in (pin for pin in pins if not pin.url):
+            filename = pin.file.filename
+            chosen.setdefault(pin.name, set()).add(filename)
+            if pin.file.kind != "wheel" and (filename, name) not in built:
+                built.add((filename, name))
+                if (needed := _build_pins(engine, pin, environment)) is None:
+                    problems.append(f"no solution for the build of {filename} on {name}")
+                add(needed or (), name, environment)
+
     # Together and under their constraints, they may need older releases than each one alone.
-    for inputs, (_, environment) in product(installs, targets):
+    for inputs, (name, environment) in product(installs, targets):
         outcome = engine.solve(to_request(inputs, environment), with_hints=False)
-        for pin in () if isinstance(outcome, Impossible) else outcome.pins:
-            chosen.setdefault(pin.name, set()).add(pin.file.filename)
+        add(() if isinstance(outcome, Impossible) else outcome.pins, name, environment)
     # Upstream may have a stranger's package under the name of a local project.
     excluded = {name for inputs in installs for name in inputs.excluded}
     for root in roots:
@@ -85,11 +98,21 @@ def _find(
             found = 0
             for pins in _answers(engine, given, environment, releases, excluded):
                 found += 1
-                for pin in pins:
-                    chosen.setdefault(pin.name, set()).add(pin.file.filename)
+                add(pins, name, environment)
             if not found:
                 problems.append(f"no solution for {root} on {name}")
     return {name: frozenset(files) for name, files in chosen.items()}, problems
+
+
+def _build_pins(engine: Resolver, pin: Pin, environment: Target) -> tuple[Pin, ...] | None:
+    """Return what an installer needs to build a source archive; None if it cannot be built."""
+    path, _ = engine.downloads.get(pin.file.url, pin.file.filename, pin.file.sha256)
+    try:
+        requires = archive_build_requires(path, pin.file.filename)
+    except DpipError:
+        return None
+    outcome = engine.solve(ResolveRequest(requires, environment), with_hints=False)
+    return None if isinstance(outcome, Impossible) else outcome.pins
 
 
 def _answers(
@@ -102,7 +125,7 @@ def _answers(
         outcome = engine.solve(to_request(alone, environment))
         if isinstance(outcome, Impossible):
             return
-        yield tuple(pin for pin in outcome.pins if not pin.url)
+        yield outcome.pins
         [version] = [pin.version for pin in outcome.pins if pin.name == root.requirement.name]
         wanted = UserRequirement(_below(wanted.requirement, version), "mirror")
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from dpip.errors import UsageError
+from dpip.http.urls import without_credentials
 from dpip.mirror.rules.filters import Required
 from dpip.resolve.formats import read_locks
 from dpip.resolve.formats.lock_summary import is_lock
@@ -31,6 +32,8 @@ class MirrorInputs:
     """All files that were read."""
     warnings: list[str] = field(default_factory=list)
     """What the mirror will lack."""
+    other_indexes: list[str] = field(default_factory=list)
+    """The indexes that the files name. A mirror has the packages of upstream all the same."""
 
 
 def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
@@ -66,6 +69,9 @@ def _add_lock(path: Path, files: ProjectFiles, found: MirrorInputs) -> None:
 
 def _add_requirements(inputs: Inputs, found: MirrorInputs) -> None:
     found.warnings += inputs.not_on_index
+    # Upstream may have a stranger's package under a name that the file expects from there.
+    for url in filter(None, (inputs.index_url, *inputs.extra_index_urls)):
+        found.other_indexes.append(without_credentials(url))
     for given in inputs.requirements:
         wanted = given.requirement
         if wanted.name in inputs.excluded:

@@ -21,6 +21,7 @@ from dpip.cli.arguments import add_home, add_json, size
 from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress, print_result
 from dpip.errors import UsageError
+from dpip.http.urls import index_root
 from dpip.mirror import mirror
 from dpip.mirror.published_index import head_status
 from dpip.mirror.sync import queue
@@ -100,8 +101,11 @@ def _init_arguments(init: argparse.ArgumentParser) -> None:
         help="Include the projects in this requirements file, lock file or pyproject.toml",
     )
     init.add_argument(
-        "--with-dependencies", action="store_true", help="Also include all dependencies"
+        "--with-dependencies",
+        action="store_true",
+        help="Also include all dependencies; the default with --requirements",
     )
+    init.add_argument("--no-deps", action="store_true", help="Exclude dependencies")
     init.add_argument(
         "--metadata",
         action="append",
@@ -142,7 +146,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
         "deny": args.deny,
         "regex": args.regex,
         "requirements": [_absolute(path) for path in args.requirements],
-        "with-dependencies": args.with_dependencies,
+        "with-dependencies": bool(args.with_dependencies or args.requirements) and not args.no_deps,
         "latest": args.latest,
         "pythons": args.python,
         "platforms": args.platform,
@@ -162,8 +166,15 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     path = mirror.write(config.home, given)
     if args.index_url:
         apply(config.home, "index_url", change(config.home, "index_url", args.index_url))
-    for line in mirror.read(config.home).inputs.warnings:
+    inputs = mirror.read(config.home).inputs
+    for line in inputs.warnings:
         sys.stderr.write(f"warning: {line}, so it is not mirrored\n")
+    for url in dict.fromkeys(inputs.other_indexes):
+        if index_root(url) != index_root(config.index_url or ""):
+            sys.stderr.write(
+                f"warning: the requirements name the index {url}, but a mirror takes all packages"
+                " from its upstream; choose that with --index-url\n"
+            )
     if not (args.allow or args.regex or args.requirements):
         sys.stderr.write(
             "warning: this mirrors every project, which is many terabytes for the public index;"

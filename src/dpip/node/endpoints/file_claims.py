@@ -30,7 +30,7 @@ class FileDecision(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FileClaim:
+class PageClaim:
     """A file on a stored page of the index at `index_url`."""
 
     index_url: str
@@ -62,7 +62,7 @@ class WantedFile:
     """Whether the tool wants the content, and the host is not known to be down."""
 
 
-def decide(claim: FileClaim, wanted: WantedFile) -> FileDecision:
+def decide(claim: PageClaim, wanted: WantedFile) -> FileDecision:
     """Return what to do with a claim about the URL that is wanted."""
     if wanted.is_verified and not claim.is_verified:
         return FileDecision.IGNORE
@@ -78,7 +78,7 @@ def decide(claim: FileClaim, wanted: WantedFile) -> FileDecision:
     return FileDecision.USE
 
 
-def _speaks_for_host(claim: FileClaim, wanted: WantedFile) -> bool:
+def _speaks_for_host(claim: PageClaim, wanted: WantedFile) -> bool:
     host = origin(wanted.url)
     if origin(claim.index_url) == host:
         return True

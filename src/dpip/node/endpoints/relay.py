@@ -44,7 +44,7 @@ from dpip.node.endpoints.as_upstream import (
     project_in_json_api,
     writes_no_lock,
 )
-from dpip.node.endpoints.file_claims import FileClaim, FileDecision, WantedFile, decide
+from dpip.node.endpoints.file_claims import FileDecision, PageClaim, WantedFile, decide
 from dpip.node.endpoints.relayed_pages import naming_withheld, rewritten, send_response
 from dpip.node.hosts import Hosts, ToolRequest
 from dpip.node.http.mounts import send_json
@@ -531,13 +531,13 @@ class Relay:
                     return file, decision
         return None
 
-    def _claim(self, file: FileRecord) -> FileClaim:
+    def _claim(self, file: FileRecord) -> PageClaim:
         catalog = self._indexes.get(file.index_url).catalog
         is_own = file.index_url == OWN_INDEX
         url = self._index.upstream.root if is_own else file.index_url.removesuffix(UNVERIFIED)
         is_stored = bool(file.sha256 and catalog.archive(file.sha256))
         listed = self._as_listed(file) if is_stored else file
-        return FileClaim(
+        return PageClaim(
             index_url=url,
             is_verified=not self._is_unverified(file.index_url),
             is_default=self._is_default(url),
