@@ -18,6 +18,7 @@ from dpip.mirror.rules.scope import MirrorScope
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.model import File, Project
 from dpip.simple.repository import ProjectNotFound, StoredPage, UpstreamUnavailable
+from dpip.store.catalog.catalog import PageRecord
 from dpip.store.catalog.file_records import FileRecord
 
 DATA = b"some bytes of an sdist"
@@ -36,6 +37,13 @@ def test_page_is_requested_once_and_cached(mirror: Mirror) -> None:
 
     asyncio.run(story())
     assert mirror.index.asked["thing"] == 1
+
+
+def test_the_refusal_of_a_tool_does_not_count_as_a_missing_project(mirror: Mirror) -> None:
+    mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
+    refused = PageRecord("thing", mirror.clock(), absent=True, http_status=401)
+    mirror.catalog.put_page_record(refused).result()
+    assert b"thing-1.0.tar.gz" in asyncio.run(mirror.pages().page("thing")).json
 
 
 def test_a_new_page_does_not_wait_for_the_catalog(mirror: Mirror) -> None:

@@ -303,7 +303,7 @@ def signed_links_expire(side: Side) -> str:
     return LAMP
 
 
-# 403 for unknown names.
+# 401 and 403 for unknown names.
 
 
 @scenario(tool="uv-pip", role="extra", where="user-file", answer="403")
@@ -314,6 +314,13 @@ def forbidden_names_on_index_of_pip_conf(side: Side) -> str:
 
 @scenario(tool="uv-pip", role="extra", where="user-file", answer="403", state="outage")
 def forbidden_names_in_outage(side: Side) -> str:
+    return combination(side)
+
+
+@scenario(
+    tool="uv-pip", role="extra", where="user-file", login="netrc", answer="401", state="outage"
+)
+def unauthorized_names_in_outage(side: Side) -> str:
     return combination(side)
 
 

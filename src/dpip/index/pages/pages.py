@@ -293,6 +293,9 @@ class Pages:
             return None
         if not record.is_from(self._index_url()):
             return None
+        if record.absent and record.http_status not in {404, 410}:
+            # A tool was refused or redirected. That does not mean that the index lacks the name.
+            return None
         return None if record.confirmed_at < self._valid_since else record
 
     def _state(self, name: str) -> PageState:

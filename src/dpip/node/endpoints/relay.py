@@ -353,17 +353,22 @@ class Relay:
                 await store_page(page.cache.catalog, page.name, fetched, now=time.time())
                 page.cache.forget(page.name)
             return
-        if response.status not in {*_NOT_FOUND, 403} and not 300 < response.status < 400:
+        if response.status not in {*_NOT_FOUND, 401, 403} and not 300 < response.status < 400:
             return
         # During an outage, these answers send a tool on to its next index, as they do now.
+        if page.is_own and response.status not in _NOT_FOUND:
+            if (record := page.record()) and not record.absent:
+                return
+            page = replace(page, cache=self._indexes.get(page.root))
         record = page.record()
+        if record is not None and response.status == 401 and not request.has_login:
+            # Tools try without their login first.
+            return
         if record is not None and not record.absent:
             stored = page.cache.catalog.response(page.name)
             lacks_login = stored is not None and stored.has_login and not request.has_login
             if response.status not in _NOT_FOUND or lacks_login:
                 return
-        if page.is_own and response.status not in _NOT_FOUND:
-            page = replace(page, cache=self._indexes.get(page.root))
         absent = PageRecord(
             page.name,
             time.time(),
