@@ -55,10 +55,10 @@ class World:
             response = client.getresponse()
             return response.status, response.read()
 
-    def relay(self, url: str, login: str = "") -> tuple[int, bytes]:
+    def relay(self, url: str, login: str = "", **more: str) -> tuple[int, bytes]:
         """Request a URL as the proxy of a command that also uses the company's index."""
         control.indexes(self.node.home, self.node.url)
-        headers = plan_headers([self.company.url]) | {"Accept": "text/html"}
+        headers = plan_headers([self.company.url]) | {"Accept": "text/html", **more}
         headers["Authorization"] = f"Bearer {Owner(self.node.home).token()}"
         headers |= {INDEX_AUTHORIZATION: login} if login else {}
         return self.get(f"/upstream/{url.partition('://')[2]}", headers)
@@ -104,6 +104,15 @@ def test_upstream_cannot_put_its_file_under_the_url_of_another_index(world: Worl
     world.upstream.add("lamp", FORGED)
     world.link("lamp")
     assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
+
+
+def test_what_a_session_cookie_has_opened_is_for_the_owner_alone(world: World) -> None:
+    world.upstream.add("lamp", LAMP)
+    for path in (f"{world.upstream.url}lamp/", world.upstream.origin + FILE):
+        assert world.relay(path, Cookie="session=secret")[0] == 200
+    del world.upstream.projects["lamp"]
+    for path in ("/simple/lamp/", f"/files/{LAMP.sha256}/{LAMP.filename}"):
+        assert world.get(path, STRANGER)[0] == 404
 
 
 def test_token_in_the_url_of_a_tool_is_not_stored(world: World) -> None:

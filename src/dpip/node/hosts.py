@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import quote
 
 import msgspec
+from cachetools import LRUCache
 
 from dpip.http.async_transport import AsyncPool, AsyncTransport, accepts_connections
 from dpip.http.connection_settings import Identity
@@ -47,6 +48,7 @@ RECENTLY = 5.0
 OUTAGE = 3.0
 """Seconds of failures after which tools are told not to retry."""
 MAX_HOSTS = 256
+MAX_COOKIES = 1000
 _HINT = "stored packages can still be installed; check the network"
 _LINK_WITH_LOGIN = re.compile(rb"""(?:^|["'=])https?:\\?/\\?/[^/\s"'<>@]{1,8192}@""")
 Client = TypeVar("Client", bound=Upstream)
@@ -172,6 +174,16 @@ class Hosts:
         self._settings = settings
         self._hosts: dict[tuple[tuple[str, str, int], ConnectionSettings], _Host] = {}
         self._closing: set[asyncio.Task[None]] = set()
+        self._cookies: LRUCache[int, None] = LRUCache(MAX_COOKIES)
+        """The `_cookie_key` of cookies that came with pages."""
+
+    def has_session(self, request: ToolRequest) -> bool:
+        """Return whether a request has a cookie that may be a login.
+
+        One that came with a page, as from a load balancer, gives no more than that request had.
+        """
+        cookies = request.cookie.split(";") if request.cookie else ()
+        return any(_cookie_key(request, cookie) not in self._cookies for cookie in cookies)
 
     def is_answering(self, request: ToolRequest) -> bool:
         """Return whether the host has answered a moment ago."""
@@ -232,6 +244,8 @@ class Hosts:
         finally:
             asking.cancel()
         host.note(None)
+        for cookie in () if self.has_session(request) else response.cookies:
+            self._cookies[_cookie_key(request, cookie.partition(";")[0])] = None
         return msgspec.structs.replace(
             response, accepts_json=request.accepts_json, has_login=request.has_login
         )
@@ -270,6 +284,10 @@ class Hosts:
             self._closing.add(task := asyncio.create_task(oldest.pool.aclose()))
             task.add_done_callback(self._closing.discard)
         return host
+
+
+def _cookie_key(request: ToolRequest, cookie: str) -> int:
+    return hash((origin(request.url), request.identity(request.url), cookie.strip()))
 
 
 class _ToolFiles(Upstream):

@@ -261,21 +261,24 @@ class Files:
         has_own = bool(
             key in self._metadata or self._catalog.metadata(key) or self._find_stored(key, filename)
         )
-        if expected and has_own:
+        # The wheel's own metadata may replace that under its key, and the hash in `record`. So a
+        # file without a hash, or one that differs from the wheel, is also kept apart.
+        apart = self._catalog.metadata(f"{key}.metadata")
+        if expected and has_own and apart is None:
             with contextlib.suppress(NotAWheel):
                 if _is_of(body := await self._own_metadata(key, filename), expected):
                     return body
         # Clients must not keep the following for ever.
         self._verified = set()
-        # The wheel's own metadata replaces that under its key, so a doubtful file is kept apart.
-        place = key if expected and not has_own else f"{key}.metadata"
-        stored = self._catalog.metadata(place)
-        if stored is not None and _is_of(stored, expected):
-            return stored
+        if apart is not None and _is_of(apart, expected):
+            return apart
         sent = await self._sent_metadata(record)
-        if sent is not None and sent != stored and _is_metadata(sent, expected):
-            await self._store_metadata(place, sent)
-        return sent or stored or await self._own_metadata(key, filename)
+        if sent is not None and sent != apart and _is_metadata(sent, expected):
+            if not has_own:
+                await self._store_metadata(key, sent)
+            if has_own or not expected:
+                await self._store_metadata(f"{key}.metadata", sent)
+        return sent or apart or await self._own_metadata(key, filename)
 
     async def _sent_metadata(self, record: FileRecord) -> bytes | None:
         """Return the metadata file of a peer or the index, even a wrong one; None in an outage."""

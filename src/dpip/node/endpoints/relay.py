@@ -234,7 +234,8 @@ class Relay:
 
     def _cache_of(self, request: ToolRequest, root: str) -> CachedIndex:
         upstream = self._index.upstream
-        if root == upstream.root and upstream.identity() == request.identity(root):
+        is_same = root == upstream.root and upstream.identity() == request.identity(root)
+        if is_same and not self._hosts.has_session(request):
             return self._indexes.own
         return self._indexes.get(root if request.identity(root).is_verified else root + UNVERIFIED)
 
