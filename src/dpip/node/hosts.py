@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import time
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import quote
 
 import msgspec
+from cachetools import LRUCache
 
 from dpip.http.async_transport import AsyncPool, AsyncTransport, accepts_connections
 from dpip.http.connection_settings import Identity
@@ -46,7 +48,9 @@ RECENTLY = 5.0
 OUTAGE = 3.0
 """Seconds of failures after which tools are told not to retry."""
 MAX_HOSTS = 256
+MAX_COOKIES = 1000
 _HINT = "stored packages can still be installed; check the network"
+_LINK_WITH_LOGIN = re.compile(rb"""(?:^|["'=])https?:\\?/\\?/[^/\s"'<>@]{1,8192}@""")
 Client = TypeVar("Client", bound=Upstream)
 
 
@@ -105,8 +109,22 @@ class ToolRequest:
     @property
     def authorization(self) -> str | None:
         """The login of the tool. It is meant for one host only."""
-        is_same_host = origin(self.url) == origin(self._target)
-        return header(self.scope, INDEX_AUTHORIZATION.encode()) if is_same_host else None
+        return self._for_host(INDEX_AUTHORIZATION.encode())
+
+    @property
+    def cookie(self) -> str | None:
+        """The cookies of the tool, which the host has set."""
+        return self._for_host(b"cookie")
+
+    def _for_host(self, name: bytes) -> str | None:
+        return header(self.scope, name) if origin(self.url) == origin(self._target) else None
+
+    def has_password_in(self, response: PageResponse) -> bool:
+        """Return whether a response to a login has links with credentials in them."""
+        if not self.authorization:
+            return False
+        texts = response.body, response.headers.get("location", "").encode()
+        return any(map(_LINK_WITH_LOGIN.search, texts))
 
     @property
     def has_login(self) -> bool:
@@ -156,6 +174,16 @@ class Hosts:
         self._settings = settings
         self._hosts: dict[tuple[tuple[str, str, int], ConnectionSettings], _Host] = {}
         self._closing: set[asyncio.Task[None]] = set()
+        self._cookies: LRUCache[int, None] = LRUCache(MAX_COOKIES)
+        """The `_cookie_key` of cookies that came with pages."""
+
+    def has_session(self, request: ToolRequest) -> bool:
+        """Return whether a request has a cookie that may be a login.
+
+        One that came with a page, as from a load balancer, gives no more than that request had.
+        """
+        cookies = request.cookie.split(";") if request.cookie else ()
+        return any(_cookie_key(request, cookie) not in self._cookies for cookie in cookies)
 
     def is_answering(self, request: ToolRequest) -> bool:
         """Return whether the host has answered a moment ago."""
@@ -216,6 +244,8 @@ class Hosts:
         finally:
             asking.cancel()
         host.note(None)
+        for cookie in () if self.has_session(request) else response.cookies:
+            self._cookies[_cookie_key(request, cookie.partition(";")[0])] = None
         return msgspec.structs.replace(
             response, accepts_json=request.accepts_json, has_login=request.has_login
         )
@@ -240,6 +270,7 @@ class Hosts:
             pool=self._host(request).pool,
             login=FixedLogin(request.url, request.authorization),
             headers=headers,
+            cookie=request.cookie,
         )
         return kind(request.url, transport=transport, max_page_size=self._settings.max_page_size)
 
@@ -253,6 +284,10 @@ class Hosts:
             self._closing.add(task := asyncio.create_task(oldest.pool.aclose()))
             task.add_done_callback(self._closing.discard)
         return host
+
+
+def _cookie_key(request: ToolRequest, cookie: str) -> int:
+    return hash((origin(request.url), request.identity(request.url), cookie.strip()))
 
 
 class _ToolFiles(Upstream):

@@ -349,7 +349,7 @@ class AsUpstream:
             urls |= canonical
         elif not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
-            base = f"{PREFIX}{self._hosts.public.files}/packages"
+            base = f"{_prefix(scope)}{self._hosts.public.files}/packages"
             return with_links(page, lambda _, served: base + served.removeprefix("../.."))
         elif not (through_proxy and writes_no_lock(scope)):
             raise NotOnThisIndex(
@@ -365,7 +365,7 @@ class AsUpstream:
                 return _followed_url(scope, served)
             if not url.startswith("http"):
                 return own + served.removeprefix("../..")
-            return url if keeps_links else PREFIX + location_of(url)
+            return url if keeps_links else _prefix(scope) + location_of(url)
 
         return with_links(page, link)
 
@@ -373,6 +373,14 @@ class AsUpstream:
 def _may_ask_host(scope: Scope) -> bool:
     """Return whether a proxy has sent a request, and can ask the host itself."""
     return bool(header(scope, _THROUGH_PROXY)) and HOST_IS_DOWN not in scope
+
+
+def _prefix(scope: Scope) -> str:
+    """Return PREFIX for links. On pages it is relative, since a reverse proxy may add a path."""
+    if not scope["path"].startswith(PREFIX):
+        return PREFIX
+    path: bytes = scope.get("raw_path") or scope["path"].encode()
+    return "../" * (path.count(b"/") - PREFIX.count("/"))
 
 
 def writes_no_lock(scope: Scope) -> bool:
