@@ -77,7 +77,7 @@ class Home:
     resolver_cache = _Entry("resolve")
     """Used to find the dependencies of what a mirror selects."""
     tools = _Entry("tools")
-    """The certificate of the proxy."""
+    """The certificates of the proxies of commands."""
     gitignore = _Entry(".gitignore")
     lan_hint = _Entry("lan-hint")
     """Exists once the user has been told of the setting `lan`."""

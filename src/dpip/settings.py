@@ -263,9 +263,9 @@ def saved(home: Path) -> Settings:
     return load({"home": home}, environ={})
 
 
-def package_settings(settings: Settings) -> dict[str, str]:
-    """Return the settings that select packages, as text that is equal for equal values."""
-    return {name: str(getattr(settings, name)).rstrip("/") for name in SELECT_PACKAGES}
+def comparable(settings: Settings) -> dict[str, str]:
+    """Return all settings as text that is equal for equal values."""
+    return {name: str(getattr(settings, name)).rstrip("/") for name in names()}
 
 
 def find_home(flag: str | Path | None = None, environ: Mapping[str, str] = os.environ) -> Path:

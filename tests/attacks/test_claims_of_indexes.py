@@ -6,6 +6,8 @@ import gzip
 import http.client
 import json
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -23,6 +25,8 @@ from dpip.http.credentials import basic
 from dpip.http.pip_config import public_index
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, plan_headers
+from dpip.ipfs.cid import CID, RAW
+from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
 LAMP, FORGED = wheel("lamp", "1.0"), wheel("lamp", "1.0", requires=["evil"])
@@ -121,6 +125,44 @@ def test_blocked_file_of_another_index_is_refused_under_any_name(world: World) -
     assert world.get(f"/files/{LAMP.sha256}/x.whl", owner)[0] == 200
     assert dpip("block", "lamp", "--why", "steals").returncode == 0
     assert world.get(f"/files/{LAMP.sha256}/x.whl", owner)[0] == 403
+
+
+def test_readers_get_no_part_of_a_file_of_the_owner(world: World) -> None:
+    assert LAMP.metadata is not None
+    assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
+    guess = CID.of(LAMP.metadata, RAW)
+    assert world.get(f"/ipfs/{guess}?format=raw", {})[0] == 404
+    maintain = [
+        sys.executable,
+        "-m",
+        "dpip.node.maintenance.worker",
+        str(world.node.home),
+        "0",
+        "0",
+    ]
+    subprocess.run(maintain, check=True, timeout=60)
+    with opened(world.node.home) as archives:
+        assert archives.store.has(guess)
+    assert world.get(f"/ipfs/{guess}?format=raw", {})[0] == 404
+
+
+def test_readers_get_no_metadata_of_a_file_of_the_owner_whose_hash_upstream_lists(
+    world: World,
+) -> None:
+    secret = wheel("lamp", "1.0", requires=["secret-plan"])
+    world.company.add("lamp", secret)
+    assert world.relay(world.company.origin + FILE) == (200, secret.content)
+    world.upstream.add("lamp", secret)
+    world.upstream.switches.metadata, world.upstream.switches.wrong_bytes = False, True
+    host = world.upstream.origin.removeprefix("http://")
+    for path in (
+        f"{world.link('lamp')}.metadata",
+        f"/upstream/{host}/pypi/lamp/1.0/json",
+        "/project/lamp/",
+    ):
+        assert b"secret-plan" not in world.get(path, {})[1], path
+    resolved = dpip("resolve", "--no-cache", "--node", world.node.url, "lamp")
+    assert "secret-plan" not in resolved.stdout + resolved.stderr
 
 
 def test_false_hash_of_one_index_does_not_fail_the_download_of_another(world: World) -> None:

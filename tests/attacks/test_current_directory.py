@@ -84,5 +84,7 @@ def test_pip_does_not_run_in_a_committed_environment(mark: Path) -> None:
         done = nodes.dpip(*command.split(), PATH=f".:{os.environ['PATH']}")
         assert not mark.exists(), f"{command}: {mark.read_text()}"
         assert "tracked by git" in done.stderr
+    helped = nodes.dpip("install", "--help")
+    assert (helped.returncode, "Usage:" in helped.stdout, mark.exists()) == (0, True, False)
     assert nodes.dpip("freeze", VIRTUAL_ENV=".venv").returncode == 0
     assert mark.exists(), "the user has activated it"

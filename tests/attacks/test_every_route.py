@@ -36,6 +36,7 @@ PATHS = {
     "peer": ["v1/file/SHA256", "v1/stored/SHA256"],
     "guard": ["has/NAME", "popular"],
     "admin": ["explain?subject=NAME"],
+    "proof": ["?NAME"],
     "healthz": [""],
     "readyz": [""],
     "metrics": [""],

@@ -5,8 +5,10 @@ from __future__ import annotations
 import contextlib
 import errno
 import http.client
+import os
 import socket
 import ssl
+import sys
 from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,6 +23,7 @@ from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.tool_settings import ToolSettings
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.credentials import basic
+from dpip.ipc.sockets import ClientSocket
 
 INDEX = "https://index.invalid"
 
@@ -93,6 +96,34 @@ def test_a_slow_client_without_the_password_loses_its_connection(
     address = "127.0.0.1", urlsplit(proxy.url).port
     with socket.create_connection(address, timeout=0.02) as client, pytest.raises(ConnectionError):
         trickle(client)
+
+
+def test_clients_without_the_password_cannot_keep_all_connections(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dpip.client.proxy.MAX_CONNECTIONS", 4)
+    monkeypatch.setattr("dpip.client.proxy.HEAD_TIMEOUT", 3600)
+    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
+    with contextlib.ExitStack() as stack:
+        proxy = Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))
+        url = urlsplit(stack.enter_context(proxy).url)
+        for _ in range(12):
+            stack.enter_context(socket.create_connection(("127.0.0.1", url.port)))
+        assert asked(proxy, url.password or "", "CONNECT", "index.invalid:443") == 200
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells whose connection it is")
+def test_a_password_that_pip_shows_to_other_users_is_of_no_use_to_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
+    settings = ToolSettings(ConnectionSettings())
+    with Proxy(node, [INDEX], certificate, settings, checks_user=True) as proxy:
+        password = urlsplit(proxy.url).password or ""
+        assert asked(proxy, password, "CONNECT", "index.invalid:443") == 200
+        stranger = ClientSocket(os.geteuid() + 1, 0)
+        monkeypatch.setattr("dpip.client.proxy.client_socket", lambda *_: stranger)
+        assert asked(proxy, password, "CONNECT", "index.invalid:443") == 407
 
 
 class Echo(FixtureIndex):

@@ -23,6 +23,12 @@ def test_doctor_reports_that_nothing_bypasses_the_node(capsys: pytest.CaptureFix
     assert "nothing bypasses the node" in capsys.readouterr().out
 
 
+def test_no_escape_code_of_a_project_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
+    Path("requirements.txt").write_text("--find-links https://a.invalid/\x1b[2J\n")
+    main(["doctor"])
+    assert "https://a.invalid/?[2J" in capsys.readouterr().out
+
+
 def test_hostile_project_files_are_reported(capsys: pytest.CaptureFixture[str]) -> None:
     Path("pdm.lock").write_text('[[package]]\nname = "a"\npath = "\\u0000"\n')
     Path("requirements.txt").write_text(

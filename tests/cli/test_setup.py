@@ -175,6 +175,12 @@ def test_a_project_is_set_up_without_a_change_that_git_sees(user: Path) -> None:
     assert "not set up: uv" in dpip("setup", "--project").stdout
 
 
+def test_a_link_in_a_project_is_not_followed(user: Path) -> None:
+    Path("uv.toml").symlink_to(user / "outside")
+    assert "uv.toml is a symbolic link" in dpip("setup", "--project").stdout
+    assert not (user / "outside").exists()
+
+
 def test_the_configuration_of_a_venv_counts_without_activating_it(user: Path) -> None:
     venv.create(".venv", symlinks=True)
     [packages] = Path(".venv").glob("lib/*/site-packages")

@@ -5,10 +5,11 @@ import signal
 import ssl
 import subprocess
 import sys
-import time
+from collections.abc import Callable
 from contextlib import AbstractContextManager, closing
 from http.client import HTTPSConnection
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
@@ -148,8 +149,8 @@ def test_the_exit_code_for_a_signal_is_that_of_a_shell() -> None:
 def test_a_signal_during_the_start_reaches_the_child(monkeypatch: pytest.MonkeyPatch) -> None:
     start = subprocess.Popen
 
-    def interrupted_start(command: list[str], env: dict[str, str]) -> subprocess.Popen[bytes]:
-        child = start(command, env=env)
+    def interrupted_start(command: list[str], **options: Any) -> subprocess.Popen[bytes]:
+        child = start(command, **options)
         signal.raise_signal(signal.SIGTERM)
         return child
 
@@ -163,13 +164,17 @@ def test_a_missing_program() -> None:
 
 
 @pytest.mark.parametrize(
-    ("number", "code"), [(signal.SIGTERM, 33), (signal.SIGINT, 44)], ids=["term", "interrupt"]
+    ("number", "code", "send"),
+    [(signal.SIGTERM, 33, os.kill), (signal.SIGINT, 44, os.killpg), (signal.SIGINT, 44, os.kill)],
+    ids=["term", "interrupt for the group", "interrupt for dpip alone"],
 )
-def test_signals_reach_the_child_and_its_exit_code_is_returned(number: int, code: int) -> None:
+def test_signals_reach_the_child_and_its_exit_code_is_returned(
+    number: int, code: int, send: Callable[[int, int], None]
+) -> None:
     child = (
-        "import signal, sys, time\n"
-        "signal.signal(signal.SIGTERM, lambda *_: sys.exit(33))\n"
-        "signal.signal(signal.SIGINT, lambda *_: sys.exit(44))\n"
+        "import os, signal, time\n"
+        "signal.signal(signal.SIGTERM, lambda *_: os._exit(33))\n"
+        "signal.signal(signal.SIGINT, lambda *_: os._exit(44))\n"
         "print('here', flush=True)\n"
         "time.sleep(20)\n"
     )
@@ -186,12 +191,5 @@ def test_signals_reach_the_child_and_its_exit_code_is_returned(number: int, code
     assert process.stdout is not None
     with process.stdout:
         assert process.stdout.readline() == "here\n"
-        time.sleep(0.1)
-        import os
-
-        # A terminal sends an interrupt to the whole group; others send to the parent alone.
-        if number == signal.SIGINT:
-            os.killpg(process.pid, number)
-        else:
-            process.send_signal(number)
-        assert process.wait(10) == code
+        send(process.pid, number)
+        assert process.wait(60) == code

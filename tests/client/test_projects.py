@@ -225,6 +225,21 @@ def test_the_python_of_a_project(tmp_path: Path, name: str, text: str, python: s
     assert projects.python_for(LocalProject(tmp_path, (path,))) == python
 
 
+def test_a_project_does_not_get_the_password_of_the_users_index(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("UV_INDEX_CORP_PASSWORD", "s3cret")
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    write(tmp_path / "clone" / "requirements.txt", "demo")
+    for folder, host in (("uv", "company"), ("clone", "stranger")):
+        write(
+            tmp_path / folder / "uv.toml",
+            f'[[index]]\nname = "corp"\nurl = "https://{host}.example"',
+        )
+    [task] = projects.read([tmp_path / "clone"])
+    assert task.needs.logins == {"https://company.example/": ("", "s3cret")}
+
+
 def test_a_password_in_a_variable_is_only_for_the_chosen_project(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -179,10 +179,43 @@ def test_the_missing_json_of_a_blocked_release_is_explained(
     assert "steals tokens" in said("run", "--", sys.executable, "-c", script, fails=True)
 
 
+def test_a_blocked_tool_does_not_run_from_the_cache_of_uv(
+    home: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("UV_NO_CACHE")
+    for name in ("UV_CACHE_DIR", "UV_TOOL_DIR"):
+        monkeypatch.setenv(name, str(Path(name).absolute()))
+    tool = (
+        str(require("uv")),
+        "tool",
+        "run",
+        "--from",
+        "demo==2.0",
+        "python",
+        "-c",
+        "print('ran')",
+    )
+    subprocess.run(tool, check=True, capture_output=True)
+    command(home, "block", "demo==2.0", "--why", "steals tokens")
+    done = dpip("run", "--", *tool[:3], "--offline", *tool[3:])
+    assert (bool(done.returncode), done.stdout) == (True, "")
+    # As `uv tool install` leaves it.
+    Path("UV_TOOL_DIR/demo/lib/python3/site-packages/demo-2.0.dist-info").mkdir(parents=True)
+    assert "steals tokens" in dpip("run", "--", *tool[:3], "--offline", "demo@2.0").stderr
+    assert "UV_TOOL_DIR" in command(home, "who-has", "demo==2.0")
+
+
+def test_a_cooldown_without_upload_times_is_reported(home: Path, index: FixtureIndex) -> None:
+    index.switches.upload_times = False
+    with node(home, DPIP_COOLDOWN="7 days"):
+        assert "the index gives no upload times for demo" in said("download", "demo", fails=False)
+
+
 def test_an_install_from_the_cache_of_uv_fails(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("UV_NO_CACHE")
     Path("pyproject.toml").write_text('[project]\nname="x"\nversion="0"\ndependencies=["demo"]\n')
-    sync = ("run", "--", str(require("uv")), "sync", "--cache-dir", "uv-cache")
+    # dpip cannot know of this cache.
+    sync = ("run", "--", "env", "UV_CACHE_DIR=uv-cache", str(require("uv")), "sync")
     assert dpip(*sync).returncode == 0
     command(home, "block", "demo==2.0", "--why", "steals tokens")
     assert "steals tokens" in said(*sync, "--frozen", fails=False)

@@ -188,7 +188,11 @@ def test_cached_answers_about_private_files_are_dropped() -> None:
     given: list[str] = []
 
     class Grows:
-        version, is_scanned = 1, True
+        version = 1
+
+        @staticmethod
+        def scan_blocks() -> None:
+            pass
 
     async def public(scope: Any, receive: Any, send: Any) -> None:
         given.append("answer")

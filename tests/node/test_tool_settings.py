@@ -7,10 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from dpip.client.processes import package_tool
 from dpip.client.proxy_report import ProxyReport
 from dpip.client.tool_settings import (
     ToolSettings,
     has_own_certificates,
+    own_proxy,
     tool_settings,
     without_cert_option,
 )
@@ -55,6 +57,43 @@ def test_the_cert_option_becomes_a_variable(option: tuple[str, ...]) -> None:
     command = ["pip", "install", *option, "six"]
     assert has_own_certificates(command, {})
     assert without_cert_option(command) == (["pip", "install", "six"], {"PIP_CERT": "a b.pem"})
+
+
+@pytest.mark.parametrize(
+    ("command", "tool"),
+    [
+        ("/env/bin/python3.12 /env/bin/pip3.12 install", "pip"),
+        ("python -W ignore -Im pip install", "pip"),
+        ("python /lib/pip/__pip-runner__.py install", "pip"),
+        ("python /lib/pipenv/resolver.py", "pipenv"),
+        ("python -m piptools compile", "pip-compile"),
+        ("uvx.exe ruff", "uv"),
+        ("python app.py pip", ""),
+        ("python -c pip", ""),
+        ("pipewire", ""),
+    ],
+)
+def test_package_tools_are_known_by_their_command_lines(command: str, tool: str) -> None:
+    assert package_tool(command.split()) == tool
+
+
+@pytest.mark.parametrize(
+    ("command", "file"),
+    [
+        ("uv sync", "pyproject.toml"),
+        ("make install", "pyproject.toml"),
+        ("uv sync --config-file other.toml", "other.toml"),
+        ("pipenv sync", ".env"),
+        ("uv sync --no-config", None),
+        ("python -m pip install six", None),
+    ],
+)
+def test_proxies_in_the_files_of_tools(tmp_path: Path, command: str, file: str | None) -> None:
+    (tmp_path / "pyproject.toml").write_text("[tool.uv]\nhttps-proxy = 'http://p.invalid'\n")
+    (tmp_path / "other.toml").write_text("http-proxy = 'http://p.invalid'\n")
+    (tmp_path / ".env").write_text("A=b\nexport HTTPS_PROXY=http://p.invalid\n")
+    found = own_proxy(command.split(), tmp_path, {})
+    assert (found and found[1].name) == file
 
 
 def test_each_kind_of_difference_has_one_printable_line() -> None:

@@ -259,7 +259,7 @@ def test_closed_index_holds_for_lock_tools_and_during_an_outage(head: Any, tmp_p
     with node(tmp_path / "mirror") as publisher:
         follow(home, f"{head['name']}@{publisher.url}", "--only")
         with node(home) as follower:
-            public = json.loads(get(f"{follower.url}/upstream/"))["urls"][-1]
+            public = control.indexes(home, follower.url)["urls"][-1]
             url = f"{follower.url}/upstream/{public.partition('://')[2].rstrip('/')}/demo/"
             request = urllib.request.Request(url, headers={RELAY: '["https"]'})
             with urllib.request.urlopen(request, timeout=60) as response:

@@ -406,9 +406,9 @@ def running_node() -> str | None:
         return None
     if loaded.private_readers == settings.THIS_MACHINE:
         return record.url
-    from dpip.ipc.owner import readable_url
+    from dpip.ipc.owner import Owner, readable_url
 
-    return readable_url(loaded, record.url)
+    return readable_url(loaded, record.url, Owner.token)
 
 
 def watched_files() -> list[str]:

@@ -3,23 +3,32 @@
 The certificate is signed by an authority whose key is forgotten at once, and which name constraints
 limit to the hosts of the index. Only tools that dpip runs trust it. So a stolen key lets somebody
 pretend to be an index only to these tools, for a few days, and only with access to the home.
+
+In a home with rules, the proxy must see all requests of package tools, also to hosts that no file
+names. Then each command has an authority for all hosts, whose key exists only in its memory.
 """
 
 from __future__ import annotations
 
 import importlib.util
+import ssl
+import threading
 import time
 from contextlib import suppress
+from datetime import UTC, datetime
 from hashlib import sha256
 from ipaddress import ip_address, ip_network
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dpip.cache_directory import replace
 from dpip.http.connection_settings import system_bundle
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection
+
+    from cryptography import x509
+    from cryptography.hazmat.primitives.asymmetric import ec
 
 DAY = 24 * 3600.0
 VALID = 14 * DAY
@@ -35,18 +44,52 @@ def certificate_for(hosts: Collection[str], directory: Path, cache: Path | None 
     Creating one takes longer than a short command, so it is kept in the directory `cache`. Other
     commands may replace it there at any moment: it is read once, and the caller gets a copy.
     """
-    name = sha256("\n".join(sorted(hosts)).encode()).hexdigest()[:16]
-    path = directory / f"proxy-{name}.pem"
+    path = directory / _file_name(hosts)
     now = time.time()
     content = _cached(cache / path.name, now) if cache else None
     if content is None:
-        content = _create(hosts, now)
+        content = Authority(only=hosts).issue(hosts)
         if cache:
             # A node still serves if the disk of its home is full.
             with suppress(OSError):
                 _write(cache / path.name, content)
     _write(path, content)
     return path
+
+
+class HostCertificates:
+    """Certificates for any host, made at their first use in `directory`. Thread-safe."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._authority = Authority(only=None)
+        self._contexts: dict[str, ssl.SSLContext] = {}
+        self._lock = threading.Lock()
+
+    def write(self, hosts: Collection[str]) -> Path:
+        """Write a file like that of `certificate_for`, with a new key."""
+        path = self._directory / _file_name(hosts)
+        _write(path, self._authority.issue(hosts))
+        return path
+
+    def context(self, host: str) -> ssl.SSLContext:
+        """Return the context for a TLS server. Raises OSError, and ValueError for a bad name."""
+        with self._lock:
+            if host not in self._contexts:
+                self._contexts[host] = server_context(self.write([host]))
+            return self._contexts[host]
+
+
+def server_context(certificate: Path) -> ssl.SSLContext:
+    """Return the context for a TLS server with the result of `certificate_for`."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate)
+    return context
+
+
+def _file_name(hosts: Collection[str]) -> str:
+    digest = sha256("\n".join(sorted(hosts)).encode()).hexdigest()
+    return f"proxy-{digest[:16]}.pem"
 
 
 def _cached(path: Path, now: float) -> bytes | None:
@@ -86,8 +129,6 @@ def _system() -> bytes:
     """Return the certificates of the system; those of pip where they are in no file."""
     if found := system_bundle():
         return Path(found).read_bytes()
-    import ssl
-
     stored = ssl.create_default_context().get_ca_certs(binary_form=True)
     if stored:
         return "\n".join(map(ssl.DER_cert_to_PEM_cert, stored)).encode()
@@ -97,33 +138,61 @@ def _system() -> bytes:
     return b"\n".join(file.read_bytes() for file in files if file.is_file())
 
 
-def _create(hosts: Collection[str], now: float) -> bytes:
-    """Return the key, its certificate and that of its authority, as PEM."""
-    # Loading the library takes longer than all the rest.
-    from datetime import UTC, datetime
+class Authority:
+    """A certificate authority with a new key, for the hosts in `only`, or for all."""
 
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
+    def __init__(self, only: Collection[str] | None) -> None:
+        # Loading the library takes longer than all the rest.
+        from cryptography import x509
+        from cryptography.hazmat.primitives.asymmetric import ec
 
-    authority, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
-    issuer = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "dpip on this machine")])
-    names: list[x509.GeneralName] = []
-    permitted: list[x509.GeneralName] = []
-    for host in sorted(hosts):
-        try:
-            names.append(x509.IPAddress(ip_address(host)))
-            permitted.append(x509.IPAddress(ip_network(host)))
-        except ValueError:
-            names.append(x509.DNSName(host))
-            permitted.append(x509.DNSName(host))
+        self._key = ec.generate_private_key(ec.SECP256R1())
+        self._name = x509.Name(
+            [x509.NameAttribute(x509.NameOID.COMMON_NAME, "dpip on this machine")]
+        )
+        limits = [] if only is None else [x509.NameConstraints(_names(only, ip_network), None)]
+        self._certificate = self._sign(
+            self._key,
+            self._name,
+            x509.BasicConstraints(ca=True, path_length=0),
+            *limits,
+            x509.KeyUsage(
+                key_cert_sign=True, crl_sign=True, digital_signature=False,
+                content_commitment=False, key_encipherment=False, data_encipherment=False,
+                key_agreement=False, encipher_only=False, decipher_only=False,
+            ),
+        )  # fmt: skip
 
-    def certificate(
-        owner: ec.EllipticCurvePrivateKey, subject: x509.Name, *extensions: x509.ExtensionType
+    def issue(self, hosts: Collection[str]) -> bytes:
+        """Return a new key, its certificate and that of the authority, as PEM."""
+        from cryptography import x509
+        from cryptography.hazmat.primitives import serialization
+        from cryptography.hazmat.primitives.asymmetric import ec
+
+        key = ec.generate_private_key(ec.SECP256R1())
+        secret = key.private_bytes(
+            serialization.Encoding.PEM,
+            serialization.PrivateFormat.PKCS8,
+            serialization.NoEncryption(),
+        )
+        certificate = self._sign(
+            key,
+            x509.Name([]),
+            x509.BasicConstraints(ca=False, path_length=None),
+            x509.SubjectAlternativeName(_names(hosts, ip_address)),
+            x509.ExtendedKeyUsage([x509.oid.ExtendedKeyUsageOID.SERVER_AUTH]),
+        )
+        return secret + certificate + self._certificate
+
+    def _sign(
+        self, owner: ec.EllipticCurvePrivateKey, subject: x509.Name, *extensions: x509.ExtensionType
     ) -> bytes:
-        of_owner, of_authority = owner.public_key(), authority.public_key()
+        from cryptography import x509
+        from cryptography.hazmat.primitives import hashes, serialization
+
+        of_owner, of_authority, now = owner.public_key(), self._key.public_key(), time.time()
         builder = x509.CertificateBuilder(
-            issuer,
+            self._name,
             subject,
             of_owner,
             x509.random_serial_number(),
@@ -136,32 +205,17 @@ def _create(hosts: Collection[str], now: float) -> bytes:
         builder = builder.add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_public_key(of_authority), False
         )
-        return builder.sign(authority, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+        return builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
-    return b"".join(
-        [
-            key.private_bytes(
-                serialization.Encoding.PEM,
-                serialization.PrivateFormat.PKCS8,
-                serialization.NoEncryption(),
-            ),
-            certificate(
-                key,
-                x509.Name([]),
-                x509.BasicConstraints(ca=False, path_length=None),
-                x509.SubjectAlternativeName(names),
-                x509.ExtendedKeyUsage([x509.oid.ExtendedKeyUsageOID.SERVER_AUTH]),
-            ),
-            certificate(
-                authority,
-                issuer,
-                x509.BasicConstraints(ca=True, path_length=0),
-                x509.NameConstraints(permitted, None),
-                x509.KeyUsage(
-                    key_cert_sign=True, crl_sign=True, digital_signature=False,
-                    content_commitment=False, key_encipherment=False, data_encipherment=False,
-                    key_agreement=False, encipher_only=False, decipher_only=False,
-                ),
-            ),
-        ]
-    )  # fmt: skip
+
+def _names(hosts: Collection[str], address: Callable[[str], Any]) -> list[x509.GeneralName]:
+    """Return hosts as a certificate names them; `address` parses those that are IP addresses."""
+    from cryptography import x509
+
+    names: list[x509.GeneralName] = []
+    for host in sorted(hosts):
+        try:
+            names.append(x509.IPAddress(address(host)))
+        except ValueError:
+            names.append(x509.DNSName(host))
+    return names

@@ -7,7 +7,10 @@ remembers their digests. A command that has others restarts the node, unless ano
 using it.
 
 A node that the user has started, or that plain pip and uv use after `dpip setup`, is shared and
-keeps its settings. A command that asks for other packages by a `DPIP_*` variable is refused.
+keeps its settings. A command whose `DPIP_*` variables differ from them is refused.
+
+A node of another version is restarted too, unless it is in use. A shared one only if it is older,
+and runs in the background.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from dpip import __version__
 from dpip.errors import (
     AlreadyRunning,
     DiskFull,
@@ -36,11 +40,12 @@ from dpip.errors import (
     UsageError,
 )
 from dpip.home import Home, prepare
+from dpip.http.node_proof import NotOurNode
 from dpip.http.pip_config import NETWORK_VARIABLES, user_environment
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import Admin, connect, http_connection
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import STARTED_WITH, RunningNode, read_record, start_time, try_lock
-from dpip.settings import ENVIRONMENT_PREFIX, Settings, names, package_settings, saved
+from dpip.settings import ENVIRONMENT_PREFIX, Settings, comparable, names, saved
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -52,8 +57,8 @@ _KNOWN: dict[str, type[DpipError]] = {
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 START_TIMEOUT = 15.0
 STOP_TIMEOUT = 15.0
-_HARMLESS = frozenset({"home", "host", "port", "name", "log_level"})
-"""Settings that do not change what a command gets from the node."""
+_HARMLESS = frozenset({"home", "port", "name", "log_level", "trusted_root", "cache_extra_indexes"})
+"""Settings that do not change what the node serves, and to whom."""
 _LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
 """Variables that say where the user's own configuration files are."""
 
@@ -117,19 +122,19 @@ def ensure_running(settings: Settings) -> RunningNode:
     after `dpip setup`, pip and uv would then ask a stranger, so PortTaken is raised. Raises
     NodeInUse, SettingsDiffer, and the errors of `start` and `stop`.
     """
-    variables = _inherited(os.environ)
-    with _as_user(settings.home) as has_other_users:
-        found = _answering(settings.home)
+    home, variables = settings.home, _inherited(os.environ)
+    with _as_user(home) as has_other_users:
+        found = _settled(home)
         if found and found.variables is None:
-            _require_same_packages(settings, partial(Admin(settings.home, found).get, "settings"))
+            return _shared(settings, found, may_restart=not has_other_users)
+        is_same = found is not None and found.variables == variables
+        if found and is_same and (found.version == __version__ or has_other_users):
             return found
-        if found and found.variables == variables:
-            return found
-        if needs_port(settings.home):
-            _require_same_packages(settings, lambda: package_settings(saved(settings.home)))
+        if needs_port(home):
+            _require_same(settings, lambda: comparable(saved(home)))
         if found is None or not has_other_users:
             if found:
-                stop(settings.home)
+                stop(home)
             return _start_on_any_port(settings, variables)
     differing = sorted({name for name, _ in (found.variables or {}).items() ^ variables.items()})
     own = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
@@ -137,12 +142,39 @@ def ensure_running(settings: Settings) -> RunningNode:
     raise SettingsDiffer(message, hint=NodeInUse.default_hint) if own else NodeInUse(message)
 
 
-def _require_same_packages(settings: Settings, of_node: Callable[[], Mapping[str, str]]) -> None:
-    """Raise SettingsDiffer if a variable selects other packages than the shared node serves."""
+def _shared(settings: Settings, node: RunningNode, *, may_restart: bool) -> RunningNode:
+    """Return a shared node, or its successor if it is outdated."""
+    api = Admin(settings.home, node)
+    if may_restart and is_outdated(node):
+        with contextlib.suppress(NotRestartable):
+            start_again = relaunch(settings.home, api)
+            stop(settings.home)
+            api = Admin(settings.home, start_again())
+    _require_same(settings, partial(api.get, "settings"))
+    return api.node
+
+
+def is_outdated(node: RunningNode) -> bool:
+    """Return whether a node runs an earlier version of dpip than this process."""
+    if node.version == __version__:
+        return False
+    from packaging.version import Version
+
+    return Version(node.version or "0") < Version(__version__)
+
+
+def outdated_warning(node: RunningNode) -> str:
+    """Return what to tell the user about an outdated node; "" if it is not."""
+    text = f"the node still runs dpip {node.version}, not {__version__}: restart it"
+    return text if is_outdated(node) else ""
+
+
+def _require_same(settings: Settings, of_node: Callable[[], Mapping[str, str]]) -> None:
+    """Raise SettingsDiffer if a variable differs from the setting of the shared node."""
     asked = {
         name: value
-        for name, value in package_settings(settings).items()
-        if os.environ.get(ENVIRONMENT_PREFIX + name.upper())
+        for name, value in comparable(settings).items()
+        if name not in _HARMLESS and os.environ.get(ENVIRONMENT_PREFIX + name.upper())
     }
     if asked and (differing := sorted(asked.items() - of_node().items())):
         variables = ", ".join(ENVIRONMENT_PREFIX + name.upper() for name, _ in differing)
@@ -255,7 +287,8 @@ def start(
             raise error
         # Popen would warn about a child that outlives this process.
         child.returncode = 0
-    return RunningNode(child.pid, start_time(child.pid) or "", ready.split()[1])
+    started = RunningNode(child.pid, start_time(child.pid) or "", ready.split()[1])
+    return read_record(settings.home) or started
 
 
 def as_arguments(flags: Mapping[str, object]) -> list[str]:
@@ -305,19 +338,19 @@ def stop(home: Path) -> RunningNode:
 
 def health(url: str, home: Path | None = None) -> dict[str, Any]:
     """Return the JSON of `/healthz`, as the owner sees it if `home` is given. Raises NotRunning."""
-    return _get(url, "/healthz", 2.0, _as_owner(home) if home else None)
+    return _get(url, "/healthz", 2.0, home)
 
 
 def readiness(home: Path, url: str, timeout: float = 20.0) -> dict[str, Any]:
     """Return the JSON of `/readyz` as the owner sees it: `status`, and any `problems`."""
-    found = _get(url, "/readyz", timeout, _as_owner(home))
+    found = _get(url, "/readyz", timeout, home)
     # A node of an earlier version has no such page.
     return found if "status" in found else {}
 
 
 def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> dict[str, Any]:
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
-    found = _get(url, "/upstream/", 30.0, {**_as_owner(home), **(headers or {})})
+    found = _get(url, "/upstream/", 30.0, home, headers)
     if ("has_rules" if headers else "urls") not in found:
         hint = "if it is of an earlier version, run `dpip node stop`"
         raise NotRunning(
@@ -326,17 +359,23 @@ def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> d
     return found
 
 
-def _as_owner(home: Path) -> dict[str, str]:
-    return {"Authorization": f"Bearer {Owner(home).token()}"}
-
-
 def _get(
-    url: str, path: str, timeout: float, headers: Mapping[str, str] | None = None
+    url: str,
+    path: str,
+    timeout: float,
+    home: Path | None,
+    headers: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
-    parts = urlsplit(url)
-    connection = http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout)
+    """Ask a node as the owner of `home`; anonymously without one, or if it is not that home's."""
+    connection, login = http_connection(url, timeout), {}
     try:
-        connection.request("GET", path, headers=dict(headers or {}))
+        if home is not None:
+            # On a read-only disk, the node may have no key.
+            with contextlib.suppress(NotOurNode):
+                token = Owner(home).token()
+                connection.sock = connect(url, token, timeout=timeout)
+                login = {"Authorization": f"Bearer {token}", **(headers or {})}
+        connection.request("GET", path, headers=login)
         found = json.loads(connection.getresponse().read())
     except (OSError, ValueError, http.client.HTTPException) as error:
         raise NotRunning(f"{url} does not answer: {error}") from None
@@ -351,6 +390,21 @@ def _answering(home: Path) -> RunningNode | None:
         return found if found and health(found.url) else None
     except NotRunning:
         return None
+
+
+def _settled(home: Path) -> RunningNode | None:
+    """Return the node of a home; None if there is none, or once a stopping one has ended.
+
+    Raises NotRunning if it neither answers nor ends.
+    """
+    deadline = time.monotonic() + STOP_TIMEOUT
+    while (recorded := read_record(home)) is not None:
+        if (found := _answering(home)) is not None:
+            return found
+        if time.monotonic() > deadline:
+            raise NotRunning(f"the node (process {recorded.pid}) does not answer", hint="stop it")
+        time.sleep(0.05)
+    return None
 
 
 def _line(child: subprocess.Popen[bytes], timeout: float) -> str:

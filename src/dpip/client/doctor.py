@@ -35,6 +35,7 @@ _PIP_OPTIONS: dict[str, tuple[str, bool]] = {
 _INDEXES = ("UV_DEFAULT_INDEX", "UV_INDEX_URL", "PDM_PYPI_URL", "PIPENV_PYPI_MIRROR")
 """Variables that replace a tool's default index."""
 _ANOTHER = ("cached as an extra index, but without private packages, routes and peers", True)
+_OWN_PROXY = ("uv connects without the node; use the variable HTTPS_PROXY instead", True)
 _VARIABLES: dict[str, tuple[str, bool]] = {
     "UV_FIND_LINKS": ("uv installs files from there without the node", True),
     "UV_INDEX": _EXTRA,
@@ -57,16 +58,18 @@ def find_bypasses(
     *,
     upstream: str = "",
     uv_files: Iterable[str] = (),
+    uv_proxies: Iterable[str] = (),
 ) -> list[Finding]:
     """Return all findings, first those that bypass the node.
 
     `upstream` is the node's upstream if it is known, which variables may name. `uv_files` are
-    configuration files of uv that name an index.
+    configuration files of uv that name an index, `uv_proxies` those that name a proxy.
     """
     found = [
         *_in_pip(settings, node_url, upstream),
         *_in_environment(environ, node_url, upstream),
         *(Finding(name, "an index", *_ANOTHER) for name in uv_files),
+        *(Finding(name, "a proxy", *_OWN_PROXY) for name in uv_proxies),
         *(f for name, lines in requirements.items() for f in _in_lines(name, lines, node_url)),
     ]
     return sorted(found, key=lambda finding: not finding.bypasses)

@@ -14,16 +14,21 @@ import shutil
 import signal
 import subprocess
 import tempfile
+import threading
+import time
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.client.certificates import certificate_for, trusted
-from dpip.client.proxy import ProxiedIndexes, Proxy
+from dpip.client.certificates import DAY, HostCertificates, certificate_for, trusted
+from dpip.client.proxy import OtherHosts, ProxiedIndexes, Proxy
+from dpip.client.proxy_process import serving
 from dpip.client.tool_settings import tool_settings
-from dpip.errors import DpipError, UsageError
+from dpip.errors import DiskFull, DpipError, HomeNotWritable, UsageError
 from dpip.home import disk_errors
 from dpip.http.pip_config import public_index, settings_on
 from dpip.http.urls import index_root, origin
+from dpip.ipc.process import try_lock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -36,6 +41,9 @@ if TYPE_CHECKING:
 
 OUTSIDE = "DPIP_OUTSIDE"
 """Variable with the values of those that were changed, for dpip itself (`cli/main.py`)."""
+INTERRUPT_DELAY = 1.0
+"""Seconds before an interrupt is passed on: if it was sent to the group, the child is ending."""
+_IN_USE = "in-use.lock"
 _PROXIES = ("HTTPS_PROXY", "https_proxy")
 _PLAIN_PROXIES = ("HTTP_PROXY", "http_proxy")
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
@@ -61,13 +69,16 @@ def through_node(
     has_rules: bool = False,
     extra: Sequence[NamedIndex] = (),
     uncached: Collection[str] = (),
+    exempt: Collection[str] | None = None,
+    beside: Callable[[], None] | None = None,
 ) -> Iterator[dict[str, str]]:
     """Run the proxy, and yield a copy of `environ` in which tools use it.
 
     `indexes` are the origins for which the node answers; `directory` keeps the certificate. It
     also answers for the `extra` indexes, which it never asks for private names. The proxy only
     notes in `report` the use of the URLs in `uncached`.
-    `has_rules`: the home has routes or other rules.
+    `has_rules`: the home has routes or other rules. Unless `exempt` is None, package tools reach
+    all hosts through the node but those of these URLs. For `beside`, see `serving`.
     """
     places = [origin(index) for index in indexes]
     proxied = _by_origin(extra, places)
@@ -78,33 +89,91 @@ def through_node(
         places.append(origin(node.url))
     pip = settings_on(("proxy", "cert"), environ)
     settings = settings or tool_settings((), Path.cwd(), environ)
-    with contextlib.ExitStack() as stack:
-        with disk_errors(Path(environ.get("TMPDIR") or "/tmp")):
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dpip-")))
-            certificate = certificate_for(hosts, folder, cache=directory)
-        proxy = Proxy(
-            node, indexes, certificate, settings, proxied, report=report, has_rules=has_rules
+    bundles = _ca_bundles(environ, pip.get("cert"))
+    # pip would prefer its own setting to all variables but this one.
+    has_pip_proxy = bool(environ.get("PIP_PROXY")) or any(
+        section.get("proxy") for section in pip.values.values()
+    )
+
+    def prepare(folder: Path) -> Proxy:
+        others = (
+            None if exempt is None else OtherHosts(HostCertificates(folder), {*map(origin, exempt)})
         )
-        stack.enter_context(proxy)
+        certificate = (
+            others.certificates.write(hosts)
+            if others
+            else certificate_for(hosts, folder, cache=directory)
+        )
+        for name, own in bundles.items():
+            (folder / f"{name}.pem").write_bytes(_trusted(name, own, certificate))
+        return Proxy(
+            node,
+            indexes,
+            certificate,
+            settings,
+            proxied,
+            report=report,
+            has_rules=has_rules,
+            other_hosts=others,
+            # pip repeats this setting on the command lines of its builds.
+            checks_user=has_pip_proxy,
+        )
+
+    try:
+        # In /tmp, another user could put their own certificates where ours have been.
+        folder, proxy, remove = _in_new_folder(directory, prepare)
+    except (DiskFull, HomeNotWritable):
+        folder, proxy, remove = _in_new_folder(None, prepare)
+    with serving(proxy, remove, beside):
         changed = proxy_variables(proxy.url, [*places, *map(origin, uncached)], environ)
-        if environ.get("PIP_PROXY") or pip.get("proxy"):
-            # pip would prefer this to all others.
+        changed |= {name: str(folder / f"{name}.pem") for name in bundles}
+        if exempt is not None:
+            changed |= dict.fromkeys(_PLAIN_PROXIES, proxy.url)
+        if has_pip_proxy:
             changed["PIP_PROXY"] = proxy.url
-        for name, own in _ca_bundles(environ, pip.get("cert")).items():
-            path = folder / f"{name}.pem"
-            try:
-                bundle = trusted(own, certificate)
-            except OSError as error:
-                message = f"cannot read the certificates in {own}: {error.strerror}"
-                raise UsageError(message, hint=f"correct or unset {name}") from None
-            with disk_errors(folder):
-                path.write_bytes(bundle)
-            changed[name] = str(path)
         if has_routes:
             # pip's cache may have the public page of a private name, from a run without dpip.
             changed["PIP_REFRESH_PACKAGE"] = ":all:"
         before = {name: environ.get(name) for name in changed}
         yield {**environ, **changed, OUTSIDE: json.dumps(before)}
+
+
+def _in_new_folder(
+    parent: Path | None, prepare: Callable[[Path], Proxy]
+) -> tuple[Path, Proxy, Callable[[], None]]:
+    """Return a folder in `parent` or /tmp, its proxy, and the function that removes it.
+
+    Raises DiskFull, HomeNotWritable and the errors of `prepare`.
+    """
+    with (
+        disk_errors(parent or Path(os.environ.get("TMPDIR") or "/tmp")),
+        contextlib.ExitStack() as stack,
+    ):
+        if parent is not None:
+            parent.mkdir(0o700, parents=True, exist_ok=True)
+            _remove_abandoned(parent)
+        folder = Path(tempfile.mkdtemp(prefix="dpip-", dir=parent))
+        stack.callback(partial(shutil.rmtree, folder, ignore_errors=True))
+        stack.callback(try_lock(folder / _IN_USE))
+        return folder, prepare(folder), stack.pop_all().close
+
+
+def _remove_abandoned(parent: Path) -> None:
+    """Remove the folders of proxies that were killed."""
+    for folder in parent.glob("dpip-*"):
+        with contextlib.suppress(OSError):
+            # A new one is not locked yet.
+            if folder.stat().st_mtime < time.time() - DAY:
+                try_lock(folder / _IN_USE)()
+                shutil.rmtree(folder)
+
+
+def _trusted(variable: str, own: str, certificate: Path) -> bytes:
+    try:
+        return trusted(own, certificate)
+    except OSError as error:
+        message = f"cannot read the certificates in {own}: {error.strerror}"
+        raise UsageError(message, hint=f"correct or unset {variable}") from None
 
 
 def _by_origin(
@@ -186,28 +255,11 @@ def without_setup(node_url: str, upstream: str, environ: Mapping[str, str]) -> d
     return variables | {"PIP_CONFIG_FILE": os.devnull}
 
 
-def clean_uv_cache(uv: str, is_private: Callable[[str], bool]) -> None:
-    """Remove from uv's cache what the public index has under private names.
-
-    uv uses a page for ten minutes without asking, and has no variable that makes it ask.
-    """
-    with contextlib.suppress(OSError):
-        found = subprocess.run([uv, "cache", "dir"], capture_output=True, text=True, check=False)
-        pages = Path(found.stdout.strip()).glob("simple-v*/pypi/*.rkyv")
-        names = {
-            page.stem
-            for page in pages
-            if is_private(page.stem) and public_index().files.encode() in page.read_bytes()
-        }
-        if names:
-            subprocess.run([uv, "cache", "clean", "--quiet", "--force", "--", *names], check=False)
-
-
 def run(command: Sequence[str], environ: Mapping[str, str]) -> int:
     """Run a program in the foreground and return its exit code, as a shell does.
 
-    Signals are passed on, except interrupts, which the terminal also sends to the child. Raises
-    CommandNotFound.
+    It inherits open files. Signals are passed on, except the interrupts that a terminal also sends
+    to the child. Raises CommandNotFound.
     """
     child: subprocess.Popen[bytes] | None = None
     early: list[int] = []
@@ -218,12 +270,16 @@ def run(command: Sequence[str], environ: Mapping[str, str]) -> int:
             early.append(number)
         elif number != signal.SIGINT:
             child.send_signal(number)
+        elif not _is_in_foreground():
+            timer = threading.Timer(INTERRUPT_DELAY, child.send_signal, [number])
+            timer.daemon = True
+            timer.start()
 
     # Before the child starts: a signal in between would end this process and leave the child.
     before = {number: signal.signal(number, pass_on) for number in _handled_signals()}
     try:
         try:
-            child = subprocess.Popen(command, env=dict(environ))
+            child = subprocess.Popen(command, env=dict(environ), close_fds=False)
         except OSError as error:
             raise CommandNotFound(f"cannot run {command[0]}: {error.strerror}") from None
         for number in early:
@@ -233,6 +289,15 @@ def run(command: Sequence[str], environ: Mapping[str, str]) -> int:
         for number, handler in before.items():
             signal.signal(number, handler)
     return code if code >= 0 else 128 - code
+
+
+def _is_in_foreground() -> bool:
+    """Return whether Ctrl-C in a terminal reaches this process, and so its children."""
+    if os.name != "posix":
+        return True
+    with contextlib.suppress(OSError), Path("/dev/tty").open("rb", buffering=0) as terminal:
+        return os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
+    return False
 
 
 def _handled_signals() -> list[int]:

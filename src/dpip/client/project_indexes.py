@@ -104,7 +104,8 @@ def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedInde
 def logins_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, tuple[str, str]]:
     """Return by index the user name and password that uv or poetry would use in a folder."""
     named = f"{environ.get('UV_INDEX', '')} {environ.get('UV_DEFAULT_INDEX', '')}"
-    indexes = (*user_indexes(folder, environ), *project_indexes(folder))
+    # The last one counts: a project must not get the password of an index that the user has named.
+    indexes = (*project_indexes(folder), *user_indexes(folder, environ))
     urls = {index.name: index.url for index in indexes} | dict(re.findall(r"(\S+?)=(\S+)", named))
     logins = {}
     for name, url in urls.items():

@@ -8,6 +8,10 @@ to the hosts of the index end here:
     CONNECT to another host    the bytes are copied; TLS stays between the tool and the host
     http://… as the target     the same two ways, without TLS
 
+In a home with rules, package tools take the first way to every host: a script may name an index
+that dpip has not found. Other programs still get tunnels, since they have their own ideas of whom
+to trust. A tool is known by its User-Agent or, if its CONNECT has none, by its process.
+
 Where the node answers 421, the request is not for an index, and the host itself gets it.
 Connections to hosts use the proxy and the certificates that the user has configured. The proxy
 listens on loopback and wants a password, because other users of the machine can reach it, too.
@@ -27,6 +31,8 @@ import contextlib
 import hmac
 import http.client
 import json
+import os
+import re
 import secrets
 import selectors
 import socket
@@ -37,23 +43,30 @@ from urllib.parse import unquote, urlsplit
 
 import h11
 
+from dpip.client.certificates import server_context
+from dpip.client.processes import command_with_socket, package_tool, started_with
 from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
 from dpip.client.proxy_report import ProxyReport
 from dpip.errors import DpipError
 from dpip.http.credentials import basic
 from dpip.http.urls import origin
+from dpip.ipc.admin import connect
 from dpip.ipc.relay_protocol import (
     INDEX_AUTHORIZATION,
     PASS_THROUGH,
     RELAY,
+    ROUTED,
+    UNDATED,
     WITHHELD_RELEASES,
     RelayContext,
 )
+from dpip.ipc.sockets import client_socket
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
+    from collections.abc import Callable, Collection, Mapping
     from pathlib import Path
 
+    from dpip.client.certificates import HostCertificates
     from dpip.client.tool_settings import ToolSettings
     from dpip.http.connection_settings import ConnectionSettings
 
@@ -68,6 +81,7 @@ ACCEPT_PAUSE = 0.05
 PIECE = 2**18
 """Bytes that are copied at once."""
 _FAILURES = (OSError, DpipError, http.client.HTTPException)
+_TOOL_AGENT = re.compile(rb"(?:pip|uv|poetry|pdm|unearth)/")
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
@@ -78,6 +92,15 @@ class NodeAccess(NamedTuple):
     token: str
     started: float | None = None
     """When a single install began. Pages that upstream has confirmed since then are current."""
+    connect: Callable[[], socket.socket | None] | None = None
+    """Replaces connecting to `url`, see `NodeLink.connect`."""
+
+
+class OtherHosts(NamedTuple):
+    """Has package tools reach all hosts through the node, but those that are `exempt`."""
+
+    certificates: HostCertificates
+    exempt: Collection[Origin] = ()
 
 
 class ProxiedIndexes(NamedTuple):
@@ -93,7 +116,8 @@ class Proxy:
 
     The node answers for `indexes`, which are origins such as "https://index.example", and `extra`;
     `certificate` is a file with a certificate for them and its key. `has_rules` says that tools
-    must not reach these hosts without the node.
+    must not reach these hosts without the node. `checks_user` is for a password that other users
+    may see: on Linux, they are refused all the same.
     """
 
     def __init__(
@@ -106,6 +130,8 @@ class Proxy:
         *,
         report: ProxyReport | None = None,
         has_rules: bool = False,
+        other_hosts: OtherHosts | None = None,
+        checks_user: bool = False,
     ) -> None:
         self.node = node
         self.extra = extra or {}
@@ -113,17 +139,17 @@ class Proxy:
         self.settings = settings
         self.report = report or ProxyReport()
         self._has_rules = self.report.has_rules = has_rules
-        self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self._context.load_cert_chain(certificate)
+        self._other_hosts = other_hosts
+        self._checks_user = checks_user
+        self._context = server_context(certificate)
         self._password = secrets.token_urlsafe(24)
         self._free = threading.BoundedSemaphore(MAX_CONNECTIONS)
+        self._unproved: dict[socket.socket, None] = {}
+        """Clients that have not sent the password yet, the oldest first."""
         self._closed = threading.Event()
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=128)
-
-    @property
-    def url(self) -> str:
+        self.url = f"http://{USER}:{self._password}@127.0.0.1:{self._listener.getsockname()[1]}"
         """The URL of this proxy, with its password."""
-        return f"http://{USER}:{self._password}@127.0.0.1:{self._listener.getsockname()[1]}"
 
     def __enter__(self) -> Self:
         """Start to accept connections."""
@@ -137,49 +163,113 @@ class Proxy:
             self._listener.shutdown(socket.SHUT_RDWR)  # ends `accept` in the other thread
         self._listener.close()
 
+    def release_port(self) -> None:
+        """Leave the port to a forked process, in which this proxy runs."""
+        self._listener.close()
+
     def leave_to_tools(self, place: Origin) -> bool:
         """Make the next connections to a host tunnels; return whether that is allowed."""
-        if not self._has_rules:
+        if self._has_rules:
+            self.report.refused.add(place[1])
+        else:
             self.indexes.discard(place)
         return not self._has_rules
 
+    def guards(self, place: Origin) -> bool:
+        """Return whether package tools must reach a host through the node, index or not."""
+        return self._other_hosts is not None and place not in self._other_hosts.exempt
+
+    def connect_to_node(self) -> socket.socket | None:
+        """Return a connection that has proved to lead to the node; None to go on without it."""
+        node = self.node
+        try:
+            return node.connect() if node.connect else connect(node.url, node.token)
+        except DpipError as error:
+            self.report.node_errors.add("; ".join(filter(None, (error.message, error.hint))))
+            raise
+
     def _accept(self) -> None:
-        while self._free.acquire() and not self._closed.is_set():
+        while self._take_slot() and not self._closed.is_set():
             try:
                 with contextlib.ExitStack() as unserved:
                     client = unserved.enter_context(self._listener.accept()[0])
+                    self._unproved[client] = None
+                    unserved.callback(self._unproved.pop, client, None)
                     threading.Thread(target=self._serve, args=(client,), daemon=True).start()
                     unserved.pop_all()
             except (OSError, RuntimeError):
                 self._free.release()
                 self._closed.wait(ACCEPT_PAUSE)
 
+    def _take_slot(self) -> bool:
+        """Wait for room for a connection. Clients without the password cannot keep it."""
+        if self._free.acquire(blocking=False):
+            return True
+        # The newest may be a tool whose request is on its way.
+        waiting = list(self._unproved)
+        if len(waiting) > 1:
+            with contextlib.suppress(OSError):
+                waiting[0].shutdown(socket.SHUT_RDWR)
+        return self._free.acquire()
+
     def _serve(self, client: socket.socket) -> None:
         try:
             with client, contextlib.suppress(OSError, ValueError, h11.ProtocolError):
-                client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                if request := ProxiedRequest.read(client, HEAD_TIMEOUT):
+                try:
+                    client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    request = ProxiedRequest.read(client, HEAD_TIMEOUT)
+                finally:
+                    del self._unproved[client]
+                if request:
                     self._serve_first(client, request)
         finally:
             self._free.release()
 
     def _serve_first(self, client: socket.socket, request: ProxiedRequest) -> None:
-        expected = basic(USER, self._password).encode()
-        if not hmac.compare_digest(request.header(b"proxy-authorization"), expected):
+        if not self._admits(client, request):
             challenge = 'Proxy-Authenticate: Basic realm="dpip"'
             client.sendall(own_response(407, "the proxy of dpip wants a password", challenge))
         elif request.method != "CONNECT":
             _Requests(self, client, None).serve(request)
-        elif (place := origin(f"https://{request.target}")) in self.indexes and not _is_git(
-            request
+        elif context := self._context_for(
+            client, place := origin(f"https://{request.target}"), request
         ):
-            self._serve_index(client, place)
+            self._serve_index(client, place, context)
         else:
             self._serve_tunnel(client, place, request)
 
-    def _serve_index(self, client: socket.socket, place: Origin) -> None:
+    def _admits(self, client: socket.socket, request: ProxiedRequest) -> bool:
+        expected = basic(USER, self._password).encode()
+        if not hmac.compare_digest(request.header(b"proxy-authorization"), expected):
+            return False
+        found = self._checks_user and client_socket(client.getpeername(), client.getsockname())
+        return not found or found.user in {0, os.geteuid()}
+
+    def _context_for(
+        self, client: socket.socket, place: Origin, request: ProxiedRequest
+    ) -> ssl.SSLContext | None:
+        """Return the context with which TLS for a host ends here; None for a tunnel."""
+        if _is_git(request):
+            return None
+        if place in self.indexes:
+            return self._context
+        if self._other_hosts and self.guards(place) and self._is_tool(client, request):
+            return self._other_hosts.certificates.context(place[1])
+        return None
+
+    def _is_tool(self, client: socket.socket, request: ProxiedRequest) -> bool:
+        """Return whether a CONNECT comes from a package tool."""
+        if request.header(b"user-agent"):
+            return _names_tool(request)
+        found = client_socket(client.getpeername(), client.getsockname())
+        return found is not None and any(
+            package_tool(command_with_socket(process, found.inode))
+            for process in started_with(self.url)
+        )
+
+    def _serve_index(self, client: socket.socket, place: Origin, context: ssl.SSLContext) -> None:
         client.sendall(CONNECTED)
-        with self._context.wrap_socket(client, True, do_handshake_on_connect=False) as secure:
+        with context.wrap_socket(client, True, do_handshake_on_connect=False) as secure:
             try:
                 secure.do_handshake()
             except ssl.SSLError as error:
@@ -232,9 +322,13 @@ class _Requests:
         proxy = self._proxy
         place, path = (self._place, request.target) if self._place else _split(request.target)
         settings = proxy.settings.of(request.header(b"user-agent").decode("latin-1"))
-        is_index = place in proxy.indexes
+        is_tool = self._place is not None or _names_tool(request)
+        is_index = place in proxy.indexes or (is_tool and proxy.guards(place))
         if is_index and request.only_reads:
             response = self._ask(None, _for_node(proxy, place, path, request, settings))
+            if not (response.status or response.data):
+                # The node was killed before it could answer.
+                response = self._ask(None, _for_node(proxy, place, path, request, settings))
             if response.status != PASS_THROUGH:
                 _note(proxy.report, place, response)
                 return self._relay(request, response.data)
@@ -268,10 +362,20 @@ class _Requests:
                 if (response := ResponseStart.read(self._receive)).data:
                     return response
         self._close()
-        self._server = _connect(*key) if key else _open(origin(self._proxy.node.url))
+        if key and key[0] != origin(self._proxy.node.url):
+            self._server = _connect(*key)
+        elif (found := self._proxy.connect_to_node()) is not None:
+            self._server = found
+        elif key:
+            raise ConnectionRefusedError("the node does not run")
+        else:
+            return ResponseStart(PASS_THROUGH, {}, b"")
         self._server_key = key
-        self._server.sendall(request)
-        return ResponseStart.read(self._receive) if only_reads else ResponseStart(0, {}, b"")
+        with contextlib.suppress(*([] if key else [ConnectionError])):
+            self._server.sendall(request)
+            if only_reads:
+                return ResponseStart.read(self._receive)
+        return ResponseStart(0, {}, b"")
 
     def _receive(self) -> bytes:
         assert self._server is not None, "a request was sent"
@@ -315,6 +419,10 @@ def _is_git(request: ProxiedRequest) -> bool:
     return request.header(b"user-agent").startswith(b"git/")
 
 
+def _names_tool(request: ProxiedRequest) -> bool:
+    return _TOOL_AGENT.match(request.header(b"user-agent")) is not None
+
+
 def _split(target: str) -> tuple[Origin, str]:
     """Return the origin and the path of a request's target."""
     url = urlsplit(target)
@@ -327,8 +435,10 @@ def _note(report: ProxyReport, place: Origin, response: ResponseStart) -> None:
     """Add what the node says in a response."""
     if b"x-dpip-stale" in response.headers:
         report.stale.add(place[1])
-    releases = response.headers.get(WITHHELD_RELEASES.encode(), b"").decode("latin-1")
-    report.withheld.update(map(unquote, releases.split()))
+    notes = {WITHHELD_RELEASES: report.withheld, ROUTED: report.routed, UNDATED: report.undated}
+    for name, noted in notes.items():
+        values = response.headers.get(name.encode(), b"").decode("latin-1")
+        noted.update(map(unquote, values.split()))
 
 
 def _for_node(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from dataclasses import dataclass, field
 
@@ -21,7 +22,26 @@ class ProxyReport:
     """Hosts that were reached without the node, and so without its rules."""
     withheld: set[str] = field(default_factory=set)
     """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
+    routed: set[str] = field(default_factory=set)
+    """Projects that a tool has requested from another index than the one of their route."""
+    undated: set[str] = field(default_factory=set)
+    """Projects whose pages lack the upload times that a cooldown needs."""
+    refused: set[str] = field(default_factory=set)
+    """Hosts that tools could have reached only without the node, and so without its rules."""
+    node_errors: set[str] = field(default_factory=set)
+    """Why the node could not be reached."""
     has_rules: bool = False
+
+    def encode(self) -> bytes:
+        """Return the notes, for another process."""
+        # `copy` is atomic, and other threads may add notes.
+        notes = {key: each for key, each in vars(self).items() if isinstance(each, set)}
+        return json.dumps({key: list(each.copy()) for key, each in notes.items()}).encode()
+
+    def add_encoded(self, notes: bytes) -> None:
+        """Add the result of `encode`."""
+        for key, values in json.loads(notes).items():
+            getattr(self, key).update(values)
 
     def lines(self, failure: str = "") -> list[str]:
         """Return a line for each kind of note. `failure` is why the command failed, if known."""
@@ -35,7 +55,24 @@ class ProxyReport:
             found.append(f"not cached: responses from {_named(hosts)}")
             if self.has_rules and self.unseen:
                 found[-1] += f"; your rules do not apply to {_named(self.unseen)}"
-        if failure:
+        if self.refused:
+            found.append(
+                f"refused: {_named(self.refused)}, because your rules need a TLS connection that"
+                " both the tool and dpip can verify; `--no-node` bypasses the node, and its rules"
+            )
+        if self.undated:
+            found.append(
+                f"warning: the index gives no upload times for {_named(self.undated)}; the cooldown"
+                " holds back only files that appear from now on"
+            )
+        if self.routed:
+            found.append(
+                f"routed to another source than the tool's index: {_named(self.routed)};"
+                " see `dpip route list`"
+            )
+        if self.node_errors:
+            found.append(_named({min(self.node_errors)}))
+        elif failure:
             # If a rule is the reason, it says more about that.
             found.append(failure)
         elif self.withheld:

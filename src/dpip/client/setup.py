@@ -75,6 +75,9 @@ def changes(
     for each in found:
         if each.path is not None and each.path.exists() and not each.path.is_file():
             yield ConfigChange(each.tool, reason=f"{each.path} is not a regular file")
+        elif scope == "project" and each.path is not None and each.path.is_symlink():
+            # It may have come with the repository, and lead anywhere.
+            yield ConfigChange(each.tool, reason=f"{each.path} is a symbolic link")
         else:
             yield each
 

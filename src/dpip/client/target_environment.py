@@ -45,11 +45,17 @@ class NoEnvironment(DpipError):
     )
 
 
-def pip_command(name: str, words: Sequence[str], environ: Mapping[str, str]) -> list[str]:
+def pip_command(
+    name: str, words: Sequence[str], environ: Mapping[str, str], *, only_help: bool = False
+) -> list[str]:
     """Return the command line for pip's command `name`; `words` are all of pip's arguments.
 
-    Raises NoEnvironment and PipMissing.
+    Raises NoEnvironment and PipMissing. With `only_help`, dpip's own pip replaces an unusable one.
     """
+    if only_help:
+        with suppress(NoEnvironment):
+            return pip_command(name, words, environ)
+        return [str(environment_python({})), "-m", "pip", *words]
     options = {word.partition("=")[0] for word in words}
     if "--python" in options or environ.get("PIP_PYTHON"):
         return [str(environment_python(environ)), "-m", "pip", *words]

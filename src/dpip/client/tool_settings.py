@@ -14,9 +14,12 @@ from urllib.parse import urlsplit
 
 import platformdirs
 
-from dpip.client.command_files import option_values, read_files
+from dpip.client.command_files import option_values, project_folder, read_files
+from dpip.client.processes import package_tool
 from dpip.client.project_indexes import pdm_sources, read_toml, table, uv_documents
+from dpip.errors import UsageError
 from dpip.http.pip_config import connection_settings, settings_on
+from dpip.resolve.project.files import ProjectFiles
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -27,6 +30,7 @@ _TIMEOUTS = (
     *("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT", "UV_HTTP_TIMEOUT"),
     *("POETRY_REQUESTS_TIMEOUT", "PDM_REQUEST_TIMEOUT"),
 )
+_PROXY_VARIABLE = re.compile(r"(?im)^\s*(?:export\s+)?(?:https?|no|pip)_proxy\s*=")
 _LOOPBACK = "localhost,127.0.0.1,::1"
 
 
@@ -85,6 +89,37 @@ def has_own_certificates(command: Sequence[str], environ: Mapping[str, str]) -> 
         return bool(table(read_toml(Path(folder, "auth.toml")), "certificates"))
     sources = pdm_sources(Path.cwd(), environ) if "pdm" in tools else ()
     return any({"client_cert", "ca_certs"} & source.keys() for source in sources)
+
+
+def own_proxy(
+    command: Sequence[str], folder: Path, environ: Mapping[str, str]
+) -> tuple[str, Path] | None:
+    """Return a tool that a command may start, and its file with a proxy that overrides dpip's."""
+    tool, project = package_tool(command), project_folder(command, folder)
+    if tool == "pipenv" and not environ.get("PIPENV_DONT_LOAD_ENV"):
+        path = Path(environ.get("PIPENV_DOTENV_LOCATION") or project / ".env")
+        with contextlib.suppress(UsageError):
+            if _PROXY_VARIABLE.search(ProjectFiles().text(path)):
+                return tool, path
+    if not may_start_uv(command):
+        return None
+    if named := next(option_values(command, "--config-file"), ""):
+        environ = {**environ, "UV_CONFIG_FILE": str(folder / named)}
+    is_off = "--no-config" in command or environ.get("UV_NO_CONFIG", "").lower() in {"1", "true"}
+    if is_off and not environ.get("UV_CONFIG_FILE"):
+        return None
+    documents = uv_documents(project, environ).items()
+    return next((("uv", path) for path, each in documents if names_proxy(each)), None)
+
+
+def names_proxy(document: Mapping[str, object]) -> bool:
+    """Return whether a configuration file of uv has a proxy, so that uv ignores the variables."""
+    return bool(document.get("https-proxy") or document.get("http-proxy"))
+
+
+def may_start_uv(command: Sequence[str]) -> bool:
+    """Return whether a command is uv, or may run it, as any script can."""
+    return package_tool(command) in {"", "uv"} or "run" in command
 
 
 def without_cert_option(command: Sequence[str]) -> tuple[list[str], dict[str, str]]:

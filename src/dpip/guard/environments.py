@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from hashlib import blake2b
 from itertools import pairwise
 from pathlib import Path
@@ -37,8 +38,18 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
         if option in {"--target", "-t", "--prefix", "--python", "-p"}:
             path = Path(value)
             yield path.parent.parent if path.parent.name in {"bin", "Scripts"} else path
+    names = {normalize(re.split(r"[^\w.-]", word)[0]) for word in words}
+    yield from (folder for folder in _tool_environments(command, environ) if folder.name in names)
     with contextlib.suppress(OSError):
         yield from (folder / ".venv" for folder in (Path.cwd(), *Path.cwd().parents))
+
+
+def _tool_environments(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
+    """Yield the environments of `uv tool install`, if the command is uv."""
+    if Path(command[0]).stem in {"uv", "uvx"}:
+        data = environ.get("XDG_DATA_HOME") or environ.get("APPDATA") or "~/.local/share"
+        folder = environ.get("UV_TOOL_DIR") or Path(data, "uv", "tools").expanduser()
+        yield from Path(folder).glob("*")
 
 
 def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:

@@ -81,7 +81,12 @@ class GuardPolicy:
     @property
     def has_rules(self) -> bool:
         """Whether bypassing the node could install something that it withholds."""
-        return bool(self.cooldown.seconds or self._settings.osv_feeds or self.blocks)
+        return bool(self.cooldown.seconds) or self.has_blocks
+
+    @property
+    def has_blocks(self) -> bool:
+        """Whether rulings or feeds may block a release."""
+        return bool(self._settings.osv_feeds or self.blocks)
 
     def reload(self) -> None:
         """Apply new rulings, feeds and `locked` hashes. Thread-safe."""

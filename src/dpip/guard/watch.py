@@ -21,7 +21,7 @@ from dpip.guard.store import GuardHistory
 from dpip.resolve.popular_names import PROJECTS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
     from pathlib import Path
 
     from dpip.guard.catalogs import Guards
@@ -134,12 +134,16 @@ class Watch:
 
         A notice with a file name is about that file only, which may not be the installed one.
         """
+        return self.blocked_among((name, version) for name, version, _ in installed(environment))
+
+    def blocked_among(self, releases: Iterable[Sequence[str]]) -> list[Notice]:
+        """Return the blocks of releases, each a name and a version, as `blocked_in` does."""
         guard, hashes = self._guard, {}
         for sha256, each in product(guard.policy.by_hash, self._guards.all()):
             for name, filename in each.listings(sha256):
                 hashes[name, version_of(name, filename)] = filename, sha256
         found = []
-        for name, version, _ in installed(environment):
+        for name, version in releases:
             rules, file = guard.block_rules(name), hashes.get((name, version), ("", ""))
             if notice := rules.block(version) or rules.block(version, *file):
                 found.append(notice)

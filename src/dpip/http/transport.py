@@ -23,6 +23,7 @@ from dpip.http.connection_settings import ConnectionSettings, from_environment
 from dpip.http.credentials import Credentials
 from dpip.http.errors import BadAnswer, HttpFailure, Unreachable
 from dpip.http.host_lookup import HostLookup
+from dpip.http.node_proof import owner_token_in, require_proof
 from dpip.http.urls import (
     MAX_REDIRECTS,
     REDIRECTS,
@@ -195,6 +196,14 @@ class Transport:
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         target = connection.prefix + target.replace(" ", "%20")
         headers = {**request.headers, **connection.proxy_headers}
+        if not connection.is_own_node and (
+            token := owner_token_in(headers.get("Authorization", ""))
+        ):
+            if connection.sock is None:
+                connection.connect()
+            require_proof(connection.sock, token)
+            # A connection that is opened anew would lack the proof.
+            connection.is_own_node, connection.auto_open = True, False
         connection.request(request.method, target, body=request.body, headers=headers)
         return Response(request.url, connection.getresponse(), connection, self)
 
@@ -224,6 +233,7 @@ class _Connection(http.client.HTTPConnection):
     """A connection to an origin. `prefix` makes request URLs absolute, for a proxy."""
 
     prefix = ""
+    is_own_node = False
 
     def __init__(self, place: Origin, hosts: HostLookup, **options: Any) -> None:
         super().__init__(**options)

@@ -10,11 +10,13 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
+import socket
 import time
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode, urlsplit
 
 from dpip.errors import DpipError, NotRunning
+from dpip.http.node_proof import NotOurNode, require_proof
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import is_locked, read_record
 
@@ -43,7 +45,7 @@ class Admin:
 
     def __init__(self, home: Path, node: RunningNode) -> None:
         self.node = node
-        self._token = Owner(home).admin_token(node.pid, node.started)
+        self._owner = Owner(home)
 
     @classmethod
     def find(cls, home: Path) -> Admin | None:
@@ -85,25 +87,47 @@ class Admin:
     def _request(
         self, method: str, path: str, body: str | None, timeout: float | None
     ) -> Iterator[http.client.HTTPResponse]:
-        with contextlib.closing(_connection(self.node.url, timeout)) as connection:
+        node = self.node
+        headers = {"Authorization": f"Bearer {self._owner.admin_token(node.pid, node.started)}"}
+        with contextlib.closing(http_connection(node.url, timeout)) as connection:
             try:
-                headers = {"Authorization": f"Bearer {self._token}"}
+                connection.sock = connect(node.url, self._owner.token(), timeout=timeout)
                 connection.request(method, f"/admin/{path}", body, headers)
                 with connection.getresponse() as response:
                     if response.status != 200:
                         raise _error(json.load(response))
                     yield response
             except (OSError, ValueError, http.client.HTTPException) as error:
-                raise NotRunning(f"{self.node.url} does not answer: {error}") from None
+                raise NotRunning(f"{node.url} does not answer: {error}") from None
 
 
-def _connection(url: str, timeout: float | None) -> http.client.HTTPConnection:
+def connect(
+    url: str, token: str, *, pid: int | None = None, timeout: float | None = None
+) -> socket.socket:
+    """Return a connection to a node that has proved to know the owner's `token`.
+
+    With `pid`, it must be that process. Raises NotOurNode, and other kinds of OSError.
+    """
+    parts = urlsplit(url)
+    with contextlib.ExitStack() as unproved:
+        address = parts.hostname or "", parts.port or 80
+        found = unproved.enter_context(socket.create_connection(address, timeout or TIMEOUT))
+        found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if require_proof(found, token) != pid and pid is not None:
+            raise NotOurNode("the node has been replaced by another one")
+        found.settimeout(timeout)
+        unproved.pop_all()
+    return found
+
+
+def http_connection(url: str, timeout: float | None) -> http.client.HTTPConnection:
+    """Return an HTTP client for a node, which is not connected yet."""
     parts = urlsplit(url)
     return http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout)
 
 
 def _is_listening(url: str) -> bool:
-    with contextlib.suppress(OSError), contextlib.closing(_connection(url, 2.0)) as connection:
+    with contextlib.suppress(OSError), contextlib.closing(http_connection(url, 2.0)) as connection:
         connection.connect()
         return True
     return False

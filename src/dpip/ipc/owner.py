@@ -2,15 +2,17 @@
 
 Whoever can read `owner.key` in the home is the owner. The key itself is never sent; its HMACs are:
 
-- a token, with which dpip and the package tools that it starts read from the home's own node;
+- the owner's token, which dpip's commands send to a node that has proved to be theirs
+  (`http/node_proof.py`);
+- the reader's token, which `dpip setup` gives to plain pip and uv;
 - a ticket, which `dpip open` puts into a link to the node's page, and which works once;
 - a session, the cookie that a client gets for a ticket.
 
-They allow reading only, because they leak more easily than a key: browsers send a cookie to every
-port of a host, and other users can see a link in the browser's command line.
+The last three only allow reading private packages, because they leak easily: tools trust whoever
+listens on a port, browsers send a cookie to every port of a host, and other users can see a link in
+the browser's command line. The owner's token also lets the node use the owner's logins.
 
-The admin API, which changes things, takes a fourth one. It goes from a command straight to the
-node, never to a tool or a browser, and is valid for that one process of the node.
+The admin API, which changes things, takes a fifth one, valid for one process of the node.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from urllib.parse import urlsplit
 
 from dpip.home import Home
 from dpip.http.addresses import is_reader_address
+from dpip.http.node_proof import OWNER_PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -57,12 +60,21 @@ class Owner:
         self._used: set[str] = set()
 
     def token(self) -> str:
-        """Return the token, which is always the same."""
+        """Return the owner's token, which is always the same."""
+        return OWNER_PREFIX + self._sign("owner")
+
+    def reader_token(self) -> str:
+        """Return the reader's token, which is always the same."""
         return "dpip-read-" + self._sign("token")
 
     def is_token(self, secret: str) -> bool:
-        """Return whether a secret is that token."""
+        """Return whether a secret is the owner's token."""
         return hmac.compare_digest(secret.encode(), self.token().encode())
+
+    def may_read(self, secret: str) -> bool:
+        """Return whether a secret is one of the two tokens."""
+        is_reader = hmac.compare_digest(secret.encode(), self.reader_token().encode())
+        return is_reader or self.is_token(secret)
 
     def admin_token(self, pid: int, started: str) -> str:
         """Return the token for the admin API of the node with this process ID and start time."""
@@ -133,10 +145,10 @@ def _read_or_make(path: Path) -> bytes:
     raise FileExistsError(f"cannot read {path}")
 
 
-def readable_url(settings: Settings, url: str) -> str:
-    """Return the URL of the home's node, with a token if reading requires one."""
+def readable_url(settings: Settings, url: str, token: Callable[[Owner], str]) -> str:
+    """Return the URL of the home's node, with one of the owner's tokens if reading requires one."""
     parts = urlsplit(url)
     if is_reader_address(settings.private_readers, parts.hostname or ""):
         return url
-    token = Owner(settings.home).token()
-    return parts._replace(netloc=f"__token__:{token}@{parts.netloc}").geturl()
+    secret = token(Owner(settings.home))
+    return parts._replace(netloc=f"__token__:{secret}@{parts.netloc}").geturl()

@@ -16,6 +16,10 @@ INDEX_AUTHORIZATION = "dpip-index-authorization"
 """Header with the `Authorization` that the tool has sent to the host."""
 WITHHELD_RELEASES = "dpip-withheld"
 """Header of a page with the releases that rules have removed: quoted, separated by spaces."""
+ROUTED = "dpip-routed"
+"""Header with the name of a project whose route has kept the tool's index from being asked."""
+UNDATED = "dpip-undated"
+"""Header with the name of a project whose page lacks the upload times for a cooldown."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
 

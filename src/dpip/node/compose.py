@@ -20,7 +20,7 @@ from dpip.node.access.access_control import AccessControl
 from dpip.node.access.peer_access import PeerAccess
 from dpip.node.access.policy import Access, Policy, Route, View
 from dpip.node.access.private_packages import PackageAccess
-from dpip.node.access.sessions import OpenPage, is_owner
+from dpip.node.access.sessions import NodeProof, OpenPage, is_owner
 from dpip.node.access.visitors import identify
 from dpip.node.admin.application import AdminApplication
 from dpip.node.admin.mirror_sync import NodeSync
@@ -211,6 +211,7 @@ def _routes(
         Route("guard", Access.PEERS, lambda _: GuardApplication(core.guarding, core.access)),
         # The owner and operators
         Route("admin", Access.ADMIN, lambda _: admin),
+        Route("proof", Access.ANYONE, lambda _: NodeProof(core.owner)),
         Route("healthz", Access.ANYONE, lambda _: monitoring.status.health),
         Route("readyz", Access.ANYONE, lambda _: monitoring.status.ready),
         Route("metrics", Access.ANYONE, lambda _: monitoring.metrics),
@@ -424,16 +425,18 @@ def _build_admin(
         files=downloads.files,
         traffic=core.traffic,
     )
+    about_guard = GuardQuestions(guarding, core.access, downloads.provenances)
     questions: Operations = {
         "launch": live.launch,
-        "settings": live.package_settings,
+        "settings": live.in_force,
         "upstream": sync.upstream,
         "refusal": refusals.latest,
-        **GuardQuestions(guarding, core.access, downloads.provenances).questions,
+        **about_guard.questions,
     }
     changes: Operations = {
         "reload_settings": live.reload_settings,
         "sync": sync.sync,
+        "blocked_among": about_guard.blocked_among,  # too long for a GET
         "set_locked_hashes": guarding.set_locked_hashes,
         **StateOperations(core.stored, core.index, guarding).changes,
         **peer_changes(core.koi_node),

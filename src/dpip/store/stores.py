@@ -103,7 +103,7 @@ def saved_index_url(settings: Settings, catalog: Catalog) -> str | None:
 # data is lost when the node stops.
 
 LINKED = (Home.whole_archives, Home.packs)
-LEFT_OUT = (Home.reserve, Home.partial_downloads, Home.extra_indexes)
+LEFT_OUT = (Home.reserve, Home.partial_downloads, Home.extra_indexes, Home.tools)
 
 
 @contextmanager

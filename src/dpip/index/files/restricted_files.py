@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from dpip.index.protocols import FileFetcher
+    from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archives import Archives
     from dpip.simple.routing import Routes
@@ -42,6 +44,47 @@ _END = "-~"
 """Appended to a prefix, sorts after every name that starts with the prefix and a hyphen."""
 _SHA256 = bytes.fromhex("1220")
 """Prefix of a SHA-256 in a multihash: the code of the function, and the length."""
+
+
+class HiddenParts:
+    """Blocks of files that some clients must not read, unless another file has them too.
+
+    Clients that follow links from a file that they may read get such a block. Those that guess its
+    CID, to find out what a hidden file contains, do not.
+    """
+
+    def __init__(self) -> None:
+        self._parts: set[int] = set()
+        """Hashes of multihashes."""
+        self._linked: set[int] = set()
+        """The subset that a served block links to."""
+
+    def __len__(self) -> int:
+        return len(self._parts)
+
+    def __contains__(self, cid: CID) -> bool:
+        part = hash(cid.multihash)
+        return part in self._parts and part not in self._linked
+
+    def add_below(self, store: Blockstore, root: CID) -> None:
+        """Add all blocks that a root links to, directly or not."""
+        nodes = [root]
+        while nodes:
+            cid = nodes.pop()
+            with suppress(NotFound):
+                for child in children(cid, get(store, cid)):
+                    part = hash(child.multihash)
+                    if part not in self._parts and child.codec != RAW:
+                        nodes.append(child)
+                    self._parts.add(part)
+
+    def note_served(self, cid: CID, data: bytes) -> None:
+        """Reveal the blocks that a served block links to."""
+        if self._parts and cid.codec == DAG_PB:
+            with suppress(InvalidBlock):
+                self._linked |= self._parts & {
+                    hash(child.multihash) for child in children(cid, data)
+                }
 
 
 class PrivateFiles:
@@ -67,11 +110,12 @@ class PrivateFiles:
         self._roots: dict[bytes, str] = {}
         """Multihash of each root block of a candidate to its SHA-256."""
         self._found: set[str] = set()
-        """Candidates whose blocks are in `_roots` and `_parts`."""
-        self._parts: set[int] = set()
-        """Hashes of the multihashes of all blocks of private files."""
-        self._linked: set[int] = set()
-        """The subset of `_parts` that public files contain as well."""
+        """Candidates whose blocks are in `_roots` and `parts`."""
+        self.parts = HiddenParts()
+        """The blocks of all private files."""
+        self.owner_parts = HiddenParts()
+        """The blocks of the files that only the owner may read."""
+        self._scanning = threading.Lock()
         self._scanned: tuple[int, int] | None = None
         """State of the store and of `_keys` at the last `scan_blocks`."""
         self._table: frozenset[tuple[str, str]] = frozenset()
@@ -120,9 +164,10 @@ class PrivateFiles:
         return key in self.owner_files or (is_candidate and not self._is_public(key))
 
     def is_owner_block(self, cid: CID) -> bool:
-        """Return whether a block is the root of a file that only the owner may read."""
-        if not self.owner_files:
-            return False
+        """Return whether a block belongs only to files that only the owner may read."""
+        return bool(self.owner_files) and (cid in self.owner_parts or self._is_owner_root(cid))
+
+    def _is_owner_root(self, cid: CID) -> bool:
         archive = self._archives.published_as(cid)
         sha256 = archive.sha256 if archive else self._roots.get(cid.multihash)
         # A small file is a single block.
@@ -130,7 +175,7 @@ class PrivateFiles:
 
     def is_private_block(self, cid: CID) -> bool:
         """Return whether a block is known to belong only to private files."""
-        if self.is_owner_block(cid):
+        if self.owner_files and self._is_owner_root(cid):
             return True
         sha256 = self._roots.get(cid.multihash)
         if sha256 is None and self._everything:
@@ -138,30 +183,12 @@ class PrivateFiles:
             sha256 = None if archive is None else archive.sha256
         if sha256 is not None:
             return self.is_private(sha256)
-        part = hash(cid.multihash)
-        return part in self._parts and part not in self._linked
-
-    def note_public_links(self, cid: CID, data: bytes) -> None:
-        """Remember the links of a served public block, because the linked blocks are public too.
-
-        Private files may share them. So clients that follow links get these blocks, but clients
-        that guess the CID of a block, to find out what a private file contains, do not.
-        """
-        if self._parts and cid.codec == DAG_PB:
-            with suppress(InvalidBlock):
-                self._linked |= self._parts & {
-                    hash(child.multihash) for child in children(cid, data)
-                }
+        return cid in self.parts
 
     @property
     def version(self) -> int:
         """A number that grows with every private file or block that becomes known."""
-        return len(self._keys) + len(self.owner_files) + len(self._roots) + len(self._parts)
-
-    @property
-    def is_scanned(self) -> bool:
-        """Whether `scan_blocks` has run."""
-        return self._scanned is not None
+        return len(self._keys) + len(self.owner_files) + len(self._roots) + len(self.parts)
 
     def scan_blocks(self) -> None:
         """Find the blocks of private files that were added to the block store.
@@ -169,6 +196,10 @@ class PrivateFiles:
         Costs one query if the store is unchanged. Otherwise one for each private file not found
         yet, and reading the tree of each new one.
         """
+        with self._scanning:
+            self._scan()
+
+    def _scan(self) -> None:
         now = (self._archives.newest(), len(self._keys) + len(self.owner_files))
         if now == self._scanned:
             return
@@ -181,19 +212,10 @@ class PrivateFiles:
                 if root is not None:
                     self._roots[root.multihash] = sha256
             if archive.recipe is not None:
-                self._note_parts(archive.recipe)
+                self.parts.add_below(self._archives.store, archive.recipe)
+                if sha256 in self.owner_files:
+                    self.owner_parts.add_below(self._archives.store, archive.recipe)
         self._scanned = now
-
-    def _note_parts(self, recipe: CID) -> None:
-        nodes = [recipe]
-        while nodes:
-            cid = nodes.pop()
-            with suppress(NotFound):
-                for child in children(cid, get(self._archives.store, cid)):
-                    part = hash(child.multihash)
-                    if part not in self._parts and child.codec != RAW:
-                        nodes.append(child)
-                    self._parts.add(part)
 
     def public_listing(self, key: str) -> FileRecord | None:
         """Return a file as a public page lists it, or None."""

@@ -88,7 +88,9 @@ class Policy:
         def guarded(blocks: Blockstore) -> Blockstore:
             return GuardedBlockstore(with_remote(blocks), guarding.content)
 
-        self.readers = View(True, guarding.pages, files, guarded(access.reader_blocks))
+        self.readers = View(
+            True, guarding.pages, access.reader_files(files), guarded(access.reader_blocks)
+        )
         self.everybody = View(
             False,
             PublicPages(guarding.pages, access.index.is_private),

@@ -63,7 +63,7 @@ class PackageAccess:
         self.index = index
         self.readers = Readers(
             settings.private_readers,
-            lambda secret: owner.is_token(secret) or stored.private.grant(secret) is not None,
+            lambda secret: owner.may_read(secret) or stored.private.grant(secret) is not None,
             lambda scope: (
                 has_session(owner, scope) or trust.may_read_private(signatures.signer(scope))
             ),
@@ -76,13 +76,14 @@ class PackageAccess:
             stored.contents,
             archive=private_files.is_private,
             block=private_files.is_private_block,
-            served=private_files.note_public_links,
+            served=private_files.parts.note_served,
         )
         """The public blocks."""
         self.reader_blocks = RestrictedBlockstore(
             stored.contents,
             archive=private_files.owner_files.__contains__,
             block=private_files.is_owner_block,
+            served=private_files.owner_parts.note_served,
         )
         """All blocks but those of the files that only the owner may read."""
         self._owner = owner
@@ -122,7 +123,12 @@ class PackageAccess:
 
     def public_files(self, files: FileSource) -> FileSource:
         """Return `files` without private ones."""
-        return PublicFiles(files, self.index.private_files, self.copies)
+        return RestrictedFiles(files, self.index.private_files.is_private, self.copies.is_public)
+
+    def reader_files(self, files: FileSource) -> FileSource:
+        """Return `files` without those that only the owner may read."""
+        owner_files = self.index.private_files.owner_files
+        return RestrictedFiles(files, owner_files.__contains__, self.copies.release)
 
     def blocks(
         self, full: Application, public: Application, forget: Callable[[], None] = lambda: None
@@ -182,19 +188,25 @@ class FileAccessControl:
         return not only_stored and await self._copies.release(key)
 
 
-class PublicFiles:
-    """A FileSource without private files."""
+class RestrictedFiles:
+    """A FileSource without the files whose keys are hidden.
+
+    `has_copy` returns whether the node's own index has such a file too, which then is not hidden.
+    """
 
     def __init__(
-        self, files: FileSource, private_files: PrivateFiles, copies: PublicCopies
+        self,
+        files: FileSource,
+        is_hidden: Callable[[str], bool],
+        has_copy: Callable[[str], Awaitable[bool]],
     ) -> None:
         self._files = files
-        self._private_files = private_files
-        self._copies = copies
+        self._is_hidden = is_hidden
+        self._has_copy = has_copy
 
     def whole(self, key: str, filename: str) -> WholeFile | None:
         """Return the file if it is complete on disk."""
-        return None if self._private_files.is_private(key) else self._files.whole(key, filename)
+        return None if self._is_hidden(key) else self._files.whole(key, filename)
 
     async def open(self, key: str, filename: str) -> WholeFile | ArrivingFile:
         """Return the file, fetching it if need be."""
@@ -207,7 +219,7 @@ class PublicFiles:
         return await self._files.metadata(key, filename)
 
     async def _check(self, key: str, filename: str) -> None:
-        if self._private_files.is_private(key) and not await self._copies.is_public(key):
+        if self._is_hidden(key) and not await self._has_copy(key):
             raise FileNotFound(f"no page lists a file {filename!r} with that hash")
 
 
@@ -237,15 +249,14 @@ class BlockAccessControl:
         if not self._private_files:
             await self._full(scope, receive, send)
             return
+        await asyncio.to_thread(self._private_files.scan_blocks)
+        if self._stamp != self._private_files.version:
+            self._stamp = self._private_files.version
+            self._forget()
         if self._readers.is_allowed(scope):
             public = await asyncio.to_thread(self._leads_to_public, scope["path"])
             await self._full(scope, receive, send if public else without_sharing(send))
             return
-        if not self._private_files.is_scanned:
-            await asyncio.to_thread(self._private_files.scan_blocks)
-        if self._stamp != self._private_files.version:
-            self._stamp = self._private_files.version
-            self._forget()
         await self._public(scope, receive, send)
 
     def _leads_to_public(self, path: str) -> bool:

@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 import hmac
 import os
-import sys
-from ipaddress import IPv6Address, ip_address
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from dpip.http.node_proof import PROOF, proof
 from dpip.ipc.owner import SESSION_TIME
 from dpip.ipc.process import this_process
+from dpip.ipc.sockets import client_socket
 from dpip.simple.server.asgi import header, send_whole
 from dpip.simple.server.upload import token_from_header
 
@@ -19,7 +18,19 @@ if TYPE_CHECKING:
     from dpip.ipc.owner import Owner
     from dpip.simple.server.asgi import Receive, Scope, Send
 
-_TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
+
+class NodeProof:
+    """`GET /proof?NONCE`: prove to a command that this is its node, see `http/node_proof.py`."""
+
+    def __init__(self, owner: Owner) -> None:
+        self._token = owner.token()
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        del receive
+        nonce, pid = scope["query_string"].decode("latin-1"), os.getpid()
+        found = proof(self._token, nonce, pid, scope["client"] or (), scope["server"] or ())
+        await send_whole(send, 204, [(PROOF.encode(), f"{pid} {found}".encode())])
 
 
 class OpenPage:
@@ -87,37 +98,6 @@ def is_admin(owner: Owner, scope: Scope) -> bool:
 
 def user_of(scope: Scope) -> int | None:
     """Return the ID of the user who sent a request; None for other machines and systems."""
-    # The tables have a row for each socket, with its own address in column 1, the remote address
-    # in 2 and the user in 7. This looks for the client's socket.
-    ends: list[Any] = [scope.get("client"), scope.get("server")]
-    if None in ends:
-        return None
-    for table in _TABLES:
-        try:
-            wanted = [_format_address(*end[:2], wide=table.name == "tcp6") for end in ends]
-            rows = table.read_text().splitlines()
-        except (OSError, ValueError):
-            continue
-        for row in rows:
-            fields = row.split()
-            if fields[1:3] == wanted:
-                return int(fields[7])
-    return None
-
-
-def _format_address(host: str, port: int, *, wide: bool) -> str:
-    """Format an address as in the tables: hexadecimal, in 32-bit words of native byte order.
-
-    The IPv6 table (`wide`) has IPv4 connections of IPv6 sockets too. Raises ValueError for an IPv6
-    address in the IPv4 table.
-    """
-    address = ip_address(host.partition("%")[0])
-    if isinstance(address, IPv6Address):
-        address = address.ipv4_mapped or address
-    if wide and address.version == 4:
-        address = IPv6Address(f"::ffff:{address}")
-    if not wide and address.version == 6:
-        raise ValueError(host)
-    packed = address.packed
-    words = (packed[at : at + 4] for at in range(0, len(packed), 4))
-    return "".join(f"{int.from_bytes(word, sys.byteorder):08X}" for word in words) + f":{port:04X}"
+    client, server = scope.get("client"), scope.get("server")
+    found = client_socket(client, server) if client and server else None
+    return found.user if found else None

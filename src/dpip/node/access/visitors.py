@@ -63,4 +63,5 @@ def may_describe(index: Index, source: str, key: str) -> bool:
 
     A public index can list the hash of a private file; that must not reveal the file's README.
     """
-    return source != DEFAULT_SOURCE or not index.private_files.is_private(key)
+    files = index.private_files
+    return key not in files.owner_files if source != DEFAULT_SOURCE else not files.is_private(key)

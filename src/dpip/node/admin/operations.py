@@ -82,6 +82,7 @@ class GuardQuestions:
             "withheld": self.withheld,
             "warnings": self.warnings,
             "blocked_in": self.blocked_in,
+            "has_blocks": self.has_blocks,
         }
 
     async def explain(self, subject: str) -> dict[str, Any]:
@@ -111,6 +112,15 @@ class GuardQuestions:
     async def blocked_in(self, folder: str) -> list[Notice]:
         """Return the blocks of what is installed in an environment."""
         return await asyncio.to_thread(self._guarding.watch.blocked_in, Path(folder))
+
+    async def has_blocks(self) -> bool:
+        """Return whether rulings or feeds may block a release."""
+        return self._guarding.policy.has_blocks
+
+    async def blocked_among(self, releases: list[list[str]]) -> list[str]:
+        """Return the projects of those releases that are blocked; each is a name and a version."""
+        notices = await asyncio.to_thread(self._guarding.watch.blocked_among, releases)
+        return sorted({notice.project for notice in notices})
 
 
 def peer_changes(koi_node: KoiNode) -> Operations:

@@ -59,9 +59,9 @@ class LiveSettings:
             overrides = f"--{name.replace('_', '-')}" if is_option else variable
         return {"need_restart": pending, "overrides": overrides}
 
-    async def package_settings(self) -> dict[str, str]:
-        """Return the settings in force that select packages."""
-        return settings.package_settings(self._current)
+    async def in_force(self) -> dict[str, str]:
+        """Return the settings in force, as text."""
+        return settings.comparable(self._current)
 
     async def launch(self) -> dict[str, Any] | None:
         """Return what a restart needs; None if the node belongs to a terminal or a service."""

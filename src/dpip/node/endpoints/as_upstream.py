@@ -32,7 +32,6 @@ from dpip.http.pip_config import PipMissing, public_index
 from dpip.http.urls import index_root, location_of
 from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.node.access.access_control import CROSS_SITE
-from dpip.node.http.mounts import send_json
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.render import with_links
@@ -245,7 +244,7 @@ class AsUpstream:
         location: str = scope["path"].removeprefix(PREFIX)
         try:
             if not location:
-                await send_json(send, 200, await self._hosts.describe())
+                await send_error(send, FileNotFound("there is nothing at /upstream/"))
             elif (component := self._hosts.project_in(location)) is not None:
                 name = component.removesuffix("/")
                 scope = self._unless_confirmed(scope, name)

@@ -64,12 +64,18 @@ class PackageApplications:
         def may_pass_on(name: str) -> bool:
             return view.is_reader and self._is_unrestricted() and not self.index.is_closed(name)
 
+        async def read_metadata(key: str, filename: str) -> bytes:
+            is_open = view.is_reader and key not in self.stored.owner_files
+            return await (self.files.any_metadata if is_open else view.files.metadata)(
+                key, filename
+            )
+
         return AsUpstream(
             self.hosts,
             view.pages,
             self.stored.catalog,
             serve=serve_files,
-            read_metadata=self.files.any_metadata if view.is_reader else view.files.metadata,
+            read_metadata=read_metadata,
             is_private=self.index.is_private,
             may_pass_on=may_pass_on,
             check_name=partial(self.guard.check, ""),

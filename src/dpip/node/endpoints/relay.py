@@ -44,7 +44,12 @@ from dpip.node.endpoints.as_upstream import (
     project_in_json_api,
     writes_no_lock,
 )
-from dpip.node.endpoints.relayed_pages import naming_withheld, rewritten, send_response
+from dpip.node.endpoints.relayed_pages import (
+    naming_routed,
+    naming_withheld,
+    rewritten,
+    send_response,
+)
 from dpip.node.hosts import Hosts, ToolRequest
 from dpip.node.http.mounts import send_json
 from dpip.simple.client.upstream import TEMPORARY_STATUSES, Validators, decoded
@@ -148,6 +153,10 @@ class Relay:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
         context = header(scope, RELAY.encode())
+        if context is None and scope["path"] == PREFIX and self._is_owner(scope):
+            # The URL of upstream may have a token in its path.
+            await send_json(send, 200, await self._upstream_hosts.describe())
+            return
         if context is None or not self._is_owner(scope):
             await self._own(scope, receive, send)
             return
@@ -196,6 +205,9 @@ class Relay:
         location = request.scope["path"].removeprefix(PREFIX)
         name = project_from_filename(location.rpartition("/")[2].removesuffix(METADATA_SUFFIX))
         page = None if name else self._page_in(request)
+        if page and self._index.is_private(page.name):
+            is_asked = await self._may_ask(request, page.root, page.name)
+            send = send if is_asked else naming_routed(send, page.name)
         if self._is_for_own_index(request, location, name, page):
             if page is not None:
                 send = naming_withheld(send, self._guards.main, page.name)
@@ -214,7 +226,8 @@ class Relay:
             send = naming_withheld(send, self._guards.main, page.name)
             await self._own({**request.scope, "path": path}, receive, send)
         else:
-            raise ProjectNotFound(f"{page.name!r} has another source than {page.root}")
+            error = ProjectNotFound(f"{page.name!r} has another source than {page.root}")
+            await send_error(send, error)
 
     # Where a request belongs
 

@@ -12,7 +12,7 @@ import msgspec
 
 from dpip.guard.policy import listed_files
 from dpip.guard.rules import NoticeKind, version_of
-from dpip.ipc.relay_protocol import WITHHELD_RELEASES
+from dpip.ipc.relay_protocol import ROUTED, UNDATED, WITHHELD_RELEASES
 from dpip.node.guarding import WITHHELD
 from dpip.simple import html_codec, json_codec
 from dpip.simple.render import render
@@ -80,12 +80,32 @@ def naming_withheld(send: Send, guard: Guard, name: str) -> Send:
     async def sending(message: Message) -> None:
         if message.get("status") in {200, 304} and guard.rules(name):
             releases = await asyncio.to_thread(_withheld, guard, name)
-            if value := " ".join(map(quote, releases)):
-                field = WITHHELD_RELEASES.encode(), value.encode()
-                message = {**message, "headers": [*message["headers"], field]}
+            message = _with_note(message, WITHHELD_RELEASES, releases)
+            if guard.rules(name).cooldown and await asyncio.to_thread(_is_undated, guard, name):
+                message = _with_note(message, UNDATED, [name])
         await send(message)
 
     return sending
+
+
+def naming_routed(send: Send, name: str) -> Send:
+    """Return a `send` that says that a route has kept the tool's index from being asked."""
+
+    async def sending(message: Message) -> None:
+        await send(_with_note(message, ROUTED, [name]) if "status" in message else message)
+
+    return sending
+
+
+def _with_note(message: Message, field: str, values: list[str]) -> Message:
+    note = field.encode(), " ".join(map(quote, values)).encode()
+    return {**message, "headers": [*message["headers"], note]} if values else message
+
+
+def _is_undated(guard: Guard, name: str) -> bool:
+    """Return whether a page has files, and no upload time for any of them."""
+    page = guard.catalog.page(name)
+    return page is not None and b'"upload-time"' not in page.json and bool(listed_files(page))
 
 
 def _withheld(guard: Guard, name: str) -> list[str]:

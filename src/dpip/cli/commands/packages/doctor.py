@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import os
+import re
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,8 +18,10 @@ from dpip.client.doctor import find_bypasses, names_index
 from dpip.client.prefetch import count_missing
 from dpip.client.project_indexes import uv_documents
 from dpip.client.setup import pip_settings, plain_tools, project_environment
+from dpip.client.tool_settings import names_proxy
 from dpip.errors import NotRunning, PortTaken
 from dpip.http.pip_config import PYTHON, environment_python
+from dpip.ipc.process import read_record
 from dpip.resolve.project.files import ProjectFiles
 
 if TYPE_CHECKING:
@@ -27,6 +30,8 @@ if TYPE_CHECKING:
 
     from dpip.client.doctor import Finding
     from dpip.client.plain_tools import PlainTool
+
+_CONTROL = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -52,6 +57,7 @@ def run(args: argparse.Namespace) -> int:
     findings = find_bypasses(
         pip_settings(environment, os.environ), os.environ, _lines(args.requirement), used,
         upstream=upstream, uv_files=[str(path) for path, each in uv.items() if names_index(each)],
+        uv_proxies=[str(path) for path, each in uv.items() if names_proxy(each)],
     )  # fmt: skip
     tools = list(plain_tools(Path.cwd(), os.environ, used))
     if record.port:
@@ -76,10 +82,13 @@ def run(args: argparse.Namespace) -> int:
     start = "run `dpip node start`" if record.port else "it starts with the first install"
     node = node_url or (record.node if not record.port else None) or f"not running ({start})"
     lines = [f"node:    {node}", f"python:  {python}", f"home:    {config.home}"]
+    if (running := read_record(config.home)) and (warning := control.outdated_warning(running)):
+        lines.append(f"warning: {warning}")
     shipped = ", ".join(settings.default_index())
     lines.append(f"default index: {shipped or 'none is shipped with this build'}")
     lines += [*_plain(tools), *_through_dpip(findings), *_offline(missing)]
-    sys.stdout.writelines(f"{line}\n" for line in lines)
+    # Files of a repository could otherwise rewrite the terminal.
+    sys.stdout.writelines(f"{_CONTROL.sub('?', line)}\n" for line in lines)
     return int(failed)
 
 

@@ -11,9 +11,9 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-import threading
 import time
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,13 +22,13 @@ from dpip.home import Home
 from dpip.safe_path import with_safe_path
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+    from dpip.client.node_link import NodeLink
     from dpip.client.project_indexes import NamedIndex
     from dpip.client.proxy import NodeAccess
     from dpip.client.proxy_report import ProxyReport
     from dpip.client.tool_settings import ToolSettings
-    from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
 
 LOCAL = frozenset(
@@ -43,7 +43,7 @@ NO_NODE = "--no-node"
 
 
 class BypassesNode(UsageError):
-    """A tool is told to connect in a way that does not lead to the node."""
+    """A tool has a proxy setting that bypasses the node."""
 
 
 def run_raw(argv: Sequence[str]) -> int:
@@ -53,8 +53,8 @@ def run_raw(argv: Sequence[str]) -> int:
 
     words = [word for word in argv if word != NO_NODE]
     name = _command_name(argv)
-    command = pip_command(name, words, os.environ)
     asks_help = argv[-1] in {"-h", "--help"} and not any(w.startswith("-") for w in argv[:-1])
+    command = pip_command(name, words, os.environ, only_help=asks_help)
     if len(words) < len(argv) or not name or name in LOCAL or asks_help:
         return run(with_safe_path(*command), os.environ)
     return run_through_node(command, "pip runs with your own settings", safe_path=True)
@@ -141,6 +141,29 @@ def _check_proxy(command: Sequence[str], settings: ToolSettings) -> None:
         raise BypassesNode(f"a {scheme}:// proxy bypasses the node", hint="use an http:// proxy")
 
 
+def _check_own_proxy(command: Sequence[str], environ: Mapping[str, str], loaded: Settings) -> None:
+    """Warn if a tool's own file has a proxy; raise BypassesNode if the home has rules."""
+    from dpip.client.tool_settings import own_proxy
+
+    if found := own_proxy(command, Path.cwd(), environ):
+        message = "{} bypasses the node, because {} sets a proxy".format(*found)
+        hint = "use the variable HTTPS_PROXY instead"
+        if _has_rules(loaded):
+            raise BypassesNode(message, hint=hint)
+        sys.stderr.write(f"dpip: not cached: {message}; {hint}\n")
+
+
+def _may_go_without_node(loaded: Settings, error: DpipError) -> bool:
+    """Return whether tools give the same result without the node, which has failed."""
+    from dpip.client import control
+
+    if isinstance(error, PortTaken | control.SettingsDiffer):
+        return False
+    if isinstance(error, control.NodeInUse) and (loaded.index_url or loaded.offline):
+        return False
+    return not _has_rules(loaded)
+
+
 def _is_pip(command: Sequence[str]) -> bool:
     return any(Path(word).stem in {"pip", "pip3"} for word in command[:3])
 
@@ -169,11 +192,11 @@ def environment_through_node(
     from dpip import settings
     from dpip.client import control
     from dpip.client.environment import as_activated, through_node
+    from dpip.client.node_link import NodeLink
     from dpip.client.project_indexes import extra_indexes, find_links
     from dpip.client.proxy import NodeAccess
     from dpip.client.tool_settings import has_own_certificates, tool_settings
     from dpip.http.urls import index_root
-    from dpip.ipc.owner import Owner
     from dpip.ipc.relay_protocol import plan_headers
 
     loaded = settings.load()
@@ -181,38 +204,44 @@ def environment_through_node(
     try:
         connections = tool_settings(command, Path.cwd(), own)
         _check_proxy(command, connections)
-        running = control.ensure_running(loaded)
-        url = running.url
+        _check_own_proxy(command, own, loaded)
+        link = NodeLink(loaded, partial(_may_go_without_node, loaded))
+        url = link.node.url
         named = extra_indexes(command, Path.cwd(), own, ())
         found = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
     except DpipError as error:
-        if isinstance(error, PortTaken | control.SettingsDiffer):
-            raise
-        if isinstance(error, control.NodeInUse) and (loaded.index_url or loaded.offline):
-            raise
-        if _has_rules(loaded):
+        if not _may_go_without_node(loaded, error):
+            if not _has_rules(loaded):
+                raise
             hint = f"{error.hint}; `{NO_NODE}` bypasses the node, and its rules"
             raise type(error)(error.message, hint=hint.removeprefix("; ")) from None
         state = "not cached" if isinstance(error, BypassesNode) else "no node"
         sys.stderr.write(f"dpip: {state} ({error.message}): {fallback}\n")
         yield None
         return
+    if warning := control.outdated_warning(link.node):
+        sys.stderr.write(f"dpip: warning: {warning}\n")
     is_install = tuple(command[1:3]) == ("-m", "pip") and not LOOK_AHEAD.isdisjoint(command)
-    node = NodeAccess(url, Owner(loaded.home).token(), time.time() if is_install else None)
+    node = NodeAccess(url, link.token, time.time() if is_install else None, connect=link.connect)
     aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
     known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
     has_own_tls = has_own_certificates(command, own)
     named = [index for index in named if index.url not in map(index_root, known)]
+    is_guarded = found["has_rules"] and loaded.cache_extra_indexes
     extra = [
         index
         for index in named
-        if (loaded.cache_extra_indexes and not (has_own_tls and index.url.startswith("https:")))
+        if is_guarded
+        or (loaded.cache_extra_indexes and not (has_own_tls and index.url.startswith("https:")))
         # Only the node keeps private names from such an index.
         or (found["has_routes"] and index.for_all_names)
     ]
     if direct := {index.url for index in named} - {index.url for index in extra}:
         _warn_unguarded(loaded, sorted(direct))
+    if found["has_rules"]:
+        _clean_uv_cache(command, loaded.home, link, has_routes=found["has_routes"])
     with (
+        _guarded(command, loaded, link),
         through_node(
             node,
             found["origins"],
@@ -224,18 +253,15 @@ def environment_through_node(
             has_rules=found["has_rules"],
             extra=_with_file_hosts(extra, found["file_origins"]),
             uncached=[*direct, *find_links(command, Path.cwd(), own)],
+            exempt=direct if is_guarded or found["has_routes"] else None,
+            beside=partial(_look_ahead, command, node, known) if is_install else None,
         ) as environ,
-        _guarded(command, loaded, running),
     ):
         tool = Path(command[0]).stem
         environ.update(_variables_for_locks(command, url, found["urls"][0], own) | environ)
         if tool == "pdm" and has_own_tls and not own.get("REQUESTS_CA_BUNDLE"):
             # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
             del environ["REQUESTS_CA_BUNDLE"]
-        if found["has_routes"] and tool in {"uv", "uvx"}:
-            _clean_uv_cache(command[0], loaded.home)
-        if is_install:
-            threading.Thread(target=_look_ahead, args=(command, node, known), daemon=True).start()
         yield environ
 
 
@@ -269,13 +295,9 @@ def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
     from dpip.guard.routing_table import is_guarded
 
     if is_guarded(loaded):
-        cause = (
-            "the tool has its own TLS settings"
-            if loaded.cache_extra_indexes
-            else "cache_extra_indexes is off"
-        )
         sys.stderr.write(
-            f"dpip: warning: cooldown and blocks do not apply to {', '.join(urls)}: {cause}\n"
+            f"dpip: warning: cooldown and blocks do not apply to {', '.join(urls)}:"
+            " cache_extra_indexes is off\n"
         )
 
 
@@ -287,39 +309,69 @@ def _look_ahead(command: Sequence[str], node: NodeAccess, indexes: Sequence[str]
         look_ahead(command, node, indexes)
 
 
-def _clean_uv_cache(program: str, home: Path) -> None:
-    from dpip.client.environment import clean_uv_cache
+def _clean_uv_cache(
+    command: Sequence[str], home: Path, link: NodeLink, *, has_routes: bool
+) -> None:
+    """Remove blocked releases, and public pages of private names, if the command may start uv."""
+    import shutil
+
+    from dpip.client.command_files import option_values
+    from dpip.client.tool_settings import may_start_uv
+    from dpip.client.uv_cache import UvCache
     from dpip.guard.routing_table import routes_at
+    from dpip.ipc.admin import Admin
     from dpip.simple.routing import DEFAULT_SOURCE
 
-    routes, uv = routes_at(home), Path(program).with_stem("uv")
-    clean_uv_cache(str(uv), lambda name: routes.source_of(name) != DEFAULT_SOURCE)
+    program = Path(command[0])
+    uv = shutil.which(program.with_stem("uv") if program.stem in {"uv", "uvx"} else "uv")
+    if uv is None or not may_start_uv(command):
+        return
+    admin, names = Admin(home, link.node), set[str]()
+    with contextlib.suppress(OSError):
+        has_blocks = admin.get("has_blocks")
+        if not has_routes and not has_blocks:
+            return
+        cache = UvCache(
+            uv, [f"--cache-dir={each}" for each in option_values(command, "--cache-dir")][:1]
+        )
+        if has_routes:
+            routes = routes_at(home)
+            names |= cache.public_pages(lambda name: routes.source_of(name) != DEFAULT_SOURCE)
+        if has_blocks:
+            names.update(admin.post("blocked_among", releases=sorted(cache.releases())))
+        cache.remove(names)
 
 
 @contextlib.contextmanager
-def _guarded(command: Sequence[str], loaded: Settings, node: RunningNode) -> Iterator[None]:
+def _guarded(command: Sequence[str], loaded: Settings, link: NodeLink) -> Iterator[None]:
     """Let a command have its locked files in spite of a cooldown, and print the node's warnings.
 
     Raises PackageBlocked if the command has installed a blocked release without the node.
     """
+    from dpip.client import control
     from dpip.client.command_files import hashes_in_locks
     from dpip.guard import environments
-    from dpip.ipc.admin import Admin
 
     home, began = loaded.home, time.monotonic()
-    since, blocked = time.time(), None
-    admin = Admin(home, node)
+    since, blocked, pid = time.time(), None, os.getpid()
+
+    def allow(locked: Iterable[str]) -> None:
+        control.admin(home).post("set_locked_hashes", pid=pid, hashes=list(locked))
+
     if hashes := loaded.cooldown and hashes_in_locks(command, Path.cwd(), os.environ):
-        admin.post("set_locked_hashes", pid=os.getpid(), hashes=list(hashes))
+        link.on_restart = partial(allow, hashes)
+        allow(hashes)
     try:
         yield
     finally:
         if hashes:
             with contextlib.suppress(DpipError):
-                admin.post("set_locked_hashes", pid=os.getpid(), hashes=[])
+                allow(())
     used = environments.used_environments(command, os.environ)
     folders = environments.remember_environments(home, used)
     with contextlib.suppress(DpipError):
+        # The node may have been restarted.
+        admin = control.admin(home)
         found = admin.get("warnings", seconds=f"{time.monotonic() - began:.3f}")
         for message in dict.fromkeys(warning["message"] for warning in found["warnings"]):
             sys.stderr.write(f"dpip: warning: a locked file was served, but {message}\n")

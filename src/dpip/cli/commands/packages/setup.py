@@ -29,7 +29,7 @@ from dpip.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.home import Home, prepare
 from dpip.http.pip_config import user_environment
 from dpip.http.urls import index_root, without_credentials
-from dpip.ipc.owner import readable_url
+from dpip.ipc.owner import Owner, readable_url
 from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
@@ -173,7 +173,7 @@ def _url(config: Settings, scope: str) -> str:
     """Return the URL by which tools reach the home's node, with a token if reading needs one."""
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(config.host, config.host)
     url = replace(config, host=host).url
-    return url if scope == "global" else readable_url(config, url)
+    return url if scope == "global" else readable_url(config, url, Owner.reader_token)
 
 
 def require_port(config: Settings) -> None:

@@ -1,0 +1,82 @@
+"""The connections of a command to its node, which may end while the command runs."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from typing import TYPE_CHECKING
+
+from dpip.client import control
+from dpip.errors import DpipError, NotRunning
+from dpip.ipc.admin import Admin, connect
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import read_record
+from dpip.settings import SELECT_PACKAGES, comparable
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable
+
+    from dpip.ipc.process import RunningNode
+    from dpip.settings import Settings
+
+
+class NodeLink:
+    """Connects to a node that has the settings of this command, and starts one if necessary.
+
+    `may_go_without` returns whether tools may ask their hosts themselves if that fails with an
+    error. Raises the errors of `ensure_running`.
+    """
+
+    def __init__(self, settings: Settings, may_go_without: Callable[[DpipError], bool]) -> None:
+        self._settings = settings
+        self._may_go_without = may_go_without
+        self.node = control.ensure_running(settings)
+        self.token = Owner(settings.home).token()
+        self.on_restart: Callable[[], None] = lambda: None
+        """Tells a new node what the former one was told."""
+        self._own_settings = self._of_shared_node() if self.node.variables is None else []
+        self._is_given_up = False
+        self._restarting = threading.Lock()
+
+    def connect(self) -> socket.socket | None:
+        """Return a connection to the node; None if tools go on without one. Thread-safe.
+
+        Raises OSError and DpipError.
+        """
+        node = self.node
+        if not self._is_given_up:
+            with contextlib.suppress(OSError):
+                return self._connect(node)
+        with self._restarting:
+            if self.node is node and not self._is_given_up:
+                self._restart()
+        return None if self._is_given_up else self._connect(self.node)
+
+    def _connect(self, node: RunningNode) -> socket.socket:
+        # Another command may have started a node with other settings on the same port.
+        return connect(node.url, self.token, pid=node.pid)
+
+    def _restart(self) -> None:
+        running = read_record(self._settings.home)
+        if self._own_settings and (running is None or running.variables is not None):
+            raise NotRunning(
+                f"the node has ended, and a new one would lack its {', '.join(self._own_settings)}",
+                hint="start it as before",
+            )
+        try:
+            self.node = control.ensure_running(self._settings)
+        except DpipError as error:
+            if not self._may_go_without(error):
+                raise
+            self._is_given_up = True
+        else:
+            self.on_restart()
+
+    def _of_shared_node(self) -> list[str]:
+        """Return the settings by which a node that the user has started selects other packages."""
+        ours, theirs = (
+            comparable(self._settings),
+            Admin(self._settings.home, self.node).get("settings"),
+        )
+        return [name for name in SELECT_PACKAGES if theirs.get(name) != ours[name]]

@@ -1,0 +1,64 @@
+"""The processes that a command has started. Only Linux tells; elsewhere none are found."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from pathlib import Path, PurePath
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+_TOOLS = re.compile(r"pip[\d.]*|pip-compile|pip-sync|piptools|uvx?|poetry|pdm|pipenv")
+_PYTHON = re.compile(r"(?:python|pypy)[\d.]*t?")
+_SCRIPTS = {"__pip-runner__": "pip", "piptools": "pip-compile", "uvx": "uv"}
+
+
+def package_tool(command: Sequence[str]) -> str:
+    """Return the package tool that a command line starts, such as "pip" or "uv"; else ""."""
+    words = iter(command)
+    path = PurePath(next(words, ""))
+    if _PYTHON.fullmatch(path.name.removesuffix(".exe")):
+        path = PurePath(_script(words))
+    # pip and pipenv start files of their own packages.
+    name = path.parent.name if path.name in {"__main__.py", "resolver.py"} else path.name
+    name = re.sub(r"\.(?:exe|pyz?)$", "", name)
+    name = _SCRIPTS.get(name, name)
+    return name.rstrip("0123456789.") if _TOOLS.fullmatch(name) else ""
+
+
+def _script(arguments: Iterator[str]) -> str:
+    """Return the script or the module in the arguments of Python."""
+    for word in arguments:
+        if word in {"-W", "-X"}:
+            next(arguments, "")
+        elif found := re.fullmatch(r"-[bBdEiIOPqsSuv]*([cm])(.*)", word, re.DOTALL):
+            return "" if found[1] == "c" else found[2] or next(arguments, "")
+        elif not word.startswith("-"):
+            return word
+    return ""
+
+
+def started_with(value: str) -> Iterator[Path]:
+    """Yield the folders in /proc of the processes that have a text in their environment."""
+    with contextlib.suppress(OSError):
+        for name in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208 - it is faster
+            try:
+                with open(f"/proc/{name}/environ", "rb", buffering=0) as file:  # noqa: PTH123
+                    is_found = value.encode() in file.readall()
+            except OSError:
+                continue
+            if is_found:
+                yield Path("/proc", name)
+
+
+def command_with_socket(process: Path, inode: int) -> list[str]:
+    """Return the command line of a process if it has a socket open; else an empty list."""
+    with contextlib.suppress(OSError):
+        for link in (process / "fd").iterdir():
+            with contextlib.suppress(OSError):
+                if str(link.readlink()) == f"socket:[{inode}]":
+                    return os.fsdecode((process / "cmdline").read_bytes()).split("\0")
+    return []

@@ -1,0 +1,134 @@
+"""The life of a command's proxy: it ends with the last program that may use it.
+
+`dpip run` must end with its command, but a server that the command has left running still has the
+proxy in its environment, and perhaps open connections. So the proxy runs in a forked process, in a
+session of its own. That also keeps its port if dpip is killed.
+
+A program may use the proxy if it holds a pipe that the command has inherited, or if it was started
+with the proxy's password in its environment. Either alone would miss some: Python closes unknown
+descriptors for its children, and servers overwrite their environment to change their title.
+
+Only Linux has /proc, and only there do the system's libraries work after a fork. Elsewhere the
+proxy runs in threads, and ends with the command.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import socket
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.client.processes import started_with
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from dpip.client.proxy import Proxy
+
+CHECK_INTERVAL = 1.0
+"""Seconds between searches for programs that have outlived their command."""
+_FIRST_DESCRIPTOR = 100
+"""Shell scripts use the lower ones for themselves."""
+_STAYS, _ENDS = b"+", b"-"
+
+
+@contextlib.contextmanager
+def serving(
+    proxy: Proxy, clean_up: Callable[[], None], beside: Callable[[], None] | None = None
+) -> Iterator[None]:
+    """Run a proxy for the programs that are started in the block; call `clean_up` when it ends.
+
+    `beside` runs in a thread of the proxy's process. After the block, `proxy.report` has what
+    happened during it.
+    """
+
+    @contextlib.contextmanager
+    def running() -> Iterator[None]:
+        with proxy:
+            if beside is not None:
+                threading.Thread(target=beside, daemon=True).start()
+            yield
+
+    with contextlib.ExitStack() as stack:
+        stack.callback(clean_up)
+        if sys.platform != "linux" or threading.active_count() > 1:
+            with running():
+                yield
+            return
+        import fcntl
+
+        channel, far_end = socket.socketpair()
+        watched, held = os.pipe()
+        if (pid := os.fork()) == 0:
+            try:
+                channel.close()
+                os.close(held)
+                _detach()
+                with running():
+                    _wait_for_programs(proxy, far_end, watched)
+                clean_up()
+            finally:
+                os._exit(0)
+        inherited = fcntl.fcntl(
+            held, fcntl.F_DUPFD, min(_FIRST_DESCRIPTOR, os.sysconf("SC_OPEN_MAX") // 2)
+        )
+        os.close(held)
+        os.close(watched)
+        far_end.close()
+        proxy.release_port()
+        try:
+            yield
+        finally:
+            os.close(inherited)
+            answer = _last_words(channel)
+            if answer:
+                proxy.report.add_encoded(answer[1:])
+            if answer.startswith(_STAYS):
+                stack.pop_all()
+            else:
+                with contextlib.suppress(ChildProcessError):
+                    os.waitpid(pid, 0)
+
+
+def _last_words(channel: socket.socket) -> bytes:
+    """Tell the proxy that the command has ended; return its answer, or nothing if it has died."""
+    with channel, contextlib.suppress(OSError), channel.makefile("rb") as answer:
+        channel.shutdown(socket.SHUT_WR)
+        return answer.read()
+    return b""
+
+
+def _wait_for_programs(proxy: Proxy, channel: socket.socket, watched: int) -> None:
+    """Send the report when the command has ended; return when no program may use the proxy."""
+
+    def is_used() -> bool:
+        poll = select.poll()
+        poll.register(watched, select.POLLHUP)
+        return not poll.poll(0) or any(started_with(proxy.url))
+
+    with channel:
+        channel.recv(1)
+        stays = is_used()
+        with contextlib.suppress(OSError):
+            channel.sendall((_STAYS if stays else _ENDS) + proxy.report.encode())
+    # A search can miss a program that is just forking, so it takes two in a row.
+    misses = 0 if stays else 2
+    while misses < 2:
+        time.sleep(CHECK_INTERVAL)
+        misses = 0 if is_used() else misses + 1
+
+
+def _detach() -> None:
+    """Leave the terminal, and close what dpip has inherited: its caller may wait for that."""
+    os.setsid()
+    null = os.open(os.devnull, os.O_RDWR)
+    for entry in list(Path("/proc/self/fd").glob("*")):
+        with contextlib.suppress(OSError):
+            if os.get_inheritable(int(entry.name)):
+                os.dup2(null, int(entry.name))

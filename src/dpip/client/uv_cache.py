@@ -1,0 +1,51 @@
+"""uv's own cache, from which it installs without asking the node."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.http.pip_config import public_index
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Sequence
+
+
+class UvCache:
+    """The cache of the program `uv`; `options` may name another folder. Raises OSError."""
+
+    def __init__(self, uv: str, options: Sequence[str] = ()) -> None:
+        self._command = [uv, "cache", *options]
+        found = subprocess.run([*self._command, "dir"], capture_output=True, text=True, check=False)
+        self._folder = Path(found.stdout.strip()) if found.returncode == 0 else None
+
+    def public_pages(self, is_private: Callable[[str], bool]) -> set[str]:
+        """Return the private names for which the cache has a page of the public index.
+
+        uv uses a page for ten minutes without asking, and has no variable that makes it ask.
+        """
+        return {
+            page.stem
+            for page in self._glob("simple-v*/pypi/*.rkyv")
+            if is_private(page.stem) and public_index().files.encode() in page.read_bytes()
+        }
+
+    def releases(self) -> set[tuple[str, str]]:
+        """Return name and version of the wheels and source distributions from indexes."""
+        wheels = self._glob("wheels-v*/pypi/*/*", "wheels-v*/index/*/*/*")
+        sdists = self._glob("sdists-v*/pypi/*/*", "sdists-v*/index/*/*/*")
+        # Entries with a suffix are records about a wheel; uv also has them for mere metadata.
+        unpacked = (path for path in wheels if path.suffix not in {".http", ".msgpack", ".lock"})
+        return {(path.parent.name, path.name.partition("-")[0]) for path in (*unpacked, *sdists)}
+
+    def remove(self, names: Collection[str]) -> None:
+        """Remove all entries of some projects."""
+        if names:
+            command = [*self._command, "clean", "--quiet", "--force", "--", *names]
+            subprocess.run(command, check=False)
+
+    def _glob(self, *patterns: str) -> list[Path]:
+        return (
+            [path for each in patterns for path in self._folder.glob(each)] if self._folder else []
+        )

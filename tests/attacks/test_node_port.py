@@ -1,0 +1,130 @@
+"""Another user listens on the port that the node has left, and must get no secret."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import socket
+import socketserver
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from tests.guard.records import ask
+from tests.node.nodes import NodeProcess, node
+from tests.node.uploading import token, upload
+from tests.simple.fixture_index import wheel
+
+from dpip.client import control
+from dpip.client.certificates import certificate_for
+from dpip.client.proxy import NodeAccess, Proxy
+from dpip.client.tool_settings import ToolSettings
+from dpip.errors import DpipError
+from dpip.http.connection_settings import ConnectionSettings
+from dpip.http.credentials import basic
+from dpip.http.transport import Transport, get
+from dpip.ipc.admin import Admin
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import RunningNode
+from dpip.ipc.relay_protocol import extra_path
+
+pytestmark = pytest.mark.process
+INDEX = "http://index.invalid"
+UPSTREAM = "http://127.0.0.1:9/token-in-the-path/simple/"
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    home, flags = tmp_path_factory.mktemp("port"), ("--index-url", UPSTREAM, "--offline")
+    with node(home, *flags, DPIP_PRIVATE_READERS="192.0.2.0/24") as found:
+        yield found
+
+
+@contextlib.contextmanager
+def impostor(real: NodeProcess) -> Iterator[tuple[str, list[bytes]]]:
+    """Yield the URL of a listener that forwards everything to the real node, and what it gets."""
+    received: list[bytes] = []
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            address = "127.0.0.1", urlsplit(real.url).port
+            with contextlib.suppress(OSError), socket.create_connection(address) as onward:
+                while request := self.request.recv(2**16):
+                    received.append(request)
+                    onward.sendall(request)
+                    self.request.sendall(onward.recv(2**16))
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_address[1]}", received
+        finally:
+            server.shutdown()
+
+
+def by_proxy(home: Path, url: str, method: str = "GET", target: str = INDEX) -> bool:
+    certificate = certificate_for({"index.invalid"}, home / "test")
+    access, settings = NodeAccess(url, Owner(home).token()), ToolSettings(ConnectionSettings())
+    with Proxy(access, [INDEX], certificate, settings) as proxy:
+        parts = urlsplit(proxy.url)
+        headers = {"Proxy-Authorization": basic("dpip", parts.password or "")}
+        headers |= {"Authorization": "Bearer of-the-tool", "Accept": "text/html"}
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", parts.port)) as tool:
+            tool.request(method, f"{target}/simple/lamp/", headers=headers)
+            return tool.getresponse().status != 502
+
+
+def by_upload(home: Path, url: str) -> bool:
+    return by_proxy(home, url, "POST", url)
+
+
+def by_admin(home: Path, url: str) -> bool:
+    real = control.running(home)
+    return bool(Admin(home, RunningNode(real.pid, real.started, url)).get("settings"))
+
+
+def by_control(home: Path, url: str) -> bool:
+    return bool(control.indexes(home, url))
+
+
+def by_transport(home: Path, url: str) -> bool:
+    with_token = url.replace("://", f"://__token__:{Owner(home).token()}@")
+    with contextlib.closing(Transport([with_token], ConnectionSettings(), attempts=1)) as transport:
+        return bool(get(transport, f"{url}/upstream/", {}, 2**16))
+
+
+@pytest.mark.parametrize("client", [by_proxy, by_upload, by_admin, by_control, by_transport])
+def test_a_listener_that_is_not_the_node_gets_no_secret(
+    running: NodeProcess, client: Callable[[Path, str], bool]
+) -> None:
+    assert client(running.home, running.url)
+    with impostor(running) as (url, received), contextlib.suppress(DpipError):
+        assert not client(running.home, url)
+    assert received
+    assert not [each for each in received if b"authorization" in each.lower() or b"lamp" in each]
+
+
+def test_the_token_of_plain_tools_only_reads_private_packages(running: NodeProcess) -> None:
+    assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
+    owner, login = Owner(running.home), f"{running.url}{extra_path(f'{INDEX}/')}/login"
+    reader = f"Bearer {owner.reader_token()}"
+    assert ask(f"{running.simple}acme/")[0] == 404
+    assert ask(f"{running.simple}acme/", authorization=reader)[0] == 200
+    assert ask(login, authorization=reader)[0] == 404
+    assert ask(login, authorization=f"Bearer {owner.token()}")[0] == 200
+
+
+def test_the_cookie_of_the_web_page_is_not_the_owners_token(running: NodeProcess) -> None:
+    owner = Owner(running.home)
+    cookie = f"dpip-{urlsplit(running.url).port}={owner.redeem(owner.ticket())}"
+    assert b"token-in-the-path" in ask(f"{running.url}/healthz", cookie=cookie)[1]
+    assert ask(f"{running.url}{extra_path(f'{INDEX}/')}/login", cookie=cookie)[0] == 404
+
+
+def test_only_the_owner_learns_the_url_of_upstream(running: NodeProcess) -> None:
+    assert control.indexes(running.home, running.url)["urls"][0] == UPSTREAM
+    for login in ({}, {"authorization": f"Bearer {Owner(running.home).reader_token()}"}):
+        assert b"token-in-the-path" not in ask(f"{running.url}/upstream/", **login)[1]

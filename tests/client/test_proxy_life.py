@@ -1,0 +1,228 @@
+"""The proxy of `dpip run` outlasts its node, its command, and dpip itself."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from tests.guard.records import aged
+from tests.node.nodes import dpip, node
+from tests.peers.processes import until
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip import __version__, settings
+from dpip.client import control
+from dpip.errors import NotRunning
+from dpip.home import Home
+from dpip.ipc.process import RunningNode, is_locked, read_record
+
+pytestmark = pytest.mark.process
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere it ends with the command")
+OLD, NEW = aged(wheel("lamp", "1.0"), 20), aged(wheel("lamp", "2.0"), 1)
+TOOL = """
+import os, sys, urllib.request as client
+print(os.environ["HTTPS_PROXY"], os.environ["SSL_CERT_FILE"], flush=True)
+for url in sys.stdin:
+    try:
+        print(client.urlopen(client.Request(url, None, {"Accept": "text/html"})).read(), flush=True)
+    except OSError as error:
+        print(error, flush=True)
+"""
+"""Requests each URL on its standard input."""
+
+
+@pytest.fixture
+def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIndex]:
+    with FixtureIndex() as found:
+        found.add("lamp", OLD, NEW)
+        monkeypatch.chdir(tmp_path)
+        for name, value in {"PIP_INDEX_URL": found.url, "DPIP_PORT": "0"}.items():
+            monkeypatch.setenv(name, value)
+        yield found
+        with contextlib.suppress(NotRunning):
+            control.stop(home())
+
+
+def home() -> Path:
+    return Path(os.environ["DPIP_HOME"])
+
+
+@dataclass
+class Tool:
+    dpip: subprocess.Popen[str]
+    port: int = 0
+    bundle: Path = Path()
+
+    def say(self, line: str | None) -> str:
+        assert self.dpip.stdin is not None
+        assert self.dpip.stdout is not None
+        if line is not None:
+            print(line, file=self.dpip.stdin, flush=True)
+        return str(self.dpip.stdout.readline())
+
+    def finish(self) -> str:
+        """End the tool; return dpip's messages."""
+        return self.dpip.communicate(timeout=60)[1]
+
+
+@contextlib.contextmanager
+def running(*command: str, **environ: str) -> Iterator[Tool]:
+    with subprocess.Popen(
+        [sys.executable, "-m", "dpip", "run", "--", *(command or [sys.executable, "-c", TOOL])],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        env={**os.environ, **environ},
+    ) as process:
+        tool = Tool(process)
+        url, _, bundle = tool.say(None).strip().partition(" ")
+        tool.port, tool.bundle = urlsplit(url).port or 0, Path(bundle)
+        yield tool
+
+
+def kill_node() -> RunningNode:
+    found = control.running(home())
+    os.kill(found.pid, signal.SIGKILL)
+    until(lambda: read_record(home()) is None and not is_locked(home()))
+    return found
+
+
+def test_a_killed_node_is_restarted_with_the_locked_files_of_the_command(
+    index: FixtureIndex,
+) -> None:
+    Path("locked.txt").write_text(f"lamp==2.0 --hash=sha256:{NEW.sha256}\n")
+    index.add("lamp", newest := aged(wheel("lamp", "3.0"), 0.5))
+    with running(sys.executable, "-c", TOOL, "locked.txt", DPIP_COOLDOWN="7 days") as tool:
+        port = urlsplit(kill_node().url).port
+        with socket.create_server(("127.0.0.1", port)) as stranger, ThreadPoolExecutor() as pool:
+            answer = pool.submit(tool.say, f"{index.url}lamp/")
+            stranger.settimeout(60)
+            with stranger.accept()[0] as connection:
+                assert connection.recv(2**16).startswith(b"GET /proof?")
+            page = answer.result(60)
+        assert (NEW.filename in page, newest.filename in page) == (True, False)
+        assert "hidden from the resolver: lamp 3.0" in tool.finish()
+
+
+def test_the_node_of_another_command_does_not_replace_a_killed_one(index: FixtureIndex) -> None:
+    with running(DPIP_COOLDOWN="7 days") as tool:
+        port = urlsplit(kill_node().url).port or 0
+        with node(home(), port=port):
+            assert "502" in tool.say(f"{index.url}lamp/")
+            assert "DPIP_COOLDOWN would change it for everybody" in tool.finish()
+
+
+def test_a_node_with_options_is_not_replaced_by_one_without(index: FixtureIndex) -> None:
+    with node(home(), "--offline") as offline, running() as tool:
+        offline.kill()
+        assert "502" in tool.say(f"{index.url}lamp/")
+        assert "a new one would lack its offline; start it as before" in tool.finish()
+    assert index.requests == []
+
+
+def test_without_rules_a_node_that_cannot_be_restarted_is_passed_by(index: FixtureIndex) -> None:
+    with running() as tool:
+        kill_node()
+        Home(home()).config.write_text("host = '192.0.2.1'\n")
+        assert NEW.filename in tool.say(f"{index.url}lamp/")
+        assert tool.finish() == "dpip: not cached: responses from 127.0.0.1\n"
+
+
+def make_outdated() -> RunningNode:
+    path = Home(home()).node_record
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"version": "0.0.0.dev0"}))
+    return control.running(home())
+
+
+@pytest.mark.parametrize("flags", [None, ["--offline"]], ids=["of a command", "shared"])
+def test_an_outdated_node_is_restarted(index: FixtureIndex, flags: list[str] | None) -> None:
+    loaded = settings.load()
+    _ = control.start(loaded, flags) if flags else control.ensure_running(loaded)
+    old, new = make_outdated(), control.ensure_running(loaded)
+    assert (new.pid == old.pid, new.version) == (False, __version__)
+    assert control.health(new.url)["offline"] == bool(flags)
+
+
+def test_an_outdated_node_that_dpip_cannot_restart_is_reported(index: FixtureIndex) -> None:
+    with node(home()):
+        make_outdated()
+        warning = f"warning: the node still runs dpip 0.0.0.dev0, not {__version__}: restart it"
+        assert dpip("run", "--", sys.executable, "-c", "").stderr == f"dpip: {warning}\n"
+        assert warning in dpip("doctor").stdout
+
+
+LEAVE_BEHIND = {
+    # Python closes the descriptors that it does not know.
+    "by its environment": f"""
+import subprocess, sys
+subprocess.Popen([sys.executable, "-c", {TOOL!r}])
+""",
+    "by its descriptors": f"""
+import os, sys
+setup = f"import os; os.environ.update({{dict(os.environ)!r}})"
+os.spawnve(os.P_NOWAIT, sys.executable, [sys.executable, "-c", setup + {TOOL!r}], {{}})
+""",
+}
+
+
+@on_linux
+@pytest.mark.parametrize("known", [*LEAVE_BEHIND, "dpip is killed"])
+def test_a_program_that_outlives_dpip_keeps_its_network(index: FixtureIndex, known: str) -> None:
+    with running(sys.executable, "-c", LEAVE_BEHIND.get(known, TOOL)) as tool:
+        if known not in LEAVE_BEHIND:
+            tool.dpip.kill()
+        tool.dpip.wait(60)
+        assert NEW.filename in tool.say(f"{index.url}lamp/")
+        assert tool.bundle.is_relative_to(home()), "nobody else can put a file in its place"
+        assert tool.bundle.exists()
+        assert tool.finish() == ""
+        until(lambda: not tool.bundle.parent.exists())
+
+
+@on_linux
+def test_the_proxy_keeps_no_pipe_of_its_caller_open(index: FixtureIndex) -> None:
+    """A shell waits for the end of `$(dpip run …)`, and gives `<(…)` as an open file."""
+    (given, giving), (wait, release) = os.pipe(), os.pipe()
+    os.write(giving, b"from a pipe")
+    os.close(giving)
+    script = f"cat /dev/fd/{given}; cat /dev/fd/{wait} >/dev/null 2>&1 &"
+    command = [sys.executable, "-m", "dpip", "run", "--", "sh", "-c", script]
+    try:
+        done = subprocess.run(
+            command, capture_output=True, pass_fds=(given, wait), timeout=60, check=True
+        )
+        assert done.stdout == b"from a pipe"
+        assert list(Home(home()).tools.glob("dpip-*"))
+    finally:
+        for descriptor in (given, wait, release):
+            os.close(descriptor)
+
+
+def test_a_shared_node_refuses_any_variable_that_it_would_ignore(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with node(home()):
+        monkeypatch.setenv("DPIP_MAX_FILE_SIZE", "1MB")
+        with pytest.raises(control.SettingsDiffer, match="DPIP_MAX_FILE_SIZE"):
+            control.ensure_running(settings.load())
+
+
+def test_the_address_of_one_command_is_not_kept_for_the_next(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DPIP_HOST", "localhost")
+    assert urlsplit(control.ensure_running(settings.load()).url).hostname == "localhost"
+    monkeypatch.delenv("DPIP_HOST")
+    assert urlsplit(control.ensure_running(settings.load()).url).hostname == "127.0.0.1"
