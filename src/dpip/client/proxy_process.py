@@ -26,6 +26,9 @@ from typing import TYPE_CHECKING
 
 from dpip.client.processes import started_with
 
+if sys.platform == "linux":
+    import fcntl
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
@@ -61,8 +64,6 @@ def serving(
             with running():
                 yield
             return
-        import fcntl
-
         channel, far_end = socket.socketpair()
         watched, held = os.pipe()
         if (pid := os.fork()) == 0:
