@@ -150,7 +150,7 @@ def test_readers_get_no_metadata_of_a_file_of_the_owner_whose_hash_upstream_list
     world: World,
 ) -> None:
     secret = wheel("lamp", "1.0", requires=["secret-plan"])
-    world.company.add("lamp", secret)
+    world.company.projects["lamp"] = [secret]
     assert world.relay(world.company.origin + FILE) == (200, secret.content)
     world.upstream.add("lamp", secret)
     world.upstream.switches.metadata, world.upstream.switches.wrong_bytes = False, True

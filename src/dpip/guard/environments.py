@@ -46,7 +46,7 @@ def used_environments(command: Sequence[str], environ: Mapping[str, str]) -> Ite
 
 def _tool_environments(command: Sequence[str], environ: Mapping[str, str]) -> Iterator[Path]:
     """Yield the environments of `uv tool install`, if the command is uv."""
-    if Path(command[0]).stem in {"uv", "uvx"}:
+    if command and Path(command[0]).stem in {"uv", "uvx"}:
         data = environ.get("XDG_DATA_HOME") or environ.get("APPDATA") or "~/.local/share"
         folder = environ.get("UV_TOOL_DIR") or Path(data, "uv", "tools").expanduser()
         yield from Path(folder).glob("*")
