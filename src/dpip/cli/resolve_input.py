@@ -30,7 +30,7 @@ from dpip.http.pip_config import (
 )
 from dpip.http.transport import Transport, get
 from dpip.http.urls import without_credentials
-from dpip.ipc.owner import readable_url
+from dpip.ipc.owner import Owner, readable_url
 from dpip.ipc.process import read_record
 from dpip.resolve.fetch.find_links import local_path
 from dpip.resolve.formats import pyproject, requirement, requirements_txt
@@ -415,7 +415,7 @@ def running_node() -> str | None:
         return None
     if loaded.private_readers == settings.THIS_MACHINE:
         return record.url
-    return readable_url(loaded, record.url)
+    return readable_url(loaded, record.url, Owner.token)
 
 
 def watched_files() -> list[str]:
