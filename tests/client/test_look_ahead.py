@@ -15,7 +15,8 @@ import pytest
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 
-from dpip.client.look_ahead import PipGuess, guess, look_ahead
+from dpip.client.look_ahead import PipGuess, guess, look_ahead, read_inputs
+from dpip.client.pip_arguments import read_arguments
 from dpip.client.proxy import NodeAccess
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import RELAY, RelayContext
@@ -27,7 +28,10 @@ PIP = (sys.executable, "-m", "pip")
 
 def guessed(line: str, **environ: str) -> PipGuess | None:
     environ.setdefault("PIP_CONFIG_FILE", os.devnull)
-    return guess(Path(sys.executable), line.split(), environ, [OURS])
+    arguments = read_arguments([*PIP, *line.split()], environ)
+    if arguments is None or (inputs := read_inputs(arguments.options, environ)) is None:
+        return None
+    return guess(arguments, inputs, environ, [OURS])
 
 
 @pytest.mark.parametrize(

@@ -87,15 +87,15 @@ _EXAMPLES = {
 
 def entry() -> NoReturn:
     """Run the command line of this process and exit with its code."""
-    if sys.argv[1:2] == ["resolve"]:
-        # It makes many objects and little garbage.
+    if sys.argv[1:2] in (["resolve"], ["run"], ["install"], ["download"]):
+        # They make many objects and little garbage.
         gc.set_threshold(100_000)
         _exit_at_once(main(sys.argv[1:]))
     sys.exit(main(sys.argv[1:]))
 
 
 def _exit_at_once(code: int) -> NoReturn:
-    """Exit without the interpreter's clean-up, which takes a fifth of a cold resolve's time."""
+    """Exit without the interpreter's clean-up, which takes up to a fifth of a command's time."""
     for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()

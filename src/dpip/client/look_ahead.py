@@ -11,8 +11,6 @@ files elsewhere, only pages and metadata are fetched.
 
 from __future__ import annotations
 
-import argparse
-import configparser
 import contextlib
 import os
 import subprocess
@@ -20,13 +18,14 @@ import sys
 from functools import partial
 from hashlib import sha224
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, NoReturn
+from typing import TYPE_CHECKING, NamedTuple
 
 from packaging.specifiers import SpecifierSet
 
+from dpip.client.page_filter import supported_tags
+from dpip.client.pip_arguments import read_arguments
 from dpip.errors import DpipError, UsageError
 from dpip.http.connection_settings import from_environment
-from dpip.http.pip_config import configuration
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root
 from dpip.resolve.closure import protocol
@@ -46,32 +45,14 @@ from dpip.resolve.search.request import (
 from dpip.safe_path import with_safe_path
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
+    import argparse
+    from collections.abc import Collection, Mapping, Sequence
 
+    from dpip.client.pip_arguments import PipArguments
     from dpip.client.proxy import NodeAccess
+    from dpip.resolve.formats.requirements_txt import Inputs
 
 MAX_TRANSFERS = 16
-_FLAGS = (
-    "--upgrade -U", "--ignore-installed -I --force-reinstall", "--no-deps --no-dependencies",
-    "--pre", "--prefer-binary", "--ignore-requires-python", "--no-index", "--dry-run",
-    "--no-cache-dir",
-    # These do not affect what pip fetches.
-    "--quiet -q --verbose -v --user --compile --no-compile --no-input --no-color --no-clean",
-    "--disable-pip-version-check --no-warn-script-location --no-warn-conflicts --require-hashes",
-    "--break-system-packages --no-build-isolation --use-pep517 --require-virtualenv",
-)  # fmt: skip
-_VALUES = (
-    "--target -t", "--python-version", "--implementation", "--cache-dir",
-    # Nor do these, or they only make it fetch more.
-    "--dest -d --prefix --root --report --log --progress-bar --root-user-action --timeout",
-    "--retries --trusted-host --exists-action --config-settings -C --upgrade-strategy",
-)  # fmt: skip
-_LISTS = (
-    "--requirement -r", "--constraint -c", "--index-url -i --pypi-url", "--no-binary",
-    "--only-binary", "--find-links -f --extra-index-url", "--platform", "--abi",
-)  # fmt: skip
-_NOT_FOLLOWED = ("--python", "--editable", "--uploaded-prior-to", "--isolated")
-"""Settings that prevent a guess. On the command line, every unknown option does."""
 _PROBE = "import sys; print('%d.%d.%d' % sys.version_info[:3], *sys.path, sep='\\n')"
 
 
@@ -84,8 +65,16 @@ class PipGuess(NamedTuple):
 
 
 def look_ahead(command: Sequence[str], node: NodeAccess, indexes: Collection[str]) -> None:
-    """Fetch what `PYTHON -m pip …` will need from `indexes`, the URLs that the node answers for."""
-    found = guess(Path(command[0]), command[3:], os.environ, indexes)
+    """Fetch what `PYTHON -m pip …` will need from `indexes`, the URLs that the node answers for.
+
+    Before that, tell the filter for its pages which wheels it needs.
+    """
+    arguments = read_arguments(command, os.environ)
+    if arguments is None or (inputs := read_inputs(arguments.options, os.environ)) is None:
+        return
+    if node.page_filter is not None:
+        node.page_filter.decide(supported_tags(arguments))
+    found = guess(arguments, inputs, os.environ, indexes)
     if found is None:
         return
     headers = {"Authorization": f"Bearer {node.token}", "Content-Type": "application/json"}
@@ -108,76 +97,32 @@ def look_ahead(command: Sequence[str], node: NodeAccess, indexes: Collection[str
 
 
 def guess(
-    python: Path, words: Sequence[str], environ: Mapping[str, str], indexes: Collection[str]
+    arguments: PipArguments, inputs: Inputs, environ: Mapping[str, str], indexes: Collection[str]
 ) -> PipGuess | None:
-    """Return what pip will do with these arguments; None if it cannot be followed."""
-    if words[0] == "--python" and Path(words[1]).is_file():
-        python, words = Path(words[1]).absolute(), words[2:]
-    try:
-        name = _PipOptions().parse_intermixed_args(words).command
-        sources = [[*_from_files(python, name, environ)], [*_from_variables(environ)]]
-        args = _PipOptions().parse_intermixed_args([*sources[0], *sources[1], *words])
-        inputs = _read_inputs(args, environ)
-    except (DpipError, OSError, ValueError, configparser.Error):
-        return None
+    """Return what pip will do; None if it cannot be followed."""
+    args, in_files = arguments.options, arguments.indexes_in_files
     # The priorities of configuration files are not known here, so all of them have to agree.
-    in_files = _PipOptions().parse_args([name, *sources[0]]).index_url
     named = [inputs.index_url] if inputs.index_url else args.index_url[len(in_files) :][-1:]
     is_ours = {*map(index_root, named or in_files)} <= {*map(index_root, indexes)}
-    given = (*inputs.requirements, *inputs.constraints)
-    if not is_ours or args.no_index or inputs.no_index or any(e.requirement.url for e in given):
+    if not is_ours or args.no_index or inputs.no_index:
         return None
-    request = _request(python, args, inputs)
+    request = _request(arguments.python, args, inputs)
     elsewhere = args.find_links or inputs.find_links or inputs.extra_index_urls
     found = PipGuess(request, not (elsewhere or args.dry_run), _cache_directory(args, environ))
     return found if request.requirements else None
 
 
-class _PipOptions(argparse.ArgumentParser):
-    def __init__(self) -> None:
-        super().__init__(add_help=False, allow_abbrev=False)
-        self.add_argument("command", choices=["install", "download"])
-        self.add_argument("names", nargs="*")
-        for names in _FLAGS:
-            self.add_argument(*names.split(), action="store_true")
-        for names in _VALUES:
-            self.add_argument(*names.split())
-        for names in _LISTS:
-            self.add_argument(*names.split(), action="append", default=[])
-
-    def error(self, message: str) -> NoReturn:
-        raise UsageError(message)
+def read_inputs(args: argparse.Namespace, environ: Mapping[str, str]) -> Inputs | None:
+    """Return the requirements of a command; None unless all can be read and come from an index."""
+    try:
+        inputs = _read_inputs(args, environ)
+    except (DpipError, OSError, ValueError):
+        return None
+    given = (*inputs.requirements, *inputs.constraints)
+    return None if args.editable or any(each.requirement.url for each in given) else inputs
 
 
-def _from_files(python: Path, command: str, environ: Mapping[str, str]) -> Iterator[str]:
-    """Yield pip's configuration as options. `pip config` would take as long as pip's own start."""
-    if environ.get("PIP_CONFIG_FILE") == os.devnull:
-        return
-    for path in filter(Path.is_file, configuration(python, environ)):
-        file = configparser.RawConfigParser()
-        file.read(path)
-        for section in filter(file.has_section, ("global", command)):
-            for key, value in file.items(section):
-                yield from _as_options(key, value)
-
-
-def _from_variables(environ: Mapping[str, str]) -> Iterator[str]:
-    for name, value in environ.items():
-        if name.startswith("PIP_"):
-            yield from _as_options(name.removeprefix("PIP_"), value)
-
-
-def _as_options(key: str, value: str) -> list[str]:
-    option = "--" + key.lower().replace("_", "-").removeprefix("--")
-    if option in " ".join(_FLAGS).split():
-        return [option] if value.lower() in {"1", "y", "yes", "t", "true", "on"} else []
-    if option in " ".join(_LISTS).split():
-        return [f"{option}={word}" for word in value.split()]
-    is_relevant = option in (*" ".join(_VALUES).split(), *_NOT_FOLLOWED)
-    return [f"{option}={value}"] if is_relevant and value else []
-
-
-def _read_inputs(args: argparse.Namespace, environ: Mapping[str, str]) -> requirements_txt.Inputs:
+def _read_inputs(args: argparse.Namespace, environ: Mapping[str, str]) -> Inputs:
     inputs, here = requirements_txt.Inputs(all_releases=[ALL] if args.pre else []), str(Path.cwd())
     for value in args.no_binary:
         requirements_txt.apply_names(value, inputs.no_binary, inputs.only_binary)
@@ -200,9 +145,7 @@ def _text(path: str) -> str:
     return ProjectFiles().text(path)
 
 
-def _request(
-    python: Path, args: argparse.Namespace, inputs: requirements_txt.Inputs
-) -> ResolveRequest:
+def _request(python: Path, args: argparse.Namespace, inputs: Inputs) -> ResolveRequest:
     version, installed = _environment_of(python)
     if args.command == "download" or args.ignore_installed or args.target:
         installed = {}

@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
     from pathlib import Path
 
+    from dpip.client.page_filter import PageFilter
     from dpip.client.tool_settings import ToolSettings
     from dpip.http.connection_settings import ConnectionSettings
 
@@ -78,6 +79,7 @@ class NodeAccess(NamedTuple):
     token: str
     started: float | None = None
     """When a single install began. Pages that upstream has confirmed since then are current."""
+    page_filter: PageFilter | None = None
 
 
 class ProxiedIndexes(NamedTuple):
@@ -210,7 +212,7 @@ class _Requests:
     """
 
     def __init__(self, proxy: Proxy, client: socket.socket, place: Origin | None) -> None:
-        self._proxy = proxy
+        self.proxy = proxy
         self._client = client
         self._place = place
         self._server: socket.socket | None = None
@@ -229,12 +231,12 @@ class _Requests:
 
     def _answer(self, request: ProxiedRequest) -> bool:
         """Answer one request; return whether another one may follow."""
-        proxy = self._proxy
+        proxy = self.proxy
         place, path = (self._place, request.target) if self._place else _split(request.target)
         settings = proxy.settings.of(request.header(b"user-agent").decode("latin-1"))
         is_index = place in proxy.indexes
         if is_index and request.only_reads:
-            response = self._ask(None, _for_node(proxy, place, path, request, settings))
+            response = self._ask(None, _for_node(self, place, path, request, settings))
             if response.status != PASS_THROUGH:
                 _note(proxy.report, place, response)
                 return self._relay(request, response.data)
@@ -268,7 +270,7 @@ class _Requests:
                 if (response := ResponseStart.read(self._receive)).data:
                     return response
         self._close()
-        self._server = _connect(*key) if key else _open(origin(self._proxy.node.url))
+        self._server = _connect(*key) if key else _open(origin(self.proxy.node.url))
         self._server_key = key
         self._server.sendall(request)
         return ResponseStart.read(self._receive) if only_reads else ResponseStart(0, {}, b"")
@@ -332,9 +334,10 @@ def _note(report: ProxyReport, place: Origin, response: ResponseStart) -> None:
 
 
 def _for_node(
-    proxy: Proxy, place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
+    via: _Requests, place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
 ) -> bytes:
     """Return a request for an index, or for the node itself, as the node gets it."""
+    proxy = via.proxy
     node = proxy.node
     # The node has another name and other passwords than the index.
     added = {"host": urlsplit(node.url).netloc, "authorization": f"Bearer {node.token}"}
@@ -342,8 +345,9 @@ def _for_node(
         path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
         urls, for_all_names = proxy.extra.get(place, ((), ()))
         explicit = tuple(url for url in urls if url not in for_all_names)
+        tags = node.page_filter.tags_for(via, path) if node.page_filter else None
         context = RelayContext(
-            place[0], settings, tuple(urls), explicit, node.started, proxy.settings.timeout
+            place[0], settings, tuple(urls), explicit, node.started, proxy.settings.timeout, tags
         )
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):

@@ -317,6 +317,13 @@ def configuration(python: Path | None, environ: Mapping[str, str]) -> list[Path]
     pip_indexes += [Path("/etc/pip.conf"), base / "pip/pip.conf", home / ".pip/pip.conf"]
     pip_indexes += [home / "Library/Application Support/pip/pip.conf"]
     pip_indexes += [home / "pip/pip.ini", Path(environ.get("APPDATA") or home) / "pip/pip.ini"]
+    # For all users: on macOS, with Homebrew, and on Windows.
+    data = [*(environ.get("XDG_DATA_DIRS") or "").split(os.pathsep), environ.get("XDG_DATA_HOME")]
+    data += ["/Library/Application Support", "/opt/homebrew/share", "/usr/local/share"]
+    if sys.platform == "darwin":
+        pip_indexes += [Path(folder) / "pip/pip.conf" for folder in data if folder]
+    if folder := environ.get("PROGRAMDATA"):
+        pip_indexes.append(Path(folder) / "pip/pip.ini")
     sites: Iterable[str | None] = (environ.get("VIRTUAL_ENV"), environ.get("CONDA_PREFIX"))
     roots = [Path(site) for site in (*sites, sys.prefix) if site]
     if python is not None:

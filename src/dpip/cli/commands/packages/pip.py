@@ -22,7 +22,7 @@ from dpip.home import Home
 from dpip.safe_path import with_safe_path
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from dpip.client.project_indexes import NamedIndex
     from dpip.client.proxy import NodeAccess
@@ -48,6 +48,7 @@ class BypassesNode(UsageError):
 
 def run_raw(argv: Sequence[str]) -> int:
     """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
+    from dpip.client.bytecode import run_pip
     from dpip.client.environment import run
     from dpip.client.target_environment import pip_command
 
@@ -57,7 +58,7 @@ def run_raw(argv: Sequence[str]) -> int:
     asks_help = argv[-1] in {"-h", "--help"} and not any(w.startswith("-") for w in argv[:-1])
     if len(words) < len(argv) or not name or name in LOCAL or asks_help:
         return run(with_safe_path(*command), os.environ)
-    return run_through_node(command, "pip runs with your own settings", safe_path=True)
+    return run_through_node(command, "pip runs with your own settings", run_pip)
 
 
 def is_command(argv: Sequence[str]) -> bool:
@@ -84,12 +85,16 @@ def _command_name(argv: Sequence[str]) -> str:
     return next((word for word in argv if word in LOCAL | REMOTE), "")
 
 
-def run_through_node(command: Sequence[str], fallback: str, *, safe_path: bool = False) -> int:
+def run_through_node(
+    command: Sequence[str],
+    fallback: str,
+    launch: Callable[[Sequence[str], Mapping[str, str]], int] | None = None,
+) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
 
     For `fallback` and errors see `environment_through_node`. If the command fails because of the
     node, a line with the reason is printed: pip says "no matching distribution" in any case.
-    With `safe_path`, the command is `PYTHON -m …` and imports nothing from the current directory.
+    `launch` runs the command with its variables, in place of `environment.run`.
     """
     from dpip.client.environment import run
     from dpip.client.proxy_report import ProxyReport
@@ -103,9 +108,7 @@ def run_through_node(command: Sequence[str], fallback: str, *, safe_path: bool =
     with environment_through_node(words, fallback, variables, report) as environ:
         began = time.monotonic()
         words = words if environ else command
-        code = run(
-            with_safe_path(*words) if safe_path else words, {**(environ or os.environ), **more}
-        )
+        code = (launch or run)(words, {**(environ or os.environ), **more})
     if code not in {0, 130} and environ:
         from dpip.cli.failure import failure_reason
 
@@ -170,10 +173,8 @@ def environment_through_node(
     from dpip.client import control
     from dpip.client.environment import as_activated, through_node
     from dpip.client.project_indexes import extra_indexes, find_links
-    from dpip.client.proxy import NodeAccess
     from dpip.client.tool_settings import has_own_certificates, tool_settings
     from dpip.http.urls import index_root
-    from dpip.ipc.owner import Owner
     from dpip.ipc.relay_protocol import plan_headers
 
     loaded = settings.load()
@@ -198,7 +199,7 @@ def environment_through_node(
         yield None
         return
     is_install = tuple(command[1:3]) == ("-m", "pip") and not LOOK_AHEAD.isdisjoint(command)
-    node = NodeAccess(url, Owner(loaded.home).token(), time.time() if is_install else None)
+    node = _node_access(url, loaded.home, is_install=is_install)
     aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
     known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
     has_own_tls = has_own_certificates(command, own)
@@ -237,6 +238,17 @@ def environment_through_node(
         if is_install:
             threading.Thread(target=_look_ahead, args=(command, node, known), daemon=True).start()
         yield environ
+
+
+def _node_access(url: str, home: Path, *, is_install: bool) -> NodeAccess:
+    from dpip.client.page_filter import PageFilter
+    from dpip.client.proxy import NodeAccess
+    from dpip.ipc.owner import Owner
+
+    token = Owner(home).token()
+    return (
+        NodeAccess(url, token, time.time(), PageFilter()) if is_install else NodeAccess(url, token)
+    )
 
 
 def _variables_for_locks(
@@ -285,6 +297,8 @@ def _look_ahead(command: Sequence[str], node: NodeAccess, indexes: Sequence[str]
         from dpip.client.look_ahead import look_ahead
 
         look_ahead(command, node, indexes)
+    if node.page_filter is not None:
+        node.page_filter.decide(None)
 
 
 def _clean_uv_cache(program: str, home: Path) -> None:

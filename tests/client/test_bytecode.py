@@ -1,0 +1,116 @@
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+from tests.simple.fixture_index import wheel
+
+from dpip.client import bytecode
+from dpip.client.bytecode import run_pip
+
+pytestmark = pytest.mark.process
+FILES = {
+    "demo/large.py": b"x = 1\n" + b"#" * 2 * bytecode.BYTES_PER_WORKER,
+    "demo/broken.py": b"print 'old'\n",
+    "demo/warns.py": b"x = 1 is 1\n",
+    "demo/with, comma.py": b"",
+    "demo.pth": b"import os; open(os.environ['MARK'], 'w').close()\n",
+    "demo-1.0.data/scripts/shipped.py": b"#!python\n",
+    "demo-1.0.dist-info/entry_points.txt": b"[console_scripts]\ngenerated.py = demo:main\n",
+}
+
+
+@pytest.fixture
+def environ(tmp_path: Path) -> dict[str, str]:
+    for archive in (wheel("demo", "1.0", files=FILES), wheel("other", "1.0")):
+        (tmp_path / archive.filename).write_bytes(archive.content)
+    venv.create(tmp_path / "venv", symlinks=True)
+    return {
+        **os.environ,
+        "MARK": str(tmp_path / "mark"),
+        "PIP_CONFIG_FILE": os.devnull,
+        "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+        "PIP_FIND_LINKS": str(tmp_path),
+        "PIP_NO_INDEX": "1",
+    }
+
+
+def pip(tmp_path: Path, *words: str) -> list[str]:
+    return [sys.executable, "-m", "pip", "--python", str(tmp_path / "venv/bin/python"), *words]
+
+
+def contents(folder: Path) -> dict[Path, bytes]:
+    """Bytecode has the time of its source."""
+    files = (path for path in folder.rglob("*") if path.is_file() and not path.is_symlink())
+    return {path: b"" if path.suffix == ".pyc" else path.read_bytes() for path in files}
+
+
+def test_the_environment_is_as_pip_leaves_it(
+    environ: dict[str, str], tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    folder = tmp_path / "venv"
+    subprocess.run(pip(tmp_path, "install", "other", "--no-compile"), env=environ, check=True)
+    before = contents(folder)
+    shutil.copytree(folder, tmp_path / "copy", symlinks=True)
+    capfd.readouterr()
+    subprocess.run(pip(tmp_path, "install", "demo"), env=environ, check=True)
+    expected, output = contents(folder), capfd.readouterr()
+    assert sum(path.suffix == ".pyc" for path in expected) == 5
+    shutil.rmtree(folder)
+    (tmp_path / "copy").rename(folder)
+
+    assert run_pip(pip(tmp_path, "install", "demo"), environ) == 0
+    assert (contents(folder), capfd.readouterr()) == (expected, output)
+    assert not (tmp_path / "mark").exists()
+    assert run_pip(pip(tmp_path, "uninstall", "-y", "demo"), environ) == 0
+    assert contents(folder) == before
+    assert not [*folder.rglob("demo*")]
+
+
+@pytest.fixture
+def commands(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
+    found: list[list[str]] = []
+
+    def run(command: list[str], _: object) -> int:
+        found.append(command)
+        return 0
+
+    monkeypatch.setattr(bytecode, "run", run)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("line", "setting", "is_ours"),
+    [
+        ("install -U a -e .", "", True),
+        ("install a", "[download]\nno-compile = 0", True),
+        ("download a", "", False),
+        ("install a --no-compile", "", False),
+        ("install a --no-comp", "", False),
+        ("install a --compile", "", False),
+        ("install a", "PIP_NO_COMPILE=0", False),
+        ("install a", "PIP_NO_COMPILE=1", False),
+        ("install a", "PIP_COMPILE=false", False),
+        ("install a", "[global]\ncompile = no", False),
+        ("install a", "[install]\nno_compile = no", False),
+        ("install a -t folder", "", False),
+        ("install a", "PIP_ROOT=folder", False),
+        ("install a", "[install]\nprefix = folder", False),
+        ("install -- a", "", False),
+    ],
+)
+def test_pip_compiles_by_itself_if_the_user_has_a_say(
+    line: str, setting: str, commands: list[list[str]], tmp_path: Path, *, is_ours: bool
+) -> None:
+    name, _, value = setting.partition("=")
+    is_variable = name.startswith("PIP_")
+    (tmp_path / "pip.conf").write_text("" if is_variable else setting)
+    environ = {"PIP_CONFIG_FILE": str(tmp_path / "pip.conf")}
+    environ |= {name: value} if is_variable else {}
+    run_pip([sys.executable, "-m", "pip", *line.split()], environ)
+    assert commands[0][4:] == [*line.split(), *["--no-compile"] * is_ours]
