@@ -162,9 +162,9 @@ simulate-koi: $(STAMP)
 bench-koi: $(STAMP)
 	cd koinode && ../$(BIN)/python -m benchmarks.koi
 
-# bench-serve, bench-node, bench-dedup, …: one for each module in benchmarks/.
+# bench-serve, bench-node, bench-dedup, …: one for each module in benchmarks/. OPTIONS are passed on.
 bench-%: $(STAMP)
-	$(BIN)/python -m benchmarks.$*
+	$(BIN)/python -m benchmarks.$* $(OPTIONS)
 
 .PHONY: openapi
 openapi: $(STAMP)

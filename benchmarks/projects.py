@@ -26,6 +26,14 @@ class PublicProject(NamedTuple):
     python: str = "3.12"
 
 
+APPLICATIONS = {
+    "web-service": "fastapi[standard] sqlalchemy alembic psycopg[binary] celery redis boto3",
+    "jupyter": "jupyterlab scikit-learn pandas",
+    "wagtail": "wagtail",
+    "mkdocs-material": "mkdocs-material",
+    "httpie": "httpie",
+}
+"""Requirements that need no clone, and no compiler."""
 PLAIN = "requirements.txt"
 _OPENSTACK = PublicProject("openstack/requirements", "upper-constraints.txt")
 _AIRFLOW = "DannySalcedopol/Pipeline-ETL-Corporacion-Favorita"

@@ -1,19 +1,22 @@
 """A distant company mirror: TLS, a delay, no metadata files, no validators for pages.
 
-    python -m benchmarks.recorded_index FOLDER CERTIFICATE RTT_MS
+    python -m benchmarks.recorded_index FOLDER CERTIFICATE RTT_MS MBIT
 
 Pages and files are replayed from FOLDER. What is missing there is recorded first, from the index
 that pip is configured with. A response takes one round trip, the first on a connection three (TCP
-and TLS). The server prints its URL, and stops when its standard input is closed.
+and TLS). All responses share a line of MBIT Mbit/s; 0 is no limit. The server prints its URL, and
+stops when its standard input is closed.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import socket
 import ssl
 import sys
+import time
 import weakref
 from collections import defaultdict
 from pathlib import Path
@@ -28,17 +31,22 @@ from dpip.simple.json_codec import decode_project, encode_project
 from dpip.simple.render import compress
 from dpip.simple.repository import ProjectNotFound
 
+PIECE = 2**16
+TIMER_DELAY = 0.002
 PAGE_HEADERS = {"Content-Type": "application/vnd.pypi.simple.v1+json", "Content-Encoding": "gzip"}
 FILE_HEADERS = {"Content-Type": "application/octet-stream", "Cache-Control": "max-age=31536000"}
 
 
 class RecordedIndex:
-    def __init__(self, folder: Path, url: str, round_trip: float) -> None:
+    def __init__(self, folder: Path, url: str, round_trip: float, rate: float) -> None:
         configured = pip_indexes(load().url)
         self._upstream = Upstream(configured.index_url, configured.connection)
         self._folder = folder
         self._url = url
         self._round_trip = round_trip
+        self._rate = rate
+        """Bytes per second."""
+        self._busy_until = 0.0
         self._connections: weakref.WeakSet[object] = weakref.WeakSet()
         self._recording: defaultdict[Path, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._pages: dict[str, bytes] = {}
@@ -55,9 +63,10 @@ class RecordedIndex:
                 for file in project.files
             )
             self._pages[name] = compress(encode_project(dataclasses.replace(project, files=files)))
+        await self._transmit(len(self._pages[name]))
         return web.Response(body=self._pages[name], headers=PAGE_HEADERS)
 
-    async def file(self, request: web.Request) -> web.FileResponse:
+    async def file(self, request: web.Request) -> web.StreamResponse:
         name = request.match_info["name"]
         await self._delay(request)
         if name not in self._origins:
@@ -66,7 +75,26 @@ class RecordedIndex:
         async with self._recording[path]:
             if not path.exists():
                 _save(path, await self._upstream.read(self._origins[name], 2**31))
-        return web.FileResponse(path, headers=FILE_HEADERS)
+        size = path.stat().st_size
+        if not self._rate or request.method == "HEAD" or "Range" in request.headers:
+            await self._transmit(len(range(size)[request.http_range]) * (request.method == "GET"))
+            return web.FileResponse(path, headers=FILE_HEADERS)
+        response = web.StreamResponse(headers=FILE_HEADERS)
+        response.content_length = size
+        await response.prepare(request)
+        with path.open("rb") as file, contextlib.suppress(ConnectionError):
+            while piece := file.read(PIECE):
+                await self._transmit(len(piece))
+                await response.write(piece)
+        return response
+
+    async def _transmit(self, size: int) -> None:
+        """Wait until the line has carried so many bytes, after those that are waiting already."""
+        if self._rate:
+            now = time.monotonic()
+            # A timer that is late must not leave the line idle.
+            self._busy_until = max(self._busy_until, now - TIMER_DELAY) + size / self._rate
+            await asyncio.sleep(self._busy_until - now)
 
     async def close(self) -> None:
         await self._upstream.aclose()
@@ -93,10 +121,10 @@ def _save(path: Path, data: bytes) -> None:
     partial.replace(path)
 
 
-async def serve(folder: str, certificate: str, rtt_ms: str) -> None:
+async def serve(folder: str, certificate: str, rtt_ms: str, mbit: str) -> None:
     listener = socket.create_server(("127.0.0.1", 0))
     url = f"https://localhost:{listener.getsockname()[1]}"
-    index = RecordedIndex(Path(folder), url, float(rtt_ms) / 1000)
+    index = RecordedIndex(Path(folder), url, float(rtt_ms) / 1000, float(mbit) * 125_000)
     application = web.Application()
     application.router.add_get("/simple/{name:[a-z0-9-]+}/", index.page)
     application.router.add_get("/files/{name}", index.file)

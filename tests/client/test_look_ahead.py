@@ -15,8 +15,9 @@ import pytest
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 
-from dpip.client.look_ahead import PipGuess, guess, look_ahead, read_inputs
+from dpip.client.look_ahead import PipGuess, guess, look_ahead
 from dpip.client.pip_arguments import read_arguments
+from dpip.client.pip_inputs import read_inputs
 from dpip.client.proxy import NodeAccess
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import RELAY, RelayContext

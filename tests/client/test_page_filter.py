@@ -6,6 +6,7 @@ import subprocess
 import sys
 import venv
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -13,8 +14,7 @@ from packaging.tags import sys_tags
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
 
-from dpip.client.page_filter import PageFilter, supported_tags
-from dpip.client.pip_arguments import read_arguments
+from dpip.client.page_filter import PageFilter
 from dpip.simple.wheel_tags import WheelTags
 
 PIP = (sys.executable, "-m", "pip")
@@ -41,8 +41,8 @@ def build_wheel(folder, *_):
 
 
 def tags_for(line: str, **environ: str) -> WheelTags | None:
-    arguments = read_arguments([*PIP, *line.split()], {"PIP_CONFIG_FILE": os.devnull, **environ})
-    return arguments and supported_tags(arguments)
+    pages = PageFilter([*PIP, *line.split()], {"PIP_CONFIG_FILE": os.devnull, **environ})
+    return pages.tags_for("/simple/a/")
 
 
 @pytest.mark.process
@@ -66,15 +66,19 @@ def test_other_targets_and_logs_need_complete_pages(option: str, tmp_path: Path)
     assert not tags_for("download a", PIP_CONFIG_FILE=str(tmp_path / "pip.conf"))
 
 
+@pytest.mark.parametrize("given", ["./folder", "-e .", "https://host.example/a.zip", "-r missing"])
+def test_pages_are_complete_if_a_build_may_come_first(given: str) -> None:
+    assert not tags_for(f"install a {given}")
+
+
+@pytest.mark.process
 def test_only_the_first_connection_with_a_page_gets_tags() -> None:
-    pages, tags = PageFilter(), WheelTags.of(["py3-none-any"])
-    pages.decide(tags)
-    pages.decide(None)
-    version_check, own, backend = object(), object(), object()
-    assert pages.tags_for(version_check, "/simple/pip/") is None
-    assert pages.tags_for(own, "/simple/a/") == tags
-    assert pages.tags_for(backend, "/simple/a/") is None
-    assert pages.tags_for(own, "/simple/b/") == tags
+    pages = PageFilter([*PIP, "install", "a"], {"PIP_CONFIG_FILE": os.devnull})
+    with ThreadPoolExecutor(1) as other:
+        assert not other.submit(pages.tags_for, "/simple/pip/").result()
+        assert pages.tags_for("/simple/a/")
+        assert not other.submit(pages.tags_for, "/simple/a/").result()
+        assert pages.tags_for("/simple/b/")
 
 
 def for_other(archive: Archive) -> Archive:

@@ -22,21 +22,18 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from packaging.specifiers import SpecifierSet
 
-from dpip.client.page_filter import supported_tags
 from dpip.client.pip_arguments import read_arguments
-from dpip.errors import DpipError, UsageError
+from dpip.client.pip_inputs import read_inputs
+from dpip.errors import DpipError
 from dpip.http.connection_settings import from_environment
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root
 from dpip.resolve.closure import protocol
 from dpip.resolve.fetcher import in_parallel
-from dpip.resolve.formats import requirements_txt
 from dpip.resolve.markers.environment import target
 from dpip.resolve.names import normalize
-from dpip.resolve.project.files import ProjectFiles
 from dpip.resolve.search.facts import Requirement
 from dpip.resolve.search.request import (
-    ALL,
     FormatControl,
     ReleaseControl,
     ResolveRequest,
@@ -65,15 +62,10 @@ class PipGuess(NamedTuple):
 
 
 def look_ahead(command: Sequence[str], node: NodeAccess, indexes: Collection[str]) -> None:
-    """Fetch what `PYTHON -m pip …` will need from `indexes`, the URLs that the node answers for.
-
-    Before that, tell the filter for its pages which wheels it needs.
-    """
+    """Fetch what `PYTHON -m pip …` will need from `indexes`, the URLs that the node answers for."""
     arguments = read_arguments(command, os.environ)
     if arguments is None or (inputs := read_inputs(arguments.options, os.environ)) is None:
         return
-    if node.page_filter is not None:
-        node.page_filter.decide(supported_tags(arguments))
     found = guess(arguments, inputs, os.environ, indexes)
     if found is None:
         return
@@ -110,39 +102,6 @@ def guess(
     elsewhere = args.find_links or inputs.find_links or inputs.extra_index_urls
     found = PipGuess(request, not (elsewhere or args.dry_run), _cache_directory(args, environ))
     return found if request.requirements else None
-
-
-def read_inputs(args: argparse.Namespace, environ: Mapping[str, str]) -> Inputs | None:
-    """Return the requirements of a command; None unless all can be read and come from an index."""
-    try:
-        inputs = _read_inputs(args, environ)
-    except (DpipError, OSError, ValueError):
-        return None
-    given = (*inputs.requirements, *inputs.constraints)
-    return None if args.editable or any(each.requirement.url for each in given) else inputs
-
-
-def _read_inputs(args: argparse.Namespace, environ: Mapping[str, str]) -> Inputs:
-    inputs, here = requirements_txt.Inputs(all_releases=[ALL] if args.pre else []), str(Path.cwd())
-    for value in args.no_binary:
-        requirements_txt.apply_names(value, inputs.no_binary, inputs.only_binary)
-    for value in args.only_binary:
-        requirements_txt.apply_names(value, inputs.only_binary, inputs.no_binary)
-    for text in args.names:
-        inputs.requirements.append(requirements_txt.parse_requirement(text, working_directory=here))
-    read = partial(requirements_txt.read, working_directory=here, environ=environ, into=inputs)
-    for path in args.requirement:
-        read(path, _text)
-    for path in args.constraint:
-        read(path, _text, constraints=True)
-    return inputs
-
-
-def _text(path: str) -> str:
-    # Whatever is read from a pipe or from standard input would be missing for pip.
-    if path.startswith(("/dev/", "/proc/")):
-        raise UsageError(f"{path} is not a regular file")
-    return ProjectFiles().text(path)
 
 
 def _request(python: Path, args: argparse.Namespace, inputs: Inputs) -> ResolveRequest:

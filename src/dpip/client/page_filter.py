@@ -10,17 +10,20 @@ from __future__ import annotations
 
 import subprocess
 import threading
+from functools import cached_property
 from typing import TYPE_CHECKING
 
+from dpip.client.pip_arguments import read_arguments
+from dpip.client.pip_inputs import read_inputs
 from dpip.http.pip_config import pip_of
 from dpip.safe_path import with_safe_path
 from dpip.simple.wheel_tags import WheelTags
 
 if TYPE_CHECKING:
-    from dpip.client.pip_arguments import PipArguments
+    from collections.abc import Mapping, Sequence
 
-PATIENCE = 5.0
-"""Seconds that the first page waits for the tags. They usually come before pip has started."""
+PROBE_TIMEOUT = 5.0
+"""Seconds. pip waits meanwhile, and gives up after 15."""
 _PROBE = """
 import sys
 from importlib.machinery import PathFinder
@@ -34,48 +37,51 @@ print("tags:", *get_supported())
 
 
 class PageFilter:
-    """Gives the tags of one pip to its connection. `decide` must be called, from any thread."""
+    """Knows the tags of `PYTHON -m pip …`. The proxy asks from a thread for each connection."""
 
-    def __init__(self) -> None:
-        self._tags: WheelTags | None = None
-        self._is_decided = threading.Event()
+    def __init__(self, command: Sequence[str], environ: Mapping[str, str]) -> None:
+        self._command = command
+        self._environ = environ
         self._lock = threading.Lock()
-        self._connection: object = None
+        self._connection: threading.Thread | None = None
 
-    def decide(self, tags: WheelTags | None) -> None:
-        """Set the tags; None for complete pages. Only the first call counts."""
-        with self._lock:
-            if not self._is_decided.is_set():
-                self._tags = tags
-                self._is_decided.set()
-
-    def tags_for(self, connection: object, path: str) -> WheelTags | None:
+    def tags_for(self, path: str) -> WheelTags | None:
         """Return the tags for a request to an index, if the response may be filtered."""
         # pip looks for its own new version first, on another connection.
         if not path.endswith("/") or path.endswith("/pip/"):
             return None
         with self._lock:
-            self._connection = self._connection or connection
-        if connection is not self._connection:
+            self._connection = self._connection or threading.current_thread()
+        return self._tags if self._connection is threading.current_thread() else None
+
+    @cached_property
+    def _tags(self) -> WheelTags | None:
+        try:
+            return _supported_tags(self._command, self._environ)
+        except Exception:  # noqa: BLE001 - whatever is wrong with a command, pip has to report it
             return None
-        if not self._is_decided.wait(PATIENCE):
-            self.decide(None)
-        return self._tags
 
 
-def supported_tags(arguments: PipArguments) -> WheelTags | None:
+def _supported_tags(command: Sequence[str], environ: Mapping[str, str]) -> WheelTags | None:
     """Return the tags of the wheels that pip may choose; None if it needs complete pages."""
+    arguments = read_arguments(command, environ)
+    if arguments is None or read_inputs(arguments.options, environ) is None:
+        return None
     options = arguments.options
     is_for_other = options.platform or options.abi or options.python_version
     if is_for_other or options.implementation or options.verbose or options.log:
         return None
-    command = with_safe_path(arguments.python, "-c", _PROBE)
+    probe = with_safe_path(arguments.python, "-c", _PROBE)
     if arguments.python != arguments.pip_python:
         if (pip := pip_of(arguments.pip_python)) is None:
             return None
-        command.append(str(pip.parent))
-    probe = subprocess.run(
-        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+        probe.append(str(pip.parent))
+    printed = subprocess.check_output(
+        probe,
+        stdin=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        env=environ,
+        timeout=PROBE_TIMEOUT,
     )
-    tags = probe.stdout.partition("tags:")[2].partition("\n")[0].split()
+    tags = printed.partition(b"tags:")[2].decode().partition("\n")[0].split()
     return WheelTags.of(tags) if tags else None

@@ -212,7 +212,7 @@ class _Requests:
     """
 
     def __init__(self, proxy: Proxy, client: socket.socket, place: Origin | None) -> None:
-        self.proxy = proxy
+        self._proxy = proxy
         self._client = client
         self._place = place
         self._server: socket.socket | None = None
@@ -231,12 +231,12 @@ class _Requests:
 
     def _answer(self, request: ProxiedRequest) -> bool:
         """Answer one request; return whether another one may follow."""
-        proxy = self.proxy
+        proxy = self._proxy
         place, path = (self._place, request.target) if self._place else _split(request.target)
         settings = proxy.settings.of(request.header(b"user-agent").decode("latin-1"))
         is_index = place in proxy.indexes
         if is_index and request.only_reads:
-            response = self._ask(None, _for_node(self, place, path, request, settings))
+            response = self._ask(None, _for_node(proxy, place, path, request, settings))
             if response.status != PASS_THROUGH:
                 _note(proxy.report, place, response)
                 return self._relay(request, response.data)
@@ -270,7 +270,7 @@ class _Requests:
                 if (response := ResponseStart.read(self._receive)).data:
                     return response
         self._close()
-        self._server = _connect(*key) if key else _open(origin(self.proxy.node.url))
+        self._server = _connect(*key) if key else _open(origin(self._proxy.node.url))
         self._server_key = key
         self._server.sendall(request)
         return ResponseStart.read(self._receive) if only_reads else ResponseStart(0, {}, b"")
@@ -334,10 +334,9 @@ def _note(report: ProxyReport, place: Origin, response: ResponseStart) -> None:
 
 
 def _for_node(
-    via: _Requests, place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
+    proxy: Proxy, place: Origin, path: str, request: ProxiedRequest, settings: ConnectionSettings
 ) -> bytes:
     """Return a request for an index, or for the node itself, as the node gets it."""
-    proxy = via.proxy
     node = proxy.node
     # The node has another name and other passwords than the index.
     added = {"host": urlsplit(node.url).netloc, "authorization": f"Bearer {node.token}"}
@@ -345,7 +344,7 @@ def _for_node(
         path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
         urls, for_all_names = proxy.extra.get(place, ((), ()))
         explicit = tuple(url for url in urls if url not in for_all_names)
-        tags = node.page_filter.tags_for(via, path) if node.page_filter else None
+        tags = node.page_filter.tags_for(path) if node.page_filter else None
         context = RelayContext(
             place[0], settings, tuple(urls), explicit, node.started, proxy.settings.timeout, tags
         )

@@ -173,8 +173,10 @@ def environment_through_node(
     from dpip.client import control
     from dpip.client.environment import as_activated, through_node
     from dpip.client.project_indexes import extra_indexes, find_links
+    from dpip.client.proxy import NodeAccess
     from dpip.client.tool_settings import has_own_certificates, tool_settings
     from dpip.http.urls import index_root
+    from dpip.ipc.owner import Owner
     from dpip.ipc.relay_protocol import plan_headers
 
     loaded = settings.load()
@@ -199,7 +201,7 @@ def environment_through_node(
         yield None
         return
     is_install = tuple(command[1:3]) == ("-m", "pip") and not LOOK_AHEAD.isdisjoint(command)
-    node = _node_access(url, loaded.home, is_install=is_install)
+    node = NodeAccess(url, Owner(loaded.home).token(), time.time() if is_install else None)
     aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
     known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
     has_own_tls = has_own_certificates(command, own)
@@ -215,7 +217,7 @@ def environment_through_node(
         _warn_unguarded(loaded, sorted(direct))
     with (
         through_node(
-            node,
+            _with_page_filter(node, command) if is_install else node,
             found["origins"],
             Home(loaded.home.absolute()).tools,
             own,
@@ -240,15 +242,10 @@ def environment_through_node(
         yield environ
 
 
-def _node_access(url: str, home: Path, *, is_install: bool) -> NodeAccess:
+def _with_page_filter(node: NodeAccess, command: Sequence[str]) -> NodeAccess:
     from dpip.client.page_filter import PageFilter
-    from dpip.client.proxy import NodeAccess
-    from dpip.ipc.owner import Owner
 
-    token = Owner(home).token()
-    return (
-        NodeAccess(url, token, time.time(), PageFilter()) if is_install else NodeAccess(url, token)
-    )
+    return node._replace(page_filter=PageFilter(command, os.environ))
 
 
 def _variables_for_locks(
@@ -297,8 +294,6 @@ def _look_ahead(command: Sequence[str], node: NodeAccess, indexes: Sequence[str]
         from dpip.client.look_ahead import look_ahead
 
         look_ahead(command, node, indexes)
-    if node.page_filter is not None:
-        node.page_filter.decide(None)
 
 
 def _clean_uv_cache(program: str, home: Path) -> None:

@@ -1,0 +1,160 @@
+"""Installs through a node, divided by the plain tool: `uv sync`, `pip download`, `pip install`.
+
+    python -m benchmarks.install [--short] [--cases httpie,FILE] [--rounds 3]
+                                 [--parts uv,download,install,resolve,idle] [--indexes near,distant]
+
+The near index is the one that pip is configured with. The distant one replays it, 50 ms away at
+100 Mbit/s (`recorded_index.py`). Tools take turns, and always start with an empty cache. A cold
+node has just started with an empty home; a warm one has served the same command before. Tables go
+to standard output, single runs to standard error. The exit code is 1 if a command has failed, or
+has chosen other files through a node. Linux only.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+import tempfile
+from collections import defaultdict
+from pathlib import Path
+from statistics import median
+from typing import NamedTuple
+
+from benchmarks.projects import APPLICATIONS
+from benchmarks.runs import RECORDING, Bench, Usage, live, recorded
+
+
+class Part(NamedTuple):
+    """Two commands, and by index the largest allowed ratios of wall time: cold and warm."""
+
+    plain: str
+    ours: str
+    budgets: dict[str, tuple[float, ...]]
+    states: tuple[str, ...] = ("cold node", "warm node")
+
+
+PARTS = {
+    "uv": Part("uv sync", "dpip run uv sync", {"near": (1.2, 0.9), "distant": (1.05, 0.3)}),
+    "download": Part("pip download", "dpip download", {"near": (0.5, 0.35)}),
+    "install": Part("pip install", "dpip install", {"near": (0.6, 0.5)}),
+    "resolve": Part("uv pip compile", "dpip resolve", {"near": (1.2,)}, ("no node",)),
+}
+SHORT = {"cases": "web-service", "rounds": 1}
+IDLE_BUDGET = 0.1
+"""Seconds that dpip may add to a command that has nothing to do."""
+IDLE_ROUNDS = 5
+MEMORY_BUDGET = 200
+"""Megabytes of the node."""
+
+
+class Comparison:
+    """The runs against one index."""
+
+    def __init__(self, bench: Bench, index: str, rounds: int) -> None:
+        self._bench = bench
+        self._index = index
+        self._rounds = rounds
+        self.peak_megabytes = 0.0
+        self.is_same = True
+
+    def print_rows(self, case: Path, part: Part) -> None:
+        runs, budgets = self._measure(case, part), part.budgets.get(self._index)
+        wall, processor = _medians(runs["plain"])
+        for number, state in enumerate(part.states):
+            seconds, used = _medians(runs[state])
+            results = {run.result for run in (*runs["plain"], *runs[state])}
+            # Two resolvers may both be right.
+            is_same = None not in results and (len(results) == 1 or state == "no node")
+            self.is_same &= is_same
+            verdict = _verdict(seconds / wall, budgets[number]) if budgets else ""
+            print(
+                f"| {case.stem} | `{part.ours}`, {state} | {wall:.2f} / {processor:.2f} s"
+                f" | {seconds / wall:.2f} | {used / processor:.2f} | {verdict}"
+                f" | {'failed' if None in results else 'same' if len(results) == 1 else 'differs'} |",
+                flush=True,
+            )
+
+    def _measure(self, case: Path, part: Part) -> dict[str, list[Usage]]:
+        bench, runs = self._bench, defaultdict(list)
+        if self._index == "distant":
+            # These record what is missing, and the replay keeps the pages in memory.
+            bench.run("uv pip compile", case)
+            bench.run(part.ours if part.states == ("no node",) else "uv sync", case)
+        for _ in range(self._rounds):
+            runs["plain"].append(bench.run(part.plain, case))
+            if part.states == ("no node",):
+                runs["no node"].append(bench.run(part.ours, case))
+                continue
+            with bench.node() as node:
+                for state in part.states:
+                    node.wait_until_idle()
+                    runs[state].append(bench.run(part.ours, case, node))
+                self.peak_megabytes = max(self.peak_megabytes, node.peak_megabytes())
+        return runs
+
+
+def print_idle(bench: Bench) -> None:
+    """Print what dpip adds to commands that have nothing to install."""
+    with tempfile.TemporaryDirectory() as folder, bench.node() as node:
+        node.wait_until_idle()
+        for part, text in ((PARTS["uv"], ""), (PARTS["install"], "pip")):
+            case = Path(folder, f"nothing{text}.in")
+            case.write_text(text)
+            pairs = [
+                (bench.run(part.plain, case), bench.run(part.ours, case, node))
+                for _ in range(IDLE_ROUNDS)
+            ]
+            plain, ours = (_medians(list(runs)) for runs in zip(*pairs, strict=True))
+            print(
+                f"With nothing to do, `{part.ours}` adds {ours[0] - plain[0]:.2f} s"
+                f" ({_verdict(ours[0] - plain[0], IDLE_BUDGET)}),"
+                f" and {ours[1] - plain[1]:.2f} s of processor time."
+            )
+
+
+def _medians(runs: list[Usage]) -> tuple[float, float]:
+    return median(run.seconds for run in runs), median(run.processor for run in runs)
+
+
+def _verdict(value: float, budget: float) -> str:
+    return f"≤ {budget}: {'met' if value <= budget else 'missed'}"
+
+
+def report(bench: Bench, index: str, args: argparse.Namespace) -> bool:
+    """Print the table of an index; return whether all results were the same."""
+    comparison, parts = Comparison(bench, index, args.rounds), args.parts.split(",")
+    print(f"The {index} index, {args.rounds} rounds:\n")
+    print("| project | command | plain: wall / processor | wall | processor | budget | result |")
+    print("|---" * 7 + "|")
+    for case in bench.requirements(args.cases):
+        for name in filter(PARTS.__contains__, parts):
+            comparison.print_rows(case, PARTS[name])
+    peak = comparison.peak_megabytes
+    print(f"\nThe node took at most {peak:.0f} MB ({_verdict(peak, MEMORY_BUDGET)}).")
+    if "idle" in parts and index == "near":
+        print_idle(bench)
+    print(f"Load: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores\n", flush=True)
+    return comparison.is_same
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--short", action="store_true", help="one project, one round")
+    parser.add_argument("--cases", default=",".join(APPLICATIONS))
+    parser.add_argument("--parts", default=",".join([*PARTS, "idle"]))
+    parser.add_argument("--indexes", default="near,distant")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--recording", type=Path, default=RECORDING)
+    if parser.parse_args().short:
+        parser.set_defaults(**SHORT)
+    args, is_same = parser.parse_args(), True
+    for index in args.indexes.split(","):
+        opened = live(args.recording) if index == "near" else recorded(args.recording, "50", "100")
+        with opened as bench:
+            is_same &= report(bench, index, args)
+    return 0 if is_same else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,231 @@
+"""Runs package tools against an index, with and without a node, and measures them. Linux only."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import time
+import venv
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from benchmarks.projects import APPLICATIONS, PROJECTS, write_requirements
+from benchmarks.solver import PEERS
+
+from dpip.client.certificates import certificate_for, trusted
+from dpip.http.pip_config import pip_indexes
+from dpip.settings import load
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+DPIP = str(Path(sys.executable).parent / "dpip")
+UV = str(PEERS / "uv" / "bin" / "uv")
+RECORDING = Path.home() / ".cache" / "dpip-bench"
+NAME_SERVER = """
+import _socket, _thread, time
+pending, real = set(), _socket.getaddrinfo
+def getaddrinfo(host, *rest):
+    if host in ("localhost", b"localhost"):
+        pending.add(_thread.get_ident())
+        time.sleep(5 if len(pending) > 10 else 0.005)
+        pending.discard(_thread.get_ident())
+    return real(host, *rest)
+_socket.getaddrinfo = getaddrinfo
+"""
+"""A name server that drops look-ups in a burst, for Python's `socket`. uv is not affected."""
+
+
+class Usage(NamedTuple):
+    seconds: float
+    processor: float
+    """Seconds of all processes. The node counts until the command has ended."""
+    megabytes: float
+    result: frozenset[str] | None
+    """The pins, or the files that were downloaded or installed. None if the command failed."""
+
+
+class StartedNode(NamedTuple):
+    url: str
+    home: str
+    pid: int
+
+    def processor(self) -> float:
+        fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def peak_megabytes(self) -> float:
+        status = Path(f"/proc/{self.pid}/status").read_text()
+        return int(status.partition("VmHWM:")[2].split()[0]) / 1024
+
+    def wait_until_idle(self) -> None:
+        before = -1.0
+        while (now := self.processor()) - before > 0.02:
+            before = now
+            time.sleep(0.7)
+
+
+class Bench:
+    """Runs commands against one index. `clones` keeps the repositories of public projects."""
+
+    def __init__(self, index: str, folder: Path, certificates: Path, clones: Path) -> None:
+        self.index = index
+        self._folder = folder
+        self._clones = clones
+        own = ("PIP_", "UV_", "DPIP_", "SSL_", "PYTHON")
+        self.environ = {k: v for k, v in os.environ.items() if not k.startswith(own)} | {
+            **dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"), str(certificates)),
+            "CURL_CA_BUNDLE": str(certificates),
+            "PIP_CONFIG_FILE": os.devnull,
+            "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+            "PIP_INDEX_URL": index,
+            "DPIP_INDEX_URL": index,
+            "PYTHONPATH": str(folder),
+            "UV_NO_CONFIG": "1",
+            "UV_PYTHON_DOWNLOADS": "never",
+        }
+
+    def requirements(self, cases: str) -> Iterator[Path]:
+        """Yield a file for each of these names of projects or paths, separated by commas."""
+        for case in filter(None, cases.split(",")):
+            path = self._folder / f"{case}.in"
+            try:
+                if case in APPLICATIONS:
+                    path.write_text("\n".join(APPLICATIONS[case].split()))
+                elif case in PROJECTS:
+                    write_requirements(PROJECTS[case], self._clones, path)
+            except subprocess.SubprocessError:
+                print(f"{case}: skipped, because {PROJECTS[case].repository} cannot be read\n")
+            else:
+                yield path if path.exists() else Path(case).resolve(strict=True)
+
+    def run(self, tool: str, requirements: Path, node: StartedNode | None = None) -> Usage:
+        """Run a tool with an empty cache and a new environment."""
+        words = [*self._command(tool, requirements, node), "-q", "--cache-dir", "cache"]
+        with tempfile.TemporaryDirectory(dir=self._folder) as empty:
+            environ = self.environ | {"DPIP_HOME": node.home if node else empty}
+            environ["VIRTUAL_ENV"] = _environment_with_pip(Path(empty, "venv"))
+            if "uv sync" in tool:
+                environ["UV_PROJECT_ENVIRONMENT"] = environ["VIRTUAL_ENV"]
+                shutil.copytree(self._locked(requirements), empty, dirs_exist_ok=True)
+            before, started = node.processor() if node else 0, time.perf_counter()
+            with Path(empty, "log").open("wb") as log:
+                process = subprocess.Popen(words, stdout=log, stderr=log, env=environ, cwd=empty)
+            _, process.returncode, used = os.wait4(process.pid, 0)
+            seconds = time.perf_counter() - started
+            of_node = node.processor() - before if node else 0
+            result = None if process.returncode else _result(Path(empty))
+            error = Path(empty, "log").read_text()[:300] if process.returncode else ""
+        processor, megabytes = used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
+        print(
+            f"{requirements.stem}: {tool}: {seconds:.2f} s, {processor:.2f} s processor,"
+            f" {megabytes:.0f} MB{f', node {of_node:.2f} s' if node else ''}",
+            *error.split(),
+            file=sys.stderr,
+        )
+        return Usage(seconds, processor + of_node, megabytes, result)
+
+    def _command(self, tool: str, requirements: Path, node: StartedNode | None) -> tuple[str, ...]:
+        index = ("--index-url", f"{node.url}/simple/" if node else self.index)
+        project, file = PROJECTS.get(requirements.stem), str(requirements)
+        python = ("--python-version", project.python) if project else ()
+        # Otherwise uv spends seconds on looking for that version of Python.
+        uv = ("--python", sys.executable, *index)
+        source = ("--node", node.url) if node else index
+        sync = (UV, "sync", "--frozen", "--inexact", "--default-index", self.index)
+        return {
+            "dpip resolve": (DPIP, "resolve", *python, *source, "-o", "pins", "-r", file),
+            "uv pip compile": (UV, "pip", "compile", *python, *uv, "-o", "pins", file),
+            "uv sync": sync,
+            "dpip run uv sync": (DPIP, "run", "--", *sync),
+            "pip download": ("venv/bin/python", "-m", "pip", "download", "-d", "to", "-r", file),
+            "dpip download": (DPIP, "download", "-d", "to", "-r", file),
+            "pip install": ("venv/bin/python", "-m", "pip", "install", "-r", file),
+            "dpip install": (DPIP, "install", "-r", file),
+        }[tool]
+
+    def _locked(self, requirements: Path) -> Path:
+        """Return the folder of a project with these requirements and a uv.lock."""
+        folder = self._folder / f"{requirements.stem}.project"
+        if not folder.exists():
+            folder.mkdir()
+            lines = [line for line in requirements.read_text().splitlines() if line[:1].isalnum()]
+            (folder / "pyproject.toml").write_text(
+                f'[project]\nname = "bench"\nversion = "1"\ndependencies = {json.dumps(lines)}\n'
+                f'requires-python = "=={sysconfig.get_python_version()}.*"\n'
+            )
+            words = [UV, "lock", "-q", "--no-cache", "--default-index", self.index]
+            subprocess.run(
+                [*words, "-p", sys.executable], env=self.environ, cwd=folder, check=False
+            )
+        return folder
+
+    @contextlib.contextmanager
+    def node(self) -> Iterator[StartedNode]:
+        with tempfile.TemporaryDirectory(dir=self._folder) as home:
+            words = [DPIP, "node", "run", "--port", "0", "--home", home, "--index-url", self.index]
+            environ = self.environ | {"DPIP_LOG_LEVEL": "error"}
+            with subprocess.Popen(words, stdout=subprocess.PIPE, text=True, env=environ) as process:
+                assert process.stdout is not None
+                try:
+                    yield StartedNode(process.stdout.readline().split()[1], home, process.pid)
+                finally:
+                    process.kill()
+
+
+@contextlib.contextmanager
+def recorded(recording: Path, rtt_ms: str, mbit: str = "0") -> Iterator[Bench]:
+    """Yield a bench for a distant index (`recorded_index.py`)."""
+    with tempfile.TemporaryDirectory(prefix="dpip-bench-") as made:
+        folder = Path(made)
+        (folder / "sitecustomize.py").write_text(NAME_SERVER)
+        certificate, bundle = _certificates(folder)
+        words = [sys.executable, "-m", "benchmarks.recorded_index", recording / "index"]
+        with subprocess.Popen(
+            [*words, certificate, rtt_ms, mbit], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        ) as server:
+            assert server.stdout is not None
+            yield Bench(
+                server.stdout.readline().decode().strip(), folder, bundle, recording / "projects"
+            )
+
+
+@contextlib.contextmanager
+def live(recording: Path) -> Iterator[Bench]:
+    """Yield a bench for the index that pip is configured with."""
+    index = pip_indexes(load().url).index_url.rstrip("/") + "/"
+    with tempfile.TemporaryDirectory(prefix="dpip-bench-") as made:
+        yield Bench(index, Path(made), _certificates(Path(made))[1], recording / "projects")
+
+
+def _certificates(folder: Path) -> tuple[Path, Path]:
+    """Return a certificate for localhost, and the file with all that tools have to trust."""
+    certificate, bundle = certificate_for(["localhost"], folder), folder / "trusted.pem"
+    bundle.write_bytes(trusted(os.environ.get("SSL_CERT_FILE", ""), certificate))
+    return certificate, bundle
+
+
+def _environment_with_pip(path: Path) -> str:
+    venv.create(path, symlinks=True)
+    (site,) = path.glob("lib/*/site-packages")
+    for installed in Path(sysconfig.get_path("purelib")).glob("pip*"):
+        if installed.name.partition("-")[0] == "pip":
+            (site / installed.name).symlink_to(installed)
+    return str(path)
+
+
+def _result(folder: Path) -> frozenset[str]:
+    if (pins := folder / "pins").exists():
+        text = re.sub(r"\[.*?\]", "", pins.read_text())
+        return frozenset(re.findall(r"^[\w.-]+==\S+", text, re.MULTILINE))
+    records = folder.glob("venv/lib/*/site-packages/*.dist-info/RECORD")
+    # The hashes of scripts depend on the path of the environment.
+    rows = (row.partition(",")[0] for record in records for row in record.read_text().splitlines())
+    return frozenset({*rows, *(path.name for path in folder.glob("to/*"))})
