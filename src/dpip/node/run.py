@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 import logging
 import os
 import signal
@@ -62,9 +61,6 @@ def _run_loop(settings: Settings, launch: Launch) -> None:
 async def _serve(settings: Settings, launch: Launch) -> None:
     trim = use_one_heap()
     node = build(settings, launch=launch)
-    # Each page makes thousands of objects without cycles, which would start the collector.
-    gc.freeze()
-    gc.set_threshold(20_000)
     stop = asyncio.Event()
     with contextlib.ExitStack() as until_stopped:
 
