@@ -55,6 +55,7 @@ class Comparison:
         self._bench = bench
         self._index = index
         self._rounds = rounds
+        self._recorded: set[Path] = set()
         self.peak_megabytes = 0.0
         self.is_same = True
 
@@ -68,19 +69,20 @@ class Comparison:
             is_same = None not in results and (len(results) == 1 or state == "no node")
             self.is_same &= is_same
             verdict = _verdict(seconds / wall, budgets[number]) if budgets else ""
+            result = "failed" if None in results else "same" if len(results) == 1 else "differs"
             print(
                 f"| {case.stem} | `{part.ours}`, {state} | {wall:.2f} / {processor:.2f} s"
-                f" | {seconds / wall:.2f} | {used / processor:.2f} | {verdict}"
-                f" | {'failed' if None in results else 'same' if len(results) == 1 else 'differs'} |",
+                f" | {seconds / wall:.2f} | {used / processor:.2f} | {verdict} | {result} |",
                 flush=True,
             )
 
     def _measure(self, case: Path, part: Part) -> dict[str, list[Usage]]:
         bench, runs = self._bench, defaultdict(list)
-        if self._index == "distant":
+        if self._index == "distant" and case not in self._recorded:
+            self._recorded.add(case)
             # These record what is missing, and the replay keeps the pages in memory.
-            bench.run("uv pip compile", case)
-            bench.run(part.ours if part.states == ("no node",) else "uv sync", case)
+            for tool in ("uv pip compile", "dpip resolve", "uv sync"):
+                bench.run(tool, case)
         for _ in range(self._rounds):
             runs["plain"].append(bench.run(part.plain, case))
             if part.states == ("no node",):
@@ -88,7 +90,7 @@ class Comparison:
                 continue
             with bench.node() as node:
                 for state in part.states:
-                    node.wait_until_idle()
+                    bench.settle(node)
                     runs[state].append(bench.run(part.ours, case, node))
                 self.peak_megabytes = max(self.peak_megabytes, node.peak_megabytes())
         return runs
@@ -131,7 +133,7 @@ def report(bench: Bench, index: str, args: argparse.Namespace) -> bool:
         for name in filter(PARTS.__contains__, parts):
             comparison.print_rows(case, PARTS[name])
     peak = comparison.peak_megabytes
-    print(f"\nThe node took at most {peak:.0f} MB ({_verdict(peak, MEMORY_BUDGET)}).")
+    print(f"\nThe node took at most {peak:.0f} MB ({_verdict(peak, MEMORY_BUDGET)})." * bool(peak))
     if "idle" in parts and index == "near":
         print_idle(bench)
     print(f"Load: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores\n", flush=True)

@@ -167,6 +167,12 @@ class Bench:
             )
         return folder
 
+    def settle(self, node: StartedNode) -> None:
+        """Let a node finish what it does after an install. The status waits for its alarms."""
+        environ = self.environ | {"DPIP_HOME": node.home}
+        subprocess.run([DPIP, "status"], env=environ, capture_output=True, check=True)
+        node.wait_until_idle()
+
     @contextlib.contextmanager
     def node(self) -> Iterator[StartedNode]:
         with tempfile.TemporaryDirectory(dir=self._folder) as home:

@@ -4,7 +4,8 @@ Through dpip a command must give the same result as without it. So the node send
 request (target, Accept, User-Agent, login), connects as the tool would, and returns the host's
 status and bytes. On the way it keeps pages and files, for outages and for the next time:
 
-    a page     is relayed and then stored. It is rewritten only for a rule or an outage.
+    a page     is relayed and then stored. It is rewritten only for a rule or an outage,
+               and pip's lacks wheels that it cannot install.
     a file     that a stored page lists at this URL comes from the store, else from peers or the
                host, and is verified.
     the rest   gets the status PASS_THROUGH: the proxy asks the host itself. So does a file that the
