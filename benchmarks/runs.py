@@ -193,7 +193,7 @@ def recorded(recording: Path, rtt_ms: str, mbit: str = "0") -> Iterator[Bench]:
         folder = Path(made)
         (folder / "sitecustomize.py").write_text(NAME_SERVER)
         certificate, bundle = _certificates(folder)
-        words = [sys.executable, "-m", "benchmarks.recorded_index", recording / "index"]
+        words = [sys.executable, "-m", "benchmarks.recorded_index", str(recording / "index")]
         with subprocess.Popen(
             [*words, certificate, rtt_ms, mbit], stdin=subprocess.PIPE, stdout=subprocess.PIPE
         ) as server:
