@@ -22,7 +22,7 @@ from dpip.simple.wheel_tags import WheelTags
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-PROBE_TIMEOUT = 5.0
+PROBE_TIMEOUT = 10.0
 """Seconds. pip waits meanwhile, and gives up after 15."""
 _PROBE = """
 import sys
@@ -33,7 +33,7 @@ if sys.argv[1:]:
 from pip._internal.utils.compatibility_tags import get_supported
 print("tags:", *get_supported())
 """
-"""Prints what `pip debug --verbose` does, in a fifth of the time. If it fails, pages stay whole."""
+"""Prints the tags of `pip debug --verbose`, without loading all of pip. It may fail."""
 
 
 class PageFilter:
@@ -66,6 +66,9 @@ def _supported_tags(command: Sequence[str], environ: Mapping[str, str]) -> Wheel
     """Return the tags of the wheels that pip may choose; None if it needs complete pages."""
     arguments = read_arguments(command, environ)
     if arguments is None or read_inputs(arguments.options, environ) is None:
+        return None
+    if not arguments.pip_python.is_absolute():
+        # The configuration of its environment has not been read.
         return None
     options = arguments.options
     is_for_other = options.platform or options.abi or options.python_version
