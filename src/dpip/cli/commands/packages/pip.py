@@ -22,7 +22,7 @@ from dpip.home import Home
 from dpip.safe_path import with_safe_path
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from dpip.client.node_link import NodeLink
     from dpip.client.project_indexes import NamedIndex
@@ -48,6 +48,7 @@ class BypassesNode(UsageError):
 
 def run_raw(argv: Sequence[str]) -> int:
     """Run pip with these arguments; returns its exit code. Raises NoEnvironment, PipMissing."""
+    from dpip.client.bytecode import run_pip
     from dpip.client.environment import run
     from dpip.client.target_environment import pip_command
 
@@ -57,7 +58,7 @@ def run_raw(argv: Sequence[str]) -> int:
     command = pip_command(name, words, os.environ, only_help=asks_help)
     if len(words) < len(argv) or not name or name in LOCAL or asks_help:
         return run(with_safe_path(*command), os.environ)
-    return run_through_node(command, "pip runs with your own settings", safe_path=True)
+    return run_through_node(command, "pip runs with your own settings", run_pip)
 
 
 def is_command(argv: Sequence[str]) -> bool:
@@ -84,12 +85,16 @@ def _command_name(argv: Sequence[str]) -> str:
     return next((word for word in argv if word in LOCAL | REMOTE), "")
 
 
-def run_through_node(command: Sequence[str], fallback: str, *, safe_path: bool = False) -> int:
+def run_through_node(
+    command: Sequence[str],
+    fallback: str,
+    launch: Callable[[Sequence[str], Mapping[str, str]], int] | None = None,
+) -> int:
     """Run a command in an environment that uses the node; returns its exit code.
 
     For `fallback` and errors see `environment_through_node`. If the command fails because of the
     node, a line with the reason is printed: pip says "no matching distribution" in any case.
-    With `safe_path`, the command is `PYTHON -m …` and imports nothing from the current directory.
+    `launch` runs the command with its variables, in place of `environment.run`.
     """
     from dpip.client.environment import run
     from dpip.client.proxy_report import ProxyReport
@@ -103,9 +108,7 @@ def run_through_node(command: Sequence[str], fallback: str, *, safe_path: bool =
     with environment_through_node(words, fallback, variables, report) as environ:
         began = time.monotonic()
         words = words if environ else command
-        code = run(
-            with_safe_path(*words) if safe_path else words, {**(environ or os.environ), **more}
-        )
+        code = (launch or run)(words, {**(environ or os.environ), **more})
     if code not in {0, 130} and environ:
         from dpip.cli.failure import failure_reason
 
@@ -245,7 +248,7 @@ def environment_through_node(
     with (
         _guarded(command, loaded, link),
         through_node(
-            node,
+            _with_page_filter(node, command) if is_install else node,
             found["origins"],
             Home(loaded.home.absolute()).tools,
             own,
@@ -265,6 +268,12 @@ def environment_through_node(
             # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
             del environ["REQUESTS_CA_BUNDLE"]
         yield environ
+
+
+def _with_page_filter(node: NodeAccess, command: Sequence[str]) -> NodeAccess:
+    from dpip.client.page_filter import PageFilter
+
+    return node._replace(page_filter=PageFilter(command, os.environ))
 
 
 def _variables_for_locks(
