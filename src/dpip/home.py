@@ -66,6 +66,7 @@ class Home:
 
     koi = _Entry("koi")
     """The identity of this node, and what it knows of the network."""
+    koi_identity = _Entry("koi/identity.json")
     koi_database = _Entry("koi/koi.sqlite3")
     peer_database = _Entry("koi/ledger.sqlite3")
     fleet = _Entry("fleet")

@@ -11,6 +11,7 @@ import msgspec
 
 from dpip.errors import UsageError
 from dpip.home import Home
+from dpip.invitation import Invitation
 
 DEFAULT_HOST = "127.0.0.1"
 DEFAULT_PORT = 4747
@@ -18,10 +19,12 @@ DEFAULT_INDEX_FILE = Path(__file__).with_name("default-index.txt")
 """Written by `make release INDEX=…`: the published index that a new installation follows."""
 THIS_MACHINE = ("127.0.0.0/8", "::1/128")
 ENVIRONMENT_PREFIX = "DPIP_"
-SECRETS = frozenset({"fleet_secret", "kubo_authorization"})
+SECRETS = frozenset({"fleet_secret", "kubo_authorization", "team"})
 """Settings that hold a password or a token. URLs may contain one too."""
 MIN_SECRET_LENGTH = 32
-SELECT_PACKAGES = ("index_url", "offline", "index", "cooldown", "cooldown_exceptions", "osv_feeds")
+SELECT_PACKAGES = (
+    "index_url", "offline", "index", "team", "cooldown", "cooldown_exceptions", "osv_feeds",
+)  # fmt: skip
 """Settings that decide which packages a node offers."""
 
 
@@ -139,6 +142,7 @@ Size = Annotated[int, _kind("a size such as 500MB or 10GB", parse_size, ge=0)]
 Duration = Annotated[str, _kind("a duration such as '7 days'", _checked_by(parse_duration))]
 IndexUrl = Annotated[str | None, _kind("a URL", _parse_index_url)]
 Cluster = Annotated[str, _kind("a DNS name or a URL", _checked_by(cluster_address))]
+Team = Annotated[str, _kind("an invitation", _checked_by(Invitation.parse))]
 FleetSecret = Annotated[str, _kind("text", _parse_fleet_secret)]
 LogLevel = Annotated[
     Literal["debug", "info", "warning", "error"], _kind("debug, info, warning or error", str.lower)
@@ -166,6 +170,8 @@ class Settings:
     """Name of the node, shown to its peers."""
     log_level: LogLevel = "info"
     """Log level of the node: "debug", "info", "warning" or "error"."""
+    team: Team = ""
+    """Invitation to the team whose rules and packages this node uses. `dpip join` sets it."""
     lan: Flag = False
     """Find other nodes on the local network, and share public files with them."""
     cluster: Cluster = ""

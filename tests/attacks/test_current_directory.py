@@ -62,7 +62,7 @@ def mark(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.process
 @pytest.mark.timeout(300)
 def test_commands_that_only_look_start_no_program_of_the_repository(mark: Path) -> None:
-    setup = "setup --url http://127.0.0.1:9"
+    setup = "setup --no-service"
     commands = ["doctor", f"{setup} --project", setup, "setup --undo", "resolve demo", "prefetch"]
     commands += ["prefetch --check", "status", "who-has demo"]
     with FixtureIndex() as index:

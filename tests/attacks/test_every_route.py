@@ -35,6 +35,7 @@ PATHS = {
     "koi-net": ["bundles/fetch"],
     "peer": ["v1/file/SHA256", "v1/stored/SHA256"],
     "guard": ["has/NAME", "popular"],
+    "team": [""],  # only POST; tests/team/ asks it
     "admin": ["explain?subject=NAME"],
     "healthz": [""],
     "readyz": [""],

@@ -213,17 +213,16 @@ def test_variables_of_one_command_never_reach_plain_pip(user: Path, index: Publi
 
 
 def test_a_dry_run_and_invalid_options_change_nothing(user: Path) -> None:
-    assert dpip("setup", "--url", "http://node.invalid/simple/").returncode == 0
+    assert dpip("setup").returncode == 0
     before = files(user / ".config")
-    assert "http://node.invalid/simple/\n" in before[str(user / ".config/pip/pip.conf")]
+    assert "/simple/\ntrusted-host" in before[str(user / ".config/pip/pip.conf")]
     assert "would restore" in dpip("setup", "--undo", "--dry-run").stdout
     assert dpip("setup", "--port", "99999").returncode == 2
-    assert dpip("setup", "--url", "http://[x").returncode == 2
     assert files(user / ".config") == before
 
 
 def test_no_tool_is_set_up_to_ask_a_proxy_for_the_node(user: Path) -> None:
-    words, proxy = ("setup", "--url", "http://127.0.0.1:9"), "http://proxy.invalid"
+    words, proxy = ("setup",), "http://proxy.invalid"
     environ = {"http_proxy": proxy, "NO_PROXY": "", "no_proxy": ""}
     assert "add 127.0.0.1 to NO_PROXY" in dpip(*words, **environ).stderr
     assert not (user / ".config").exists()

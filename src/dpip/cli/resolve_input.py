@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 import msgspec
 
 from dpip import settings
-from dpip.client import control
 from dpip.client.node_indexes import NodeIndexes
 from dpip.client.target_environment import target_python
+from dpip.client.team import ensure_current
 from dpip.errors import DpipError, UsageError
 from dpip.guard.routing_table import is_guarded, routes_at
 from dpip.home import Home
@@ -368,7 +368,7 @@ def _optional_node(loaded: Settings) -> str | None:
         return None
     try:
         # A running one may have been started with the variables of another command.
-        url = control.ensure_running(loaded).url
+        url = ensure_current(loaded).url
     except DpipError as error:
         if is_needed:
             raise

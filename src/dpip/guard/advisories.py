@@ -84,6 +84,14 @@ class Advisories:
         query = "SELECT name FROM json_each(?) CROSS JOIN records ON name=value WHERE malicious"
         return {name for (name,) in self._all(query, msgspec.json.encode(names).decode())}
 
+    def malicious(self) -> dict[str, list[Advisory]]:
+        """Return the records about malware by project, without withdrawn ones."""
+        rows: dict[str, list[tuple[Any, ...]]] = {}
+        for name, body in self._all("SELECT name, body FROM records WHERE malicious ORDER BY id"):
+            rows.setdefault(name, []).append((body,))
+        found = {name: [r for r, _ in _newest(rows[name]) if not r.withdrawn] for name in rows}
+        return {name: records for name, records in found.items() if records}
+
     def records(self) -> Iterator[tuple[str, bytes]]:
         """Stream the ID and JSON of all records."""
         last, batch = "", 1000

@@ -17,6 +17,7 @@ from dpip.errors import DpipError
 from dpip.guard import alarms
 from dpip.guard.advisories import Advisories
 from dpip.guard.rules import (
+    TEAM_ISSUER,
     Action,
     Cooldown,
     ListedFile,
@@ -27,20 +28,24 @@ from dpip.guard.rules import (
     Ruling,
     issuer_name,
     moment,
+    printable,
     version_of,
 )
 from dpip.guard.store import RulingLog
+from dpip.guard.team_rules import TeamRules, decode_rules
 from dpip.peers.news.trust import key_hash
 from dpip.settings import parse_duration
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.provenance import Provenance
-from dpip.simple.routing import DEFAULT_SOURCE, NETWORK, PRIVATE
+from dpip.simple.routing import DEFAULT_SOURCE, NETWORK, PRIVATE, TEAM
 from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
+from dpip.store.teams import Teams
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from dpip.guard.osv import Advisory
     from dpip.settings import Settings
     from dpip.simple.repository import StoredPage
     from dpip.store.catalog.catalog import Catalog
@@ -52,6 +57,8 @@ FIRST_LOAD = 12.0
 CHECK_AGE = 0.5
 """Seconds for which the decision about a file is reused, unless a rule changes."""
 MAX_REMEMBERED = 20_000
+_NO_INDEX = frozenset({PRIVATE, NETWORK, TEAM})
+"""Sources that have no cooldown and raise no alarms here."""
 
 
 class GuardPolicy:
@@ -64,6 +71,8 @@ class GuardPolicy:
         self.log = RulingLog(state)
         self.advisories = Advisories(settings.home, settings.osv_feeds)
         self.cooldown = Cooldown(parse_duration(settings.cooldown), settings.cooldown_exceptions)
+        self._teams, self.team_serial = Teams(state), 0
+        self.team = TeamRules()
         self.rulings: list[Ruling] = []
         self.blocks: list[Ruling] = []
         self.by_name: dict[str, list[Ruling]] = {}
@@ -81,17 +90,37 @@ class GuardPolicy:
     @property
     def has_rules(self) -> bool:
         """Whether bypassing the node could install something that it withholds."""
-        return bool(self.cooldown.seconds or self._settings.osv_feeds or self.blocks)
+        settings = self._settings
+        return bool(self.longest_cooldown or settings.osv_feeds or settings.team or self.blocks)
+
+    @property
+    def longest_cooldown(self) -> float:
+        """The seconds of the owner's cooldown, or of the team's if that is longer."""
+        return max(self.cooldown.seconds, self.team.cooldown)
+
+    def cooldown_of(self, name: str, index: str) -> float:
+        """Return the cooldown of a project from an index. Own exceptions do not lift the team's."""
+        of_team = Cooldown(self.team.cooldown, self.team.cooldown_exceptions)
+        return max(self.cooldown.of(name, index), of_team.of(name, index))
+
+    def malicious(self, name: str) -> list[Advisory]:
+        """Return the records about malware in a public project, from feeds and from the team."""
+        own = self.advisories.about(name, malicious=True)
+        return [*(record for record, _ in own), *self.team.malicious.get(name, ())]
 
     def reload(self) -> None:
         """Apply new rulings, feeds and `locked` hashes. Thread-safe."""
         with self._reloading:
             self.advisories.reload()
             position = self.log.position()
-            state = (position, self.advisories.version, self.locked)
+            serial = kept.serial if (kept := self._teams.kept()) else 0
+            state = (position, self.advisories.version, self.locked, serial)
             if state == self._state:
                 return
-            self._use([r for r in self.log.latest() if key_hash(r.issuer) in self._issuers])
+            if serial != self.team_serial:
+                self.team, self.team_serial = decode_rules(self._teams.rules() or b"{}"), serial
+            own = [r for r in self.log.latest() if key_hash(r.issuer) in self._issuers]
+            self._use([*own, *map(_from_team, self.team.rulings)])
             for ruling in self.log.entries(self._position):
                 log.warning("%s", describe(ruling))
             self._position, self._state = position, state
@@ -115,6 +144,10 @@ class GuardPolicy:
         self.rulings, self.by_name = rulings, by_name
         self.blocks = [ruling for ruling in rulings if ruling.action is Action.BLOCK]
         self.by_hash = {each.subject.sha256: each for each in self.blocks if each.subject.sha256}
+
+
+def _from_team(ruling: Ruling) -> Ruling:
+    return msgspec.structs.replace(ruling, issuer=TEAM_ISSUER, why=printable(ruling.why))
 
 
 def describe(ruling: Ruling) -> str:
@@ -181,17 +214,17 @@ class Guard:
         """Return whether a ruling about a name is meant for the project that has it here."""
         # Attackers upload private names to the public index. What is said about those uploads
         # must not block the private packages.
-        return not ruling.issuer or ruling.private != is_public
+        return ruling.issuer in {"", TEAM_ISSUER} or ruling.private != is_public
 
     def rules(self, name: str) -> ProjectRules:
         """Return the rules of the policy for a project."""
         policy, source = self.policy, self.source_of(name)
         is_public, cooldown = source == DEFAULT_SOURCE, 0.0
-        if policy.cooldown.seconds and source not in {PRIVATE, NETWORK}:
-            cooldown = policy.cooldown.of(name, self._upstream() if is_public else source)
+        if policy.longest_cooldown and source not in _NO_INDEX:
+            cooldown = policy.cooldown_of(name, self._upstream() if is_public else source)
         rulings = [r for r in policy.by_name.get(name, ()) if self.applies(r, is_public=is_public)]
-        records = policy.advisories.about(name, malicious=True) if is_public else ()
-        return ProjectRules(name, rulings, policy.by_hash, [r for r, _ in records], None, cooldown)
+        records = policy.malicious(name) if is_public else []
+        return ProjectRules(name, rulings, policy.by_hash, records, None, cooldown)
 
     def block_rules(self, name: str) -> ProjectRules:
         """Return the rules for a project, with upstream's quarantine."""
@@ -224,7 +257,7 @@ class Guard:
 
     def alarms(self, name: str, files: Sequence[ListedFile]) -> list[Notice]:
         """Return the alarms about a project whose page has these files."""
-        if self.source_of(name) in {PRIVATE, NETWORK}:
+        if self.source_of(name) in _NO_INDEX:
             return []
         now = self.now()
         arrivals = self.catalog.arrivals(name)
@@ -290,12 +323,12 @@ class Guard:
         """
         record, source = self.catalog.page_record(name), self.source_of(name)
         stored_from = source if record is None else record.source
-        return source not in {PRIVATE, NETWORK} and stored_from in {source, DEFAULT_SOURCE}
+        return source not in _NO_INDEX and stored_from in {source, DEFAULT_SOURCE}
 
     async def cooldown_of(self, filename: str) -> Notice | None:
         """Return the notice of a file that is in cooldown."""
         name = project_from_filename(filename)
-        if not self.policy.cooldown.seconds or name is None:
+        if not self.policy.longest_cooldown or name is None:
             return None
         state = (self.policy.version, self.catalog.validator(name), self.now() // 60)
         known = self._young.get(name)

@@ -80,8 +80,8 @@ def has_rules(home: Path) -> bool:
 
 
 def is_guarded(settings: Settings) -> bool:
-    """Return whether a home has a cooldown, OSV feeds or blocks, which only a node applies."""
-    if parse_duration(settings.cooldown) or settings.osv_feeds:
+    """Return whether a home has a cooldown, OSV feeds, blocks or a team; they need a node."""
+    if parse_duration(settings.cooldown) or settings.osv_feeds or settings.team:
         return True
     if not Home(settings.home).has_state():
         return False

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 
 DAY = 86400.0
 MAX_REASON = 300
+TEAM_ISSUER = "team"
+"""The issuer of the rulings among the rules of a team."""
 _SHA256 = re.compile(r"(?:sha256[:=])?([0-9a-f]{64})")
 _VERSION = re.compile(r"[0-9a-z][0-9a-z.!+_-]{0,99}")
 
@@ -167,6 +169,10 @@ class Cooldown:
                 return 0.0
         return self.seconds
 
+    def exceptions_without_logins(self) -> tuple[str, ...]:
+        """Return the exceptions in a form that others may see."""
+        return tuple(re.sub(r"://.*@", "://", text) for text in self.exceptions)
+
 
 @dataclass(frozen=True, slots=True)
 class ProjectRules:
@@ -257,6 +263,8 @@ def version_of(project: str, filename: str) -> str:
 
 def issuer_name(ruling: Ruling) -> str:
     """Return who made a ruling, for all clients to see."""
+    if ruling.issuer == TEAM_ISSUER:
+        return "the team's node"
     name, _, key = ruling.issuer.removeprefix("orn:koi-net.node:").rpartition("+")
     return f"the trusted node {name} ({key[:8]})" if ruling.issuer else "the owner of this node"
 

@@ -346,10 +346,13 @@ class BlockedContent:
     def _suspects(self) -> Iterator[tuple[str, str, str]]:
         """Yield the files that may be blocked by name, as `Guard.known_files` does."""
         catalog, policy = self._guard.catalog, self._guard.policy
-        if self._feeds != policy.advisories.version:
-            self._feeds, self._change, self._malicious = policy.advisories.version, 0, set()
+        of_team = policy.team.malicious
+        feeds = (*policy.advisories.version, *([str(policy.team_serial)] if of_team else ()))
+        if self._feeds != feeds:
+            self._feeds, self._change, self._malicious = feeds, 0, set()
         while self._feeds and (changed := catalog.changed_since(self._change, 5000)):
             self._malicious |= policy.advisories.malicious_among([name for _, name in changed])
+            self._malicious |= {name for _, name in changed if name in of_team}
             self._change = changed[-1][0]
         quarantined = catalog.quarantined()
         for name in {*policy.by_name, *self._malicious, *quarantined}:

@@ -159,7 +159,7 @@ class Watch:
         decided = {notice.filename: notice for notice in guard.decide(rules, listed)}
         on_page = {file.key for file in listed}
         usual = "no rule applies"
-        if guard.policy.cooldown.seconds:
+        if guard.policy.longest_cooldown:
             usual = (
                 "it is older than the cooldown" if rules.cooldown else "exempt from the cooldown"
             )

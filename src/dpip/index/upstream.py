@@ -23,7 +23,7 @@ from dpip.http.async_transport import accepts_connections
 from dpip.http.connection_settings import Identity
 from dpip.http.pip_config import upstream_of
 from dpip.http.urls import index_root, without_credentials
-from dpip.simple.client.upstream import TEMPORARY_STATUSES, Upstream
+from dpip.simple.client.upstream import TEMPORARY_STATUSES, Fetched, Upstream, decoded
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.repository import NoResponse, NotStored, UpstreamInvalid, UpstreamUnavailable
 
@@ -33,9 +33,11 @@ if TYPE_CHECKING:
     from dpip.http.connection_settings import ConnectionSettings
     from dpip.settings import Settings
     from dpip.simple.client.changelog import Changelog
-    from dpip.simple.client.upstream import Fetched, FileStream, PageExchange, Range, Validators
+    from dpip.simple.client.upstream import FileStream, PageExchange, Range, Validators
     from dpip.simple.model import ProjectEntry
     from dpip.simple.response import PageResponse
+
+    PageCopies = Callable[[str, str, Validators | None], Awaitable[PageResponse | None]]
 
 log = logging.getLogger(__name__)
 FIRST_PAUSE = 1.0
@@ -85,6 +87,8 @@ class ConfiguredUpstream:
         self._is_watched = False
         self.exchange: Callable[[], Awaitable[PageExchange | None]] | None = None
         """Returns the peers that pages are shared with."""
+        self.copy_of: PageCopies | None = None
+        """Returns a nearer node's copy of upstream's response for a page."""
         self._down_since: float | None = None
         self.failure: UpstreamUnavailable | None = None
         """Why upstream is down; None if it answers, or was not asked yet."""
@@ -116,14 +120,49 @@ class ConfiguredUpstream:
         # While upstream is down, requests do not wait for pages that are stored.
         insist = known is None or self.failure is None
         await self.prepare()
-        peers = await self.exchange() if self.exchange else None
-        with self._noting(Probe(name, lambda upstream: upstream.fetch(name))):
-            return await (await self.upstream()).fetch(name, known, insist=insist, peers=peers)
+        copy = await self._nearer_copy(name, known)
+        if copy is None or copy.is_stale:
+            peers = await self.exchange() if self.exchange else None
+            try:
+                with self._noting(Probe(name, lambda upstream: upstream.fetch(name))):
+                    upstream = await self.upstream()
+                    return await upstream.fetch(name, known, insist=insist, peers=peers)
+            except UpstreamUnavailable:
+                if copy is None:
+                    raise
+        if copy.status == 304 and known is not None:
+            return Fetched(None, known, index_url=self.root)
+        return await decoded(copy, name, self.root)
+
+    async def _nearer_copy(self, name: str, known: Validators | None) -> PageResponse | None:
+        """Return what upstream would answer for a page in JSON, if a nearer node knows it.
+
+        A stale copy is only better than no answer at all.
+        """
+        # With a login, an index may show more.
+        if self.copy_of is None or (await self.upstream()).authorization:
+            return None
+        copy = await self.copy_of(self.root, name, known)
+        return None if copy is None or (copy.is_stale and copy.status == 304) else copy
 
     async def relay(
-        self, client: Upstream, url: str, name: str, known: Validators | None
+        self, client: Upstream, url: str, name: str, known: Validators | None, *, as_json: bool
     ) -> PageResponse:
         """Return the response to a tool's request for a page, which `client` sends."""
+        is_usual = as_json and url == f"{self.root}{name}/"
+        copy = await self._nearer_copy(name, known) if is_usual else None
+        if copy is None:
+            return await self._relay(client, url, name, known)
+        if copy.is_stale:
+            with contextlib.suppress(UpstreamUnavailable):
+                response = await self._relay(client, url, name, known)
+                if response.status not in TEMPORARY_STATUSES:
+                    return response
+        return copy
+
+    async def _relay(
+        self, client: Upstream, url: str, name: str, known: Validators | None
+    ) -> PageResponse:
         peers = await self.exchange() if self.exchange else None
         response = None
         with (

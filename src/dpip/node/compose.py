@@ -13,6 +13,7 @@ from dpip.index.files.files import Files
 from dpip.index.files.provenance import ProvenanceStore
 from dpip.index.files.sources import BucketSource, OriginSource
 from dpip.index.files.traffic import Traffic
+from dpip.invitation import Invitation
 from dpip.ipc.owner import Owner
 from dpip.ipfs.gateway.server import GatewayApplication
 from dpip.ipfs.names.dnslink import DnsLinks
@@ -24,7 +25,7 @@ from dpip.node.access.sessions import OpenPage, is_owner
 from dpip.node.access.visitors import identify
 from dpip.node.admin.application import AdminApplication
 from dpip.node.admin.mirror_sync import NodeSync
-from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_changes
+from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_changes, team_questions
 from dpip.node.admin.settings import Launch, LiveSettings
 from dpip.node.endpoints.as_upstream import UpstreamHosts
 from dpip.node.endpoints.extra_indexes import ExtraIndexes
@@ -32,6 +33,7 @@ from dpip.node.endpoints.guard_questions import GuardApplication
 from dpip.node.endpoints.packages import PackageApplications
 from dpip.node.endpoints.relay import Relay
 from dpip.node.endpoints.stored_files import counting_hits
+from dpip.node.endpoints.team import TeamApplication
 from dpip.node.guarding import Guarding, PeerQuestions
 from dpip.node.http.mounts import mount
 from dpip.node.index import Index
@@ -62,6 +64,10 @@ from dpip.simple.server.legacy_json import LegacyJsonApplication, PackagesApplic
 from dpip.store.content_store import rebuild_archive
 from dpip.store.owner_files import Audience
 from dpip.store.stores import Stores, save_index_url
+from dpip.store.teams import Teams
+from dpip.team.client import TeamClient
+from dpip.team.membership import Membership
+from dpip.team.sources import TeamIndex, TeamSource
 
 if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
@@ -88,6 +94,8 @@ class _CoreParts:
     routing: ipfs_content.ContentRouting
     kubo: KuboConnection | None
     hosts: UpstreamHosts
+    state: StateOperations
+    membership: Membership | None
 
     def peer_list(self) -> list[PeerStatus]:
         return self.peers.report(self.koi_node.delivery_problems())
@@ -147,6 +155,7 @@ def build(
         core.owner,
         downloads.files,
         with_remote=core.kubo.with_fallback if core.kubo else lambda blocks: blocks,
+        require_rules=core.membership.require_rules if core.membership else None,
     )
     packages = _build_packages(core, downloads, policy)
     monitoring = _build_monitoring(core, downloads)
@@ -174,6 +183,7 @@ def build(
         readiness=monitoring.readiness,
         web=monitoring.web,
         kubo=core.kubo,
+        membership=core.membership,
     )
 
 
@@ -209,6 +219,7 @@ def _routes(
         Route("koi-net", Access.OWN_LOGIN, lambda _: core.koi_node),
         Route("peer", Access.OWN_LOGIN, lambda _: downloads.peer_server),
         Route("guard", Access.PEERS, lambda _: GuardApplication(core.guarding, core.access)),
+        Route("team", Access.OWN_LOGIN, lambda _: _team_application(core)),
         # The owner and operators
         Route("admin", Access.ADMIN, lambda _: admin),
         Route("healthz", Access.ANYONE, lambda _: monitoring.status.health),
@@ -233,6 +244,8 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
     )
     signatures = RequestSignatures(koi.get_node, time.time)
     private_names = PeerPrivateNames(stored.state)
+    teams = Teams(stored.state)
+    team = _choose_team(settings, teams)
     index = Index(
         settings,
         stored,
@@ -240,6 +253,7 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         PeerPrivatePages(koi.get_cache, private_names),
         kubo.remote_blocks if kubo else None,
         dial=graph.dial,
+        team=team,
     )
     network = peer_config(settings, index, stored.state, private_names)
     owner = Owner(settings.home)
@@ -261,6 +275,7 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         pages=index.sources.pages[DEFAULT_SOURCE],
         verdicts=guarding.news.handler,
     )
+    state = StateOperations(stored, index, guarding)
     return _CoreParts(
         settings=settings,
         stored=stored,
@@ -276,11 +291,25 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         ),
         kubo=kubo,
         hosts=UpstreamHosts(index, stored.catalog, is_chosen=bool(settings.index_url)),
+        state=state,
+        membership=Membership(team.client, teams, state.reload_rules) if team else None,
     )
 
 
+def _choose_team(settings: Settings, teams: Teams) -> TeamIndex | None:
+    """Let the stored rules of the team in the settings hold, and return its index."""
+    invitation = Invitation.parse(settings.team) if settings.team else None
+    teams.choose(invitation.key if invitation else "")
+    return TeamIndex(TeamClient(invitation, settings)) if invitation else None
+
+
+def _team_application(core: _CoreParts) -> Application:
+    """Build what answers the members of this node's team."""
+    return TeamApplication(core.settings, core.stored, core.index, core.guarding, core.koi_node.key)
+
+
 def _build_downloads(core: _CoreParts) -> _DownloadParts:
-    """Build the downloader, which stores files from the bucket, peers or upstream."""
+    """Build the downloader, which stores files from the bucket, peers, the team or upstream."""
     settings, stored, index = core.settings, core.stored, core.index
     guarding, recipes = core.guarding, Recipes(stored.leaves)
     shared = PeerAccess(stored, index, guarding.guard.check, core.access.allowed_nodes)
@@ -293,8 +322,9 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         leaves=index.leaves,
     )
     origin = OriginSource(index.files, settings.offline)
+    team = [TeamSource(index.team, index.is_private)] if index.team else []
     downloader = Downloader(
-        sources=[BucketSource(stored.contents.files, index.is_private), peers, origin],
+        sources=[BucketSource(stored.contents.files, index.is_private), peers, *team, origin],
         traffic=core.traffic,
         audience=Audience(
             stored.owner_files,
@@ -430,12 +460,13 @@ def _build_admin(
         "upstream": sync.upstream,
         "refusal": refusals.latest,
         **GuardQuestions(guarding, core.access, downloads.provenances).questions,
+        **team_questions(core.koi_node, core.membership),
     }
     changes: Operations = {
         "reload_settings": live.reload_settings,
         "sync": sync.sync,
         "set_locked_hashes": guarding.set_locked_hashes,
-        **StateOperations(core.stored, core.index, guarding).changes,
+        **core.state.changes,
         **peer_changes(core.koi_node),
     }
     return AdminApplication(questions, changes)

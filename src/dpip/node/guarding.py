@@ -247,7 +247,7 @@ class Guarding:
         with contextlib.suppress(DpipError):
             await self.review()
         alarms, policy = await asyncio.to_thread(self.watch.alarms), self.policy
-        return {"cooldown": policy.cooldown.seconds, "blocks": len(policy.blocks), "alarms": alarms}
+        return {"cooldown": policy.longest_cooldown, "blocks": len(policy.blocks), "alarms": alarms}
 
     async def explain(self, subject: Subject, provenances: ProvenanceStore) -> dict[str, Any]:
         """Return the decisions, alarms and advisories about a subject, after asking its index."""

@@ -196,7 +196,7 @@ class Hosts:
             raise silent
         client = self._client(request, Upstream, {"Accept": request.accept})
         asking = asyncio.create_task(
-            upstream.relay(client, request.url, name, known)
+            upstream.relay(client, request.url, name, known, as_json=request.accepts_json)
             if upstream
             else client.page_response(request.url, name, known, follow=False)
         )

@@ -1,7 +1,7 @@
 """The package index of a node: the source of each project's page and files.
 
-project  →  its source in the routing table: default, private, the URL of another index, or
-            network (private packages of peers)
+project  →  its source in the routing table: default, private, the URL of another index,
+            network (private packages of peers), or team (the names of the team's node)
 default  =  followed indexes, in order, merged with upstream, filtered by the rules of a mirror
 file     →  the index that its project is routed to, else a followed index or upstream,
             depending on the scheme of its URL
@@ -26,7 +26,7 @@ from dpip.index.upstream import ConfiguredUpstream
 from dpip.mirror.filtered_upstream import FilteredUpstream
 from dpip.published.followed import open_followed_indexes
 from dpip.resolve.closure.protocol import Origin
-from dpip.simple.routing import DEFAULT_SOURCE, NETWORK, PRIVATE, RoutedPages
+from dpip.simple.routing import DEFAULT_SOURCE, NETWORK, PRIVATE, TEAM, RoutedPages
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.private_packages import PrivatePages
 
@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.stores import Stores
+    from dpip.team.sources import TeamIndex
 
 FIRST_PAUSE = 1.0
 """Seconds between a failure of an index and the next request. Installers retry five times."""
@@ -56,6 +57,8 @@ LOCAL = FreshnessPolicy(
     max_age=PRIVATE_AGE, max_absent_age=0, first_delay=0.1, max_delay=PRIVATE_AGE
 )
 """For sources in the home, which are cheap to read again."""
+OF_TEAM = FreshnessPolicy(max_age=PRIVATE_AGE, max_absent_age=0, first_delay=0, max_delay=0)
+"""For the team's names. While its node is away, asking for them fails at once."""
 
 
 class Index:
@@ -70,6 +73,7 @@ class Index:
         remote_blocks: Blockstore | None = None,
         *,
         dial: Dial | None = None,
+        team: TeamIndex | None = None,
     ) -> None:
         """Raises UsageError for an invalid followed index.
 
@@ -84,6 +88,8 @@ class Index:
         self.upstream = ConfiguredUpstream(
             settings, is_private=self.is_private, recovered=self._recovered
         )
+        self.team = team
+        self.upstream.copy_of = team.copy_of if team else None
         self._open_following = partial(
             open_followed_indexes,
             blocks=stored.leaves,
@@ -228,7 +234,7 @@ class Index:
         record = self._stored.catalog.file(key, filename)
         if record is None or not record.url.startswith(("http://", "https://")):
             return None
-        upstream: ConfiguredUpstream | None = self.upstream
+        upstream: ConfiguredUpstream | TeamIndex | None = self.upstream
         if self.is_private(record.project):
             upstream = self._index_of(record.project) if for_reader else None
         if upstream is None:
@@ -250,6 +256,8 @@ class Index:
     async def aclose(self) -> None:
         """Close every connection."""
         await self.upstream.aclose()
+        if self.team is not None:
+            await self.team.client.aclose()
         for other in self._clients.values():
             await other.aclose()
         for following in (*self._followed_before, self.following):
@@ -265,8 +273,10 @@ class Index:
             found |= await publisher.available(record.project, self._stored.catalog)
         return found
 
-    def _index_of(self, project: str) -> ConfiguredUpstream | None:
+    def _index_of(self, project: str) -> ConfiguredUpstream | TeamIndex | None:
         source = self.routes().source_of(project)
+        if source == TEAM:
+            return self.team
         return None if source in {DEFAULT_SOURCE, PRIVATE, NETWORK} else self.client(source)
 
     def _pages(self, source: str) -> Pages:
@@ -277,8 +287,18 @@ class Index:
                 self.upstream, self._default, catalog, valid_since=self._closed_since
             )
         own: dict[str, Any] = {"source": source, "on_files": self.private_files.add_page}
-        if source in {PRIVATE, NETWORK}:
-            pages = PrivatePages(self._stored.private) if source == PRIVATE else self._peer_pages
+        if source == TEAM and (team := self.team) is not None:
+            return Pages(
+                upstream=team,
+                catalog=catalog,
+                policy=OF_TEAM,
+                now=time.time,
+                available=AvailableFiles(catalog, time.time, None),
+                index_url=lambda: team.url,
+                **own,
+            )
+        if source in {PRIVATE, NETWORK, TEAM}:
+            pages = self._peer_pages if source == NETWORK else PrivatePages(self._stored.private)
             return Pages(upstream=pages, catalog=catalog, policy=LOCAL, now=time.time, **own)
         return self._pages_of(self.client(source), self.client(source), catalog, **own)
 

@@ -18,6 +18,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.totals import totals
 from dpip.store.content_store import ipfs_errors
 from dpip.store.rebuild import compute_missing_cids
+from dpip.team.membership import INTERVAL as TEAM_INTERVAL
 
 if TYPE_CHECKING:
     from dpip.index.files.downloads import Downloader
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     from dpip.published.kubo import KuboConnection
     from dpip.settings import Settings
     from dpip.store.stores import Stores
+    from dpip.team.membership import Membership
 
 log = logging.getLogger(__name__)
 RELOAD_INTERVAL = 2.0
@@ -80,6 +82,7 @@ class Node:
     readiness: Readiness
     web: LazyWebApplication
     kubo: KuboConnection | None = None
+    membership: Membership | None = None
     versions: DiskVersions = field(default_factory=DiskVersions)
 
     def set_port(self, port: int) -> None:
@@ -119,6 +122,8 @@ class Node:
         start("self-check", self.readiness.log_changes, every=CHECK_INTERVAL)
         if not self.settings.offline:
             start("upstream", index.upstream.watch)
+        if self.membership is not None:
+            start("rules of the team", self.membership.refresh, every=TEAM_INTERVAL)
         index.following.start_search()
         self._watch_followed_indexes()
         if self.kubo is not None:
@@ -129,6 +134,8 @@ class Node:
     async def aclose(self) -> None:
         """Stop all tasks and transfers, then close connections and stores."""
         await self.supervisor.stop()
+        if self.membership is not None:
+            await self.membership.aclose()
         await self.web.aclose()
         await self.index.cancel_requests()
         await self.downloader.close()

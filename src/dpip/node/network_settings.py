@@ -47,8 +47,7 @@ def peer_config(
     heads = IndexHeads(
         ipfs_content.records(settings), lambda: head_names(index.following.settings), time.time_ns
     )
-    routes = index.routes()
-    table = {**routes.names, **{f"{stem}-*": source for stem, source in routes.prefixes.items()}}
+    table = index.routes().patterns()
     excluded = {f"{name} {source}" for name, source in table.items() if source != NETWORK}
     return PeerConfig(
         home=Home(settings.home).koi,

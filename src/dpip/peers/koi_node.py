@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from koinode import KnowledgeHandler
     from koinode.server import App
+    from koinode.signing import PrivateKey
 
     Work = Callable[[], Awaitable[object]]
 
@@ -205,11 +206,18 @@ class KoiNode:
 
     async def commands(self) -> PeerCommands:
         """Return the owner's commands once the node has joined. Raises NodeStarting."""
+        return PeerCommands(await self._started(), self._config.blocked)
+
+    async def key(self) -> PrivateKey:
+        """Return the key of the node once it has joined. Raises NodeStarting."""
+        return (await self._started()).identity.key
+
+    async def _started(self) -> NodeInterface:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._joined.wait(), JOIN_TIMEOUT)
         if self.node is None or not self._joined.is_set():
             raise NodeStarting("the node is not in the network", hint="see `dpip status`")
-        return PeerCommands(self.node, self._config.blocked)
+        return self.node
 
     def close(self) -> None:
         """Close the peer database, after `join` has ended."""

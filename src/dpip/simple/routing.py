@@ -8,7 +8,7 @@ no other source is asked, even if the project is missing there or the source is 
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from heapq import heapify, heappop, heapreplace
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
@@ -28,6 +28,8 @@ _ANY = "*"
 PRIVATE = "private"
 NETWORK = "network"
 """The source of the names that are private to peers."""
+TEAM = "team"
+"""The source of the names that the team's node has itself, or routes to another index."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,11 @@ class Routes:
                 return self.prefixes[prefix]
             prefix = prefix.rpartition("-")[0]
         return self.default
+
+    def patterns(self) -> dict[str, str]:
+        """Return the table that `from_patterns` reads."""
+        table = {**self.names, **{f"{stem}-*": source for stem, source in self.prefixes.items()}}
+        return table if self.default == DEFAULT_SOURCE else {**table, _ANY: self.default}
 
     @property
     def sources(self) -> frozenset[str]:
@@ -199,6 +206,20 @@ def normalize_route(pattern: str, source: str) -> tuple[str, str]:
         stem = normalize(pattern.rstrip("*-_."))
         return (f"{stem}-*" if stem else "*"), source
     return normalize(pattern), source
+
+
+def add_team_routes(own: Mapping[str, str], team: Mapping[str, str]) -> dict[str, str]:
+    """Return a routing table with the team's routes, and without own ones for the team's names."""
+    routes = Routes.from_patterns(team)
+
+    def is_taken(pattern: str) -> bool:
+        if team.get(pattern) == TEAM or pattern == _ANY:
+            return team.get(pattern) == TEAM
+        if not pattern.endswith(_ANY):
+            return routes.source_of(pattern) == TEAM
+        return replace(routes, names={}).source_of(_normalized(pattern)) == TEAM
+
+    return {**team, **{pattern: own[pattern] for pattern in own if not is_taken(pattern)}}
 
 
 def add_peer_routes(table: Mapping[str, str], private_names: Iterable[str]) -> dict[str, str]:

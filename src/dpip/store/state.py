@@ -1,9 +1,9 @@
 """`state.db`: what a home knows that cannot be fetched again.
 
-That is uploads, tokens, routes, blocks and exceptions, names that are private to peers, and removed
-peers. Only this database says which names are private, so an empty one never takes its place by
-itself: a mark beside it says that the home has one, and without a readable one nothing runs until
-the owner restores or recovers it.
+That is uploads, tokens, routes, blocks and exceptions, the team's rules, names that are private to
+peers, and removed peers. Only this database says which names are private, so an empty one never
+takes its place by itself: a mark beside it says that the home has one, and without a readable one
+nothing runs until the owner restores or recovers it.
 
 It has no write-ahead log. Writes are rare, and so each commit is in the one file, whose loss is
 noticed.
@@ -12,6 +12,7 @@ noticed.
 from __future__ import annotations
 
 import contextlib
+import json
 import sqlite3
 import threading
 from typing import TYPE_CHECKING, Any
@@ -19,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.errors import DpipError
 from dpip.home import Home, protect
 from dpip.ipfs.database import DatabaseFormat
-from dpip.simple.routing import PRIVATE, add_peer_routes
+from dpip.simple.routing import PRIVATE, add_peer_routes, add_team_routes
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 from dpip.store.upgrade import upgrade_home
 
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-VERSION = 1
+VERSION = 2
 _DDL = """
 CREATE TABLE tokens (
   id TEXT PRIMARY KEY, name TEXT NOT NULL, digest TEXT NOT NULL UNIQUE, projects TEXT,
@@ -49,7 +50,16 @@ CREATE TABLE peer_names (
 ) WITHOUT ROWID;
 CREATE TABLE blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID;
 """
-TABLES = ("tokens", "uploads", "routes", "rulings", "peer_names", "blocked_nodes")
+_SINCE_2 = """
+CREATE TABLE teams (
+  key TEXT PRIMARY KEY, is_joined INTEGER NOT NULL, serial INTEGER NOT NULL,
+  confirmed_at REAL NOT NULL, routes TEXT NOT NULL, rules BLOB NOT NULL
+);
+CREATE TABLE own_rules (digest TEXT NOT NULL, serial INTEGER NOT NULL);
+"""
+TABLES = (
+    "tokens", "uploads", "routes", "rulings", "peer_names", "blocked_nodes", "teams", "own_rules",
+)  # fmt: skip
 _MARK = "This home has a state.db. dpip refuses to run without it, as it lists the private names.\n"
 
 
@@ -76,10 +86,12 @@ class State:
         # The mark is written after the database and read before it, so a new home is never refused.
         had_one = not recovering and paths.state_mark.exists()
 
-        def create(*_: object) -> str:
+        def create(_: sqlite3.Connection, version: int) -> str:
+            if version == 1:
+                return _SINCE_2
             if had_one:
                 raise StateLost(f"{self._path} is missing or empty; it lists the private names")
-            return _DDL
+            return _DDL + _SINCE_2
 
         format_ = DatabaseFormat(VERSION, create, TABLES, has_log=False)
         with _damage_as_loss(), contextlib.ExitStack() as undo:
@@ -140,9 +152,12 @@ class State:
         self.write("DELETE FROM routes WHERE pattern=?", pattern)
 
     def routing_table(self) -> dict[str, str]:
-        """Return all routes in force: uploaded projects, the owner's routes, then peers' names."""
+        """Return all routes in force: uploads, the team's, the owner's, then peers' names."""
         uploaded = self.read("SELECT DISTINCT project FROM uploads")
-        table = self.routes() | {name: PRIVATE for (name,) in uploaded}
+        table = self.routes()
+        for (routes,) in self.read("SELECT routes FROM teams WHERE is_joined"):
+            table = add_team_routes(table, json.loads(routes))
+        table |= {name: PRIVATE for (name,) in uploaded}
         return add_peer_routes(table, {name for name, _ in self.peer_names()})
 
     def has_rulings(self) -> bool:

@@ -15,7 +15,7 @@ import re
 import sys
 from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
@@ -34,7 +34,7 @@ _TIME = "%Y-%m-%dT%H:%M:%SZ"
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the commands."""
     actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
-    _tokens(actions.add_parser("token", help="Manage upload tokens"))
+    _tokens(actions.add_parser("token", help="Manage tokens for uploading and reading"))
     listing = actions.add_parser("list", help="List private packages")
     add_json(listing)
     yank = actions.add_parser("yank", help="Yank a file: installers skip it unless pinned")
@@ -52,8 +52,12 @@ def _tokens(parser: argparse.ArgumentParser) -> None:
     actions = parser.add_subparsers(dest="token_action", required=True, metavar="COMMAND")
     add = actions.add_parser("add", help="Create a token and print it")
     add.add_argument("name", help="Name of the token, such as ci")
-    add.add_argument(
-        "--project", action="append", metavar="NAME", help="Allow only this project; repeatable"
+    rights = add.add_mutually_exclusive_group()
+    rights.add_argument(
+        "--project", action="append", metavar="NAME", help="Upload only this project; repeatable"
+    )
+    rights.add_argument(
+        "--read-only", dest="project", action="store_const", const=[], help="Allow no uploads"
     )
     listing = actions.add_parser("list", help="List tokens, without their secrets")
     add.add_argument(
@@ -94,16 +98,21 @@ def run(args: argparse.Namespace) -> int:
     return 0
 
 
-def _add_token(home: Path, args: argparse.Namespace) -> None:
+def add_token(home: Path, name: str, projects: list[str] | None, lasts: timedelta | None) -> Any:
+    """Create a token that may upload some projects, or all for None; see `changes.add_token`."""
     now = datetime.now(UTC)
-    token = changes.change(
+    return changes.change(
         home,
         changes.add_token,
-        name=args.name,
-        projects=args.project,
+        name=name,
+        projects=projects,
         now=f"{now:{_TIME}}",
-        expires=None if args.expires is None else f"{now + args.expires:{_TIME}}",
+        expires=None if lasts is None else f"{now + lasts:{_TIME}}",
     )
+
+
+def _add_token(home: Path, args: argparse.Namespace) -> None:
+    token = add_token(home, args.name, args.project, args.expires)
     _print(token, [token["secret"]], as_json=args.json)
     if not args.json:
         usage = "user name __token__, this password; shown only once"
@@ -136,7 +145,7 @@ def _list(private: PrivatePackages, *, as_json: bool) -> None:
 
 
 def _scope(projects: tuple[str, ...] | None) -> str:
-    return "every project" if projects is None else ", ".join(projects)
+    return "every project" if projects is None else ", ".join(projects) or "read-only"
 
 
 def _mark(yanked: object) -> str:

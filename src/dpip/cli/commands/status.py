@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.client import control
+from dpip.client.team import team_lines
 from dpip.errors import DpipError
+from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
     import argparse
@@ -26,12 +28,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Print the status; returns 0 if the node answers, ready or not. Raises NotRunning."""
-    home = settings.load().home
-    node = control.running(home)
+    loaded = settings.load()
+    home = loaded.home
+    # Only its own node can tell a member about the team.
+    is_needed = loaded.team and read_record(home) is None
+    node = control.ensure_running(loaded) if is_needed else control.running(home)
     health = control.health(node.url, home)
     facts = {"url": node.url, "pid": node.pid, "home": str(home), **health}
     facts |= control.readiness(home, node.url)
     with contextlib.suppress(DpipError):
+        facts["team"] = control.admin(home).get("team")
         facts |= control.admin(home).get("guard_status")
     sys.stdout.write((json.dumps(facts) if args.json else _described(facts)) + "\n")
     return 0
@@ -42,6 +48,8 @@ def _described(facts: dict[str, Any]) -> str:
     for problem in facts.get("problems", ()):
         lines.append(f"  {problem['part']}: {problem['message']} {problem.get('detail', '')}")
         lines.append(f"    hint: {problem['hint']}")
+    if facts.get("team"):
+        lines += team_lines(facts["team"])
     if "savings" in facts:
         lines.append(f"savings: {facts['savings']['text']}")
     shown = ("url", "upstream", "offline", "name", "version", "pid", "home", "peers")

@@ -82,7 +82,7 @@ class Traffic:
 
     def count_download(self, sizes: Mapping[str, int], reason: MissReason, now: float) -> None:
         """Count a stored file by the bytes from each source; `reason` applies to upstream's."""
-        cached, from_peers = sizes.get("bucket", 0), sizes.get("peer", 0)
+        cached, from_peers = sizes.get("bucket", 0), sizes.get("peer", 0) + sizes.get("team", 0)
         rest = sum(sizes.values()) - cached - from_peers
         self.add(now, cache=cached, peers=from_peers, upstream=rest, **{reason.name: rest})
 

@@ -19,7 +19,7 @@ from dpip.node.http.mounts import LazyApplication
 from dpip.simple.repository import FileNotFound
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from dpip.guard.serving import GuardedPages
     from dpip.ipc.owner import Owner
@@ -45,6 +45,9 @@ class Access(enum.Enum):
     ADMIN = "only for commands of the owner, with the token for this process"
 
 
+_PACKAGES = frozenset({Access.PROJECTS, Access.FILE_FACTS, Access.FILES, Access.OWNER})
+
+
 @dataclass(frozen=True, slots=True, eq=False)
 class View:
     """What one kind of caller may have."""
@@ -65,7 +68,10 @@ class Route:
 
 
 class Policy:
-    """Applies access rules. `with_remote` adds the blocks of an IPFS daemon to a store."""
+    """Applies access rules. `with_remote` adds the blocks of an IPFS daemon to a store.
+
+    `require_rules` is awaited before packages are served, on a member of a team.
+    """
 
     def __init__(
         self,
@@ -74,7 +80,10 @@ class Policy:
         owner: Owner,
         files: FileSource,
         with_remote: Callable[[Blockstore], Blockstore],
+        *,
+        require_rules: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        self._require_rules = require_rules
         self._access = access
         self._guarding = guarding
         self._callers: dict[Access, Callable[[Scope], bool]] = {
@@ -102,6 +111,12 @@ class Policy:
 
     def protect(self, access: Access, build: Callable[[View], Application]) -> Application:
         """Return the application of a route under its rule. It is built at its first request."""
+        application = self._protect(access, build)
+        if self._require_rules is None or access not in _PACKAGES:
+            return application
+        return _after(self._require_rules, application)
+
+    def _protect(self, access: Access, build: Callable[[View], Application]) -> Application:
         full = LazyApplication(partial(build, self.readers))
         public = LazyApplication(partial(build, self.everybody))
         by_caller = ProjectAccessControl(self._access.readers, full=full, public=public)
@@ -125,6 +140,14 @@ class Policy:
     def _clear_caches(self) -> None:
         for forget in self._forget:
             forget()
+
+
+def _after(prepare: Callable[[], Awaitable[None]], application: Application) -> Application:
+    async def prepared(scope: Scope, receive: Receive, send: Send) -> None:
+        await prepare()
+        await application(scope, receive, send)
+
+    return prepared
 
 
 def _only_for(is_allowed: Callable[[Scope], bool], application: Application) -> Application:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.client.changes import CHANGES, PAGE_CHANGES
 from dpip.guard.rules import Subject
 from dpip.simple.routing import PRIVATE
+from koinode.signing import key_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from dpip.node.index import Index
     from dpip.peers.koi_node import KoiNode
     from dpip.store.databases import Databases
+    from dpip.team.membership import Membership
 
 
 class StateOperations:
@@ -40,10 +42,11 @@ class StateOperations:
 
     async def reload(self) -> None:
         """Apply what a command has changed by itself."""
-        await self._reload_rules()
+        await self.reload_rules()
         await self._index.refresh_uploads()
 
-    async def _reload_rules(self) -> None:
+    async def reload_rules(self) -> None:
+        """Apply changed routes and rulings."""
         await asyncio.to_thread(self._index.routes.reload)
         await self._guarding.reload()
         self._index.routes()  # raises if they could not be read
@@ -53,7 +56,7 @@ class StateOperations:
 
         async def operation(**arguments: Any) -> Any:
             result = await asyncio.to_thread(change, **arguments)
-            await self._reload_rules()
+            await self.reload_rules()
             if function in PAGE_CHANGES:
                 await self._index.sources.pages[PRIVATE].refresh(result)
             return result
@@ -111,6 +114,18 @@ class GuardQuestions:
     async def blocked_in(self, folder: str) -> list[Notice]:
         """Return the blocks of what is installed in an environment."""
         return await asyncio.to_thread(self._guarding.watch.blocked_in, Path(folder))
+
+
+def team_questions(koi_node: KoiNode, membership: Membership | None) -> Operations:
+    """Return the operations for the hash of this node's key, and for the state of its team."""
+
+    async def key() -> str:
+        return key_id((await koi_node.key()).public_text)
+
+    async def team() -> dict[str, Any] | None:
+        return await membership.status() if membership else None
+
+    return {one.__name__: one for one in (key, team)}
 
 
 def peer_changes(koi_node: KoiNode) -> Operations:

@@ -103,6 +103,8 @@ class UpstreamHosts:
         """Return the hosts' origins, the index URLs, and whether names have routes."""
         has_routes = self._index.routes().sources != {DEFAULT_SOURCE}
         origins = await self._origins()
+        if self._index.team is not None:
+            origins = sorted({*origins, _origin(self._index.team.url)})
         # A tool is about to start.
         self._index.check_network()
         urls = [self._index.upstream.url]

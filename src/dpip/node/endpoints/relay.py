@@ -196,7 +196,11 @@ class Relay:
         location = request.scope["path"].removeprefix(PREFIX)
         name = project_from_filename(location.rpartition("/")[2].removesuffix(METADATA_SUFFIX))
         page = None if name else self._page_in(request)
-        if self._is_for_own_index(request, location, name, page):
+        if path := self._index.team and self._index.team.path_of(unquote(request.url)):
+            # A member answers for its team's node: it has the token, the rules and stored files.
+            own = self._counted(self._indexes.own.application())
+            await own({**request.scope, "path": path.partition("?")[0]}, receive, send)
+        elif self._is_for_own_index(request, location, name, page):
             if page is not None:
                 send = naming_withheld(send, self._guards.main, page.name)
             await self._own(request.scope, receive, _raising_pass_through(send))

@@ -19,9 +19,11 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
+from dpip.node.endpoints.as_upstream import NotOnThisIndex
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
+from dpip.simple.routing import TEAM
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -196,6 +198,13 @@ class Refusals:
     async def _explain(self, refusal: Refusal) -> Refusal:
         """Return the reason behind a refusal, if there is a better one than its own."""
         name, message = refusal.project, refusal.message
+        if (team := self._index.team) and self._index.routes().source_of(name) == TEAM:
+            if refusal.error == NotOnThisIndex.slug:
+                hint = f"name the team's index for it in the project: {team.url}"
+                return Refusal(name, refusal.error, message, hint)
+            if not team.client.is_connected:
+                message = f"{name} comes only from the team's node, but {message}"
+            return Refusal(name, refusal.error, message, refusal.hint)
         if refusal.error not in _UNKNOWN | _UNAVAILABLE:
             return refusal
         if self._index.is_private(name):

@@ -353,6 +353,8 @@ class UploadServer:
         grant = self._tokens.grant(secret) if secret else None
         if grant is None:
             raise UploadForbidden("invalid token" if secret else "uploads require a token")
+        if grant.projects == frozenset():
+            raise UploadForbidden("this token is read-only")
         content_type = headers.get("content-type", b"").decode("latin-1")
         with tempfile.TemporaryDirectory(dir=self._scratch, prefix="upload-") as folder:
             path = Path(folder) / "content"

@@ -7,7 +7,7 @@ import json
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
@@ -17,8 +17,10 @@ from dpip.client.doctor import find_bypasses, names_index
 from dpip.client.prefetch import count_missing
 from dpip.client.project_indexes import uv_documents
 from dpip.client.setup import pip_settings, plain_tools, project_environment
+from dpip.client.team import team_lines
 from dpip.errors import NotRunning, PortTaken
 from dpip.http.pip_config import PYTHON, environment_python
+from dpip.ipc.admin import Admin
 from dpip.resolve.project.files import ProjectFiles
 
 if TYPE_CHECKING:
@@ -40,11 +42,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Print the findings; returns 1 if something bypasses the node."""
+    """Print the findings; returns 1 if something bypasses the node, or a node does not answer."""
     config = settings.load()
     is_active = os.environ.get("VIRTUAL_ENV")
     environment = None if is_active else project_environment(Path.cwd(), os.environ)
     python = environment.joinpath(*PYTHON) if environment else environment_python()
+    team = _team(config)
     node_url, upstream = _node(config)
     record = SetupRecord.of(config.home)
     used = record.node or node_url or config.url
@@ -56,14 +59,18 @@ def run(args: argparse.Namespace) -> int:
     tools = list(plain_tools(Path.cwd(), os.environ, used))
     if record.port:
         tools = _unless_port_taken(tools, dataclasses.replace(config, port=record.port))
+        if node_url is None:
+            tools = _not_reaching(tools, "it is set up, but the node does not answer")
     missing = count_missing(Path(), config.home)
     set_up = {"pip", "uv"} if record.node else set()
     failed = any(finding.bypasses for finding in findings) or any(
         not tool.uses_node for tool in tools if tool.tool in set_up
     )
+    failed = failed or bool(team and team["problem"])
     if args.json:
         report = {
             "node": node_url,
+            "team": team,
             "python": str(python),
             "home": str(config.home),
             "default_index": list(settings.default_index()),
@@ -74,10 +81,11 @@ def run(args: argparse.Namespace) -> int:
         sys.stdout.write(json.dumps(report) + "\n")
         return int(failed)
     start = "run `dpip node start`" if record.port else "it starts with the first install"
-    node = node_url or (record.node if not record.port else None) or f"not running ({start})"
+    node = node_url or f"not running ({start})"
     lines = [f"node:    {node}", f"python:  {python}", f"home:    {config.home}"]
     shipped = ", ".join(settings.default_index())
     lines.append(f"default index: {shipped or 'none is shipped with this build'}")
+    lines += team_lines(team) if team else ()
     lines += [*_plain(tools), *_through_dpip(findings), *_offline(missing)]
     sys.stdout.writelines(f"{line}\n" for line in lines)
     return int(failed)
@@ -88,12 +96,22 @@ def _unless_port_taken(tools: list[PlainTool], config: settings.Settings) -> lis
     try:
         require_port(config)
     except PortTaken as error:
-        reason = f"{error.message}: {error.hint}"
-        return [
-            dataclasses.replace(tool, uses_node=False, reason=reason) if tool.uses_node else tool
-            for tool in tools
-        ]
+        return _not_reaching(tools, f"{error.message}: {error.hint}")
     return tools
+
+
+def _not_reaching(tools: list[PlainTool], reason: str) -> list[PlainTool]:
+    return [
+        dataclasses.replace(tool, uses_node=False, reason=reason) if tool.uses_node else tool
+        for tool in tools
+    ]
+
+
+def _team(config: settings.Settings) -> Any:
+    """Return the state of the team, after asking its node; None if the home has no team."""
+    if not config.team:
+        return None
+    return Admin(config.home, control.ensure_running(config)).get("team")
 
 
 def _plain(tools: Iterable[PlainTool]) -> Iterator[str]:

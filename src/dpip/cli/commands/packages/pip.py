@@ -171,6 +171,7 @@ def environment_through_node(
     from dpip.client.environment import as_activated, through_node
     from dpip.client.project_indexes import extra_indexes, find_links
     from dpip.client.proxy import NodeAccess
+    from dpip.client.team import ensure_current
     from dpip.client.tool_settings import has_own_certificates, tool_settings
     from dpip.http.urls import index_root
     from dpip.ipc.owner import Owner
@@ -181,8 +182,7 @@ def environment_through_node(
     try:
         connections = tool_settings(command, Path.cwd(), own)
         _check_proxy(command, connections)
-        running = control.ensure_running(loaded)
-        url = running.url
+        url = (running := ensure_current(loaded)).url
         named = extra_indexes(command, Path.cwd(), own, ())
         found = control.indexes(loaded.home, url, plan_headers(index.url for index in named))
     except DpipError as error:
@@ -309,7 +309,8 @@ def _guarded(command: Sequence[str], loaded: Settings, node: RunningNode) -> Ite
     home, began = loaded.home, time.monotonic()
     since, blocked = time.time(), None
     admin = Admin(home, node)
-    if hashes := loaded.cooldown and hashes_in_locks(command, Path.cwd(), os.environ):
+    may_have_cooldown = loaded.cooldown or loaded.team
+    if hashes := may_have_cooldown and hashes_in_locks(command, Path.cwd(), os.environ):
         admin.post("set_locked_hashes", pid=os.getpid(), hashes=list(hashes))
     try:
         yield

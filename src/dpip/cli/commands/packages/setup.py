@@ -28,7 +28,7 @@ from dpip.client.setup import index_without_node, read, write
 from dpip.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.home import Home, prepare
 from dpip.http.pip_config import user_environment
-from dpip.http.urls import index_root, without_credentials
+from dpip.http.urls import without_credentials
 from dpip.ipc.owner import readable_url
 from dpip.ipc.process import read_record
 
@@ -54,7 +54,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--undo", action="store_true", help="Undo this, everywhere or for a scope")
     parser.add_argument("--dry-run", action="store_true", help="Only print what would change")
     parser.add_argument("--port", type=int, help="Port of the node (default: one that is free)")
-    parser.add_argument("--url", help="Use the node at this URL instead of one on this machine")
     parser.add_argument(
         "--no-service", action="store_true", help="Do not start the node at each login"
     )
@@ -69,31 +68,34 @@ def run(args: argparse.Namespace) -> int:
     if args.undo:
         restored = [name for name, scope in record.files.items() if args.scope in {None, scope}]
         if not args.dry_run:
-            _undo(config.home, record, restored)
+            undo(config.home, record, restored)
         verb = "would restore" if args.dry_run else "restored"
         lines = [f"{verb} {path}" for path in restored] or ["nothing to undo"]
         print_result({"restored": restored}, *lines, as_json=args.json)
         return 0
-    answer = _set_up(args, config, record)
-    print_result(answer, *_lines(answer, dry_run=args.dry_run), as_json=args.json)
+    scope, as_service = args.scope or "user", not args.no_service
+    answer = set_up(config, record, scope, args.port, dry_run=args.dry_run, as_service=as_service)
+    print_result(answer, *describe(answer, dry_run=args.dry_run), as_json=args.json)
     return 0
 
 
-def _set_up(args: argparse.Namespace, config: Settings, record: SetupRecord) -> dict[str, Any]:
+def set_up(
+    config: Settings,
+    record: SetupRecord,
+    scope: str = "user",
+    port: int | None = None,
+    *,
+    dry_run: bool = False,
+    as_service: bool = True,
+) -> dict[str, Any]:
     """Start the node and change all files; returns what was done, or would be with `--dry-run`."""
-    scope, own = args.scope or "user", {}
-    if args.url:
-        node = args.url.rstrip("/").removesuffix("/simple")
-        if index_root(node) is None or len(node.split()) > 1:
-            raise UsageError("--url is not an http or https URL")
-    elif not 0 <= (args.port or 0) < 2**16:
+    if not 0 <= (port or 0) < 2**16:
         raise UsageError("--port must be between 1 and 65535")
-    else:
-        # The port of the home counts here, not that of the environment.
-        own = _own_settings(config, args.port)
-        config = replace(config, **own)
-        require_port(config)
-        node = _url(config, scope)
+    # The port of the home counts here, not that of the environment.
+    own = _own_settings(config, port)
+    config = replace(config, **own)
+    require_port(config)
+    node = _url(config, scope)
     planned = list(setup.changes(scope, Path.cwd(), os.environ, node))
     files = {each.path: each for each in planned if each.path}
     answer: dict[str, Any] = {
@@ -102,15 +104,14 @@ def _set_up(args: argparse.Namespace, config: Settings, record: SetupRecord) -> 
         "changed": [{"tool": each.tool, "path": str(path)} for path, each in files.items()],
         "not_changed": [{"tool": e.tool, "reason": e.reason} for e in planned if not e.path],
     }
-    if args.dry_run:
+    if dry_run:
         return answer
     with record.saved():
         _create_folders(files, record)
         record.node = answer["node"]
-        if own:
-            _change_settings(config.home, own, record)
-            answer["service"] = _start(config, as_service=not args.no_service)
-            record.port = config.port
+        _change_settings(config.home, own, record)
+        answer["service"] = _start(config, as_service=as_service)
+        record.port = config.port
         for path, each in files.items():
             if not path.exists():
                 record.created.append(str(path))
@@ -127,7 +128,8 @@ def _set_up(args: argparse.Namespace, config: Settings, record: SetupRecord) -> 
     return answer
 
 
-def _lines(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
+def describe(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
+    """Yield the result of `set_up` as lines."""
     yield f"node:    {answer['node']}"
     if answer["upstream"]:
         yield f"index:   {answer['upstream']}"
@@ -214,12 +216,13 @@ def _start(config: Settings, *, as_service: bool) -> str | None:
 class SetupRecord:
     """All changes: files with their scope, new files and folders, and settings of the home.
 
-    A setting has its value before and after. `node` is the URL that tools use, and `port` its port
-    if it is the node of the home.
+    A setting has its value before and after. `node` is the URL that tools use, and `port` its port.
+    `is_for_team`: `dpip join` has set up the user account, so `dpip leave` undoes that.
     """
 
     node: str = ""
     port: int = 0
+    is_for_team: bool = False
     files: dict[str, str] = field(default_factory=dict)
     created: list[str] = field(default_factory=list)
     settings: dict[str, list[Any]] = field(default_factory=dict)
@@ -271,7 +274,7 @@ def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
         output.check(path)
 
 
-def _undo(home: Path, record: SetupRecord, names: list[str]) -> None:
+def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
     """Restore files, and in the end the settings of the home."""
     with record.saved():
         for name in names:

@@ -1,0 +1,156 @@
+"""`/team/`: what members ask their team's node. `team/protocol.py` has the messages."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from hashlib import sha256
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.errors import DpipError
+from dpip.guard.rules import Action
+from dpip.guard.team_rules import TeamRules, encode_rules
+from dpip.node.http.mounts import send_text
+from dpip.simple.model import is_valid_name
+from dpip.simple.names import normalize
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.response import PageResponse
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM
+from dpip.simple.server.asgi import BadRequest, header
+from dpip.simple.server.negotiation import PREFIX
+from dpip.simple.server.routes import Router, read_body
+from dpip.simple.server.upload import token_from_header
+from dpip.store.teams import Teams
+from dpip.team import protocol
+from dpip.team.protocol import Answer, AskPage, AskRules, Failed, Nothing, Page, Refused, Rules
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from dpip.node.guarding import Guarding
+    from dpip.node.index import Index
+    from dpip.settings import Settings
+    from dpip.simple.routing import Routes
+    from dpip.simple.server.asgi import Receive, Scope, Send
+    from dpip.store.stores import Stores
+    from koinode.signing import PrivateKey
+
+PAGE_TIMEOUT = 8.0
+"""Seconds after which a member is told to ask the index itself, before it gives up on this node."""
+_STALE = {"warning": '110 - "Response is Stale"'}
+
+
+class TeamApplication(Router):
+    """Answers whoever has a token. `key` returns the node's key once it has started."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        stored: Stores,
+        index: Index,
+        guarding: Guarding,
+        key: Callable[[], Awaitable[PrivateKey]],
+    ) -> None:
+        self._settings = settings
+        self._stored = stored
+        self._index = index
+        self._guarding = guarding
+        self._key = key
+        self._building = asyncio.Lock()
+        self._built: tuple[tuple[Routes, int], Rules] | None = None
+        super().__init__({f"POST {protocol.PATH}": self._serve})
+
+    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
+        request = await read_body(scope, receive, protocol.MAX_REQUEST)
+        try:
+            question = msgspec.json.decode(request, type=protocol.Request).question
+        except (ValueError, msgspec.DecodeError, RecursionError) as error:
+            raise BadRequest(f"not a question of a member: {error}") from None
+        key = await self._key()
+        try:
+            answer = await self._answer(scope, question)
+        except ProjectNotFound:
+            answer = Nothing()
+        except DpipError as error:
+            answer = Failed(error.message)
+        signed = await asyncio.to_thread(protocol.sign, request, answer, key)
+        await send_text(send, 200, signed, b"application/vnd.msgpack")
+
+    async def _answer(self, scope: Scope, question: protocol.Question) -> Answer:
+        if isinstance(question, protocol.Hello):
+            return Nothing()
+        secret = token_from_header(header(scope, b"authorization") or "")
+        if secret is None or self._stored.private.grant(secret) is None:
+            return Refused()
+        if isinstance(question, AskRules):
+            rules = await self._rules()
+            return Nothing() if rules.serial == question.known else rules
+        name = question.name
+        if not is_valid_name(name) or name != normalize(name):
+            return Nothing()
+        # A member whose rules are a moment behind must not take one kind of page for the other.
+        if self._index.is_private(name):
+            return Nothing() if question.index else await self._own_page(question)
+        return await self._public_page(question) if question.index else Nothing()
+
+    async def _own_page(self, question: AskPage) -> Answer:
+        page = await self._guarding.pages.confirmed(question.name)
+        headers = {"content-type": f"{PREFIX}v1+json", "etag": page.etag}
+        if page.etag == question.etag:
+            return Page(PageResponse("", 304, headers))
+        return Page(PageResponse("", 200, headers, page.json))
+
+    async def _public_page(self, question: AskPage) -> Answer:
+        """Return upstream's own bytes, so that locks are the same. The member applies the rules."""
+        name, catalog = question.name, self._stored.catalog
+        if question.index != self._index.upstream.root:
+            return Nothing()
+        try:
+            page = await asyncio.wait_for(self._index.pages.confirmed(name), PAGE_TIMEOUT)
+        except TimeoutError:
+            return Nothing()
+        record, stored = catalog.page_record(name), await asyncio.to_thread(catalog.response, name)
+        if record is None or stored is None or stored.url != f"{question.index}{name}/":
+            return Nothing()
+        if stored.has_login or not stored.accepts_json:
+            return Nothing()
+        headers = stored.headers | (_STALE if page.stale else {})
+        if question.etag is not None and question.etag == record.etag:
+            return Page(PageResponse(stored.url, 304, headers))
+        return Page(msgspec.structs.replace(stored, headers=headers))
+
+    async def _rules(self) -> Rules:
+        await self._guarding.policy.wait_for_feeds()
+        await self._index.upstream.prepare()
+        async with self._building:
+            version = (self._index.routes(), self._guarding.policy.version)
+            if self._built is None or self._built[0] != version:
+                self._built = version, await asyncio.to_thread(self._build, version[0])
+            return self._built[1]
+
+    def _build(self, routes: Routes) -> Rules:
+        guard, policy = self._guarding.guard, self._guarding.policy
+        rulings = [
+            # Members need not know the user name.
+            msgspec.structs.replace(ruling, by="", issuer="", private=False)
+            for ruling in policy.rulings
+            if ruling.action is not Action.UNBLOCK
+            and (
+                not ruling.subject.name
+                or guard.applies(ruling, is_public=guard.is_public(ruling.subject.name))
+            )
+        ]
+        sources = routes.patterns().items()
+        rules = TeamRules(
+            name=self._settings.name,
+            routes={key: source if source == DEFAULT_SOURCE else TEAM for key, source in sources},
+            rulings=rulings,
+            cooldown=policy.cooldown.seconds,
+            cooldown_exceptions=policy.cooldown.exceptions_without_logins(),
+            malicious=policy.advisories.malicious(),
+        )
+        encoded = encode_rules(rules)
+        serial = Teams(self._stored.state).own_serial(sha256(encoded).hexdigest(), time.time())
+        return Rules(serial, encoded, self._index.upstream.root)

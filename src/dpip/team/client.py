@@ -1,0 +1,176 @@
+"""A member's connection to its team's node. All requests go out from the member.
+
+A laptop moves, and in another network the name of the team's node may lead to a stranger. So the
+token, and the names of packages, go only to an address that has just shown the team's key.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.errors import DpipError
+from dpip.http.async_transport import AsyncTransport
+from dpip.http.credentials import FixedLogin
+from dpip.http.pip_config import connection_settings
+from dpip.simple.client.transport import ask, body
+from dpip.simple.client.upstream import Upstream
+from dpip.simple.repository import UpstreamUnavailable
+from dpip.team import protocol
+
+if TYPE_CHECKING:
+    from dpip.invitation import Invitation
+    from dpip.settings import Settings
+
+TIMEOUT = 10.0
+"""Seconds without data after which the team's node counts as unreachable."""
+LONGEST_ANSWER = 120.0
+"""Seconds for a whole answer."""
+PROOF_AGE = 30.0
+"""Seconds for which a signed answer shows who is at the address."""
+MAX_HELLO = 4096
+
+
+class TeamError(UpstreamUnavailable):
+    """The team's node cannot be used at the moment."""
+
+    slug = "team-error"
+    exit_code = 6
+    default_hint = "run `dpip status` on the team's node"
+
+
+class TeamUnreachable(TeamError):
+    """The team's node does not answer."""
+
+    slug = "team-unreachable"
+    default_hint = "check the network or the VPN, and that the team's node runs"
+
+
+class NotTheTeam(TeamError):
+    """The answer from the address in the invitation is not signed with the team's key."""
+
+    slug = "not-the-team"
+    default_hint = (
+        "in this network, the address may lead elsewhere; if the team's node has a new key, ask"
+        " for a new invitation"
+    )
+
+
+class InvitationRefused(TeamError):
+    """The token in the invitation is wrong, has expired or was revoked."""
+
+    slug = "invitation-refused"
+    default_hint = "ask for a new invitation, and run `dpip join` with it"
+
+
+class TeamClient:
+    """Asks the team's node. Close it with `aclose`."""
+
+    def __init__(self, invitation: Invitation, settings: Settings) -> None:
+        self.invitation = invitation
+        self._settings = settings
+        self._transport: AsyncTransport | None = None
+        self._files: Upstream | None = None
+        self._proven_at = 0.0
+        self.problem: TeamError | None = None
+        """Why the last question was not answered."""
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether the team's node has answered a moment ago."""
+        # The monotonic clock stands still while a laptop sleeps.
+        return self.problem is None and 0 <= time.time() - self._proven_at < PROOF_AGE
+
+    async def ask(self, question: protocol.Question) -> protocol.Answer:
+        """Return the node's verified answer. Raises TeamError."""
+        url = self.invitation.url
+        try:
+            if self._settings.offline:
+                raise TeamUnreachable(
+                    f"the team's node {url} is not asked, because dpip is offline",
+                    hint="turn off the setting offline",
+                )
+            if not self.is_connected:
+                await self._exchange(protocol.Hello(), {}, MAX_HELLO)
+            login = {"Authorization": f"Bearer {self.invitation.token}"}
+            answer = await self._exchange(question, login, self._settings.max_page_size)
+            if isinstance(answer, protocol.Refused):
+                raise InvitationRefused(
+                    f"the team's node {url} refuses the invitation: it is wrong, has expired or"
+                    " was revoked"
+                )
+        except TeamError as error:
+            self.problem = error
+            raise
+        self.problem, self._proven_at = None, time.time()
+        if isinstance(answer, protocol.Failed):
+            raise TeamError(f"the team's node {url} cannot answer: {answer.message}")
+        return answer
+
+    def files(self) -> Upstream:
+        """Return the client for files, which sends the token. Raises TeamError unless connected."""
+        if self._files is None or not self.is_connected:
+            raise self.why_not()
+        return self._files
+
+    def why_not(self) -> TeamError:
+        """Return why the team's node is not connected."""
+        if (problem := self.problem) is not None:
+            return type(problem)(problem.message, hint=problem.hint)
+        return TeamUnreachable(f"the team's node {self.invitation.url} does not answer in time")
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        if self._transport is not None:
+            await self._transport.aclose()
+
+    async def _exchange(
+        self, question: protocol.Question, headers: dict[str, str], limit: int
+    ) -> protocol.Answer:
+        base, received = self.invitation.url, bytearray()
+        url = base + protocol.PATH
+        request = msgspec.json.encode(protocol.Request(secrets.token_hex(16), question))
+        try:
+            async with (
+                asyncio.timeout(LONGEST_ANSWER),
+                ask(await self._open(), url, headers, data=request) as response,
+            ):
+                async for piece in body(response, url):
+                    received += piece
+                    if len(received) > limit:
+                        break
+        except (DpipError, TimeoutError) as error:
+            reason = str(error).removeprefix(f"{url} ").removeprefix("cannot be fetched: ")
+            message = f"the team's node {base} cannot be reached: {reason or 'timed out'}"
+            raise TeamUnreachable(message) from None
+        if response.status != 200:
+            hint = "add this name to the setting allowed_hosts of the team's node"
+            raise TeamUnreachable(
+                f"{base} answers with the status {response.status}, not as the team's node",
+                hint=hint if response.status == 421 else None,
+            )
+        answer = protocol.verify(request, bytes(received), self.invitation.key)
+        if answer is None:
+            raise NotTheTeam(f"the answer from {base} is not signed with the team's key")
+        return answer
+
+    async def _open(self) -> AsyncTransport:
+        if self._transport is not None:
+            return self._transport
+        connection, url = await asyncio.to_thread(connection_settings), self.invitation.url
+        if self._transport is None:
+            anonymous = FixedLogin(url, None)
+            self._transport = AsyncTransport(url, connection, timeout=TIMEOUT, login=anonymous)
+            with_token = AsyncTransport(
+                url,
+                connection,
+                timeout=self._settings.upstream_timeout,
+                pool=self._transport.pool,
+                login=FixedLogin(url, f"Bearer {self.invitation.token}"),
+            )
+            self._files = Upstream(url, transport=with_token)
+        return self._transport

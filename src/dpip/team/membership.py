@@ -1,0 +1,144 @@
+"""A member keeps the rules of its team current.
+
+It asks before it serves packages, unless it has just done so. So a laptop that was asleep has the
+rules before its first install, and nothing has to reach it. It also asks in the background, to
+have recent rules when the network is gone. The last rules hold until newer ones arrive.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.errors import DpipError, UsageError
+from dpip.guard.team_rules import TeamRules, decode_rules
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes
+from dpip.store.teams import KeptRules
+from dpip.team.client import TeamError
+from dpip.team.protocol import AskRules, Rules
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from dpip.invitation import Invitation
+    from dpip.store.teams import Teams
+    from dpip.team.client import TeamClient
+
+log = logging.getLogger(__name__)
+MAX_AGE = 2.0
+"""Seconds for which packages are served without asking for the rules again."""
+INTERVAL = 15.0
+"""Seconds between questions in the background."""
+PATIENCE = 8.0
+"""Seconds for which a request waits for the rules. pip gives up after 15."""
+PATIENCE_AWAY = 1.0
+"""The same if the last question was not answered: such a network often drops packets."""
+SAVE_INTERVAL = 300.0
+"""Seconds after which a confirmation is written to disk again."""
+
+
+class OlderRules(TeamError):
+    """The team's node has sent rules that are older than those of this member."""
+
+    slug = "older-team-rules"
+    default_hint = "if the team's node was restored from a backup, repeat the lost changes there"
+
+
+def keep_rules(teams: Teams, invitation: Invitation, answer: Rules) -> TeamRules:
+    """Store the rules in a verified answer, and return them. Raises TeamError."""
+    try:
+        rules = decode_rules(answer.rules)
+        if not Routes.from_patterns(rules.routes).sources <= {TEAM, DEFAULT_SOURCE}:
+            raise UsageError("unknown source of a route")
+    except (msgspec.DecodeError, UsageError) as error:
+        message = f"cannot read the rules of the team's node {invitation.url}: {error}"
+        raise TeamError(message, hint="update dpip") from None
+    if not teams.keep(invitation.key, answer.serial, rules.routes, answer.rules, time.time()):
+        raise OlderRules(f"the team's node {invitation.url} has older rules than this machine")
+    return rules
+
+
+class Membership:
+    """`apply` puts the rules in `teams` in force."""
+
+    def __init__(
+        self, client: TeamClient, teams: Teams, apply: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._client = client
+        self._teams = teams
+        self._apply = apply
+        self._kept = teams.kept()
+        self._saved_at = self._asked_at = 0.0
+        self._asking: asyncio.Task[None] | None = None
+        self._problem: DpipError | None = None
+        self._is_away = False
+
+    async def require_rules(self) -> None:
+        """Return when the rules are current, or cannot be had. Raises TeamError without any."""
+        if not 0 <= time.time() - self._asked_at < MAX_AGE:
+            await self.refresh()
+        if self._kept is None:
+            problem = self._problem or self._client.why_not()
+            message = f"the rules of the team are not known yet: {problem.message}"
+            raise TeamError(message, hint=problem.hint)
+
+    async def refresh(self) -> None:
+        """Ask for the rules, and wait a while for them. Concurrent callers share one question."""
+        if self._asking is None or self._asking.done():
+            self._asking = asyncio.create_task(self._ask())
+        is_away = self._is_away and self._kept is not None
+        await asyncio.wait([self._asking], timeout=PATIENCE_AWAY if is_away else PATIENCE)
+        if not self._asking.done():
+            self._is_away, self._asked_at = True, time.time()
+
+    async def status(self) -> dict[str, Any]:
+        """Ask the team's node, and return what `describe` does."""
+        await self.refresh()
+        return self.describe()
+
+    def describe(self) -> dict[str, Any]:
+        """Return the `url`, the `age` of the rules in seconds or None, and a `problem` or None."""
+        problem = self._problem or (self._client.why_not() if self._is_away else None)
+        return {
+            "url": self._client.invitation.url,
+            "age": self._kept and max(0.0, time.time() - self._kept.confirmed_at),
+            "problem": problem and problem.as_dict(),
+        }
+
+    async def aclose(self) -> None:
+        """Stop asking, and save the time of the last confirmation."""
+        if self._asking is not None:
+            self._asking.cancel()
+            await asyncio.wait([self._asking])
+        if self._kept is not None and self._kept.confirmed_at > self._saved_at > 0:
+            with contextlib.suppress(DpipError):
+                await asyncio.to_thread(self._teams.confirm, self._kept.confirmed_at)
+
+    async def _ask(self) -> None:
+        try:
+            await self._update()
+        except DpipError as error:
+            if self._problem is None or self._problem.slug != error.slug:
+                log.warning("%s", error.message)
+            self._problem = error
+        else:
+            self._problem = None
+        self._is_away, self._asked_at = not self._client.is_connected, time.time()
+
+    async def _update(self) -> None:
+        kept, now = self._kept, time.time()
+        answer = await self._client.ask(AskRules(kept and kept.serial))
+        if isinstance(answer, Rules):
+            await asyncio.to_thread(keep_rules, self._teams, self._client.invitation, answer)
+            await self._apply()
+            self._kept, self._saved_at = KeptRules(answer.serial, now), now
+        elif kept is not None:
+            self._kept = KeptRules(kept.serial, now)
+            if abs(now - self._saved_at) > SAVE_INTERVAL:
+                self._saved_at = now
+                await asyncio.to_thread(self._teams.confirm, now)

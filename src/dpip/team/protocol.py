@@ -1,0 +1,119 @@
+"""What a member asks its team's node, and how it knows that the answer is the node's. Pure.
+
+A member posts a question to `/team/`, with a random nonce. The node signs its answer together with
+the hash of that request, with its KOI-net key. So an answer fits one request only: it cannot be
+forged, replayed or given for another question, whatever carries it, and no clock is involved.
+"""
+
+from __future__ import annotations
+
+import zlib
+from hashlib import sha256
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.simple.response import PageResponse  # noqa: TC001 - msgspec reads the type
+from koinode.signing import key_id, verifies
+
+if TYPE_CHECKING:
+    from koinode.signing import PrivateKey
+
+PATH = "/team/"
+MAX_REQUEST = 8192
+_PURPOSE = b"dpip-team\n"
+
+
+class Hello(msgspec.Struct, tag=True):
+    """Asked without a token, which goes only to a node that has shown its key. Gets `Nothing`."""
+
+
+class AskRules(msgspec.Struct, tag=True):
+    """Gets `Rules`, or `Nothing` if their serial is `known`."""
+
+    known: int | None = None
+
+
+class AskPage(msgspec.Struct, tag=True):
+    """Gets a `Page`, or `Nothing` if the node has none.
+
+    With `index`, it is the response of the public index at that URL, with the status 304 if `etag`
+    is current. Without, it is the node's own page of one of the team's names.
+    """
+
+    name: str
+    index: str = ""
+    etag: str | None = None
+
+
+class Nothing(msgspec.Struct, tag=True):
+    """There is nothing, or nothing new."""
+
+
+class Rules(msgspec.Struct, tag=True):
+    """`TeamRules` as JSON. A higher `serial` is newer. `index` is the node's upstream."""
+
+    serial: int
+    rules: bytes
+    index: str
+
+
+class Page(msgspec.Struct, tag=True):
+    """The page of a project."""
+
+    response: PageResponse
+
+
+class Refused(msgspec.Struct, tag=True):
+    """The token is unknown, revoked or expired."""
+
+
+class Failed(msgspec.Struct, tag=True):
+    """The node cannot answer this question."""
+
+    message: str
+
+
+Question = Hello | AskRules | AskPage
+Answer = Nothing | Rules | Page | Refused | Failed
+
+
+class Request(msgspec.Struct):
+    """The body of a request, as JSON."""
+
+    nonce: str
+    question: Question
+
+
+class _Signed(msgspec.Struct):
+    answer: bytes
+    public_key: str
+    signature: str
+
+
+def sign(request: bytes, answer: Answer, key: PrivateKey) -> bytes:
+    """Return the body of the response to a request."""
+    packed = zlib.compress(msgspec.msgpack.encode(answer), 1)
+    signature = key.sign(_message(request, packed))
+    return msgspec.msgpack.encode(_Signed(packed, key.public_text, signature))
+
+
+def verify(request: bytes, response: bytes, key_hash: str) -> Answer | None:
+    """Return the answer in a response; None unless this key has signed it for this request."""
+    try:
+        signed = msgspec.msgpack.decode(response, type=_Signed)
+        message = _message(request, signed.answer)
+        is_same_key = key_id(signed.public_key) == key_hash
+        if not (is_same_key and verifies(signed.public_key, message, signed.signature)):
+            return None
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return None
+    try:
+        answer: Answer = msgspec.msgpack.decode(zlib.decompress(signed.answer), type=Answer)
+    except (msgspec.DecodeError, zlib.error):
+        return Failed("it has another version of dpip")
+    return answer
+
+
+def _message(request: bytes, answer: bytes) -> bytes:
+    return _PURPOSE + sha256(request).digest() + answer

@@ -1,0 +1,177 @@
+"""What a member takes from its team's node, and which rules hold on it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+from tests.guard.records import aged, command, record
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.team.office import BAD, GOOD, Office, in_office
+
+from dpip.guard.rules import Action
+from dpip.simple.routing import TEAM, Routes, add_team_routes
+
+TOOL, IMPOSTOR = wheel("acme-tool", "1.0"), wheel("acme-tool", "99.0")
+
+
+def company_index(office: Office) -> FixtureIndex:
+    """Route `acme-*` to an index with a password; a stranger has such a name on the public one."""
+    company = office.enter_context(FixtureIndex())
+    company.switches.credentials = ("reader", "hunter2")
+    company.add("acme-tool", TOOL)
+    office.index.add("acme-tool", IMPOSTOR)
+    office.route("acme-*", company.url)
+    return company
+
+
+@in_office()
+async def test_the_team_downloads_a_page_and_a_file_once(office: Office) -> None:
+    for name in ("alice", "bob", "carol"):
+        member = await office.member(name)
+        assert await member.versions("demo") == ["1.0", "1.1"]
+        assert await member.download(GOOD) == (200, GOOD.content)
+        stored = member.node.stored.catalog.response("demo")
+        assert stored is not None
+        assert stored.body == office.index.page("demo")[1]
+    requests = [seen for seen in office.index.requests if "If-None-Match" not in seen.headers]
+    assert [seen.path for seen in requests if not seen.path.endswith(".metadata")] == [
+        "/simple/demo/",
+        f"/packages/{GOOD.filename}",
+    ]
+
+
+@in_office()
+async def test_a_member_installs_from_the_team_while_the_index_is_down(office: Office) -> None:
+    alice = await office.member()
+    await alice.versions("demo")
+    await alice.download(GOOD)
+    office.index.switches.status = 503
+    office.server.index.sources.pages["upstream"].expire_all()
+    bob = await office.member("bob")
+    assert "1.0" in await bob.versions("demo")
+    assert await bob.download(GOOD) == (200, GOOD.content)
+
+
+@in_office()
+async def test_a_member_with_another_index_keeps_it(office: Office) -> None:
+    other = office.enter_context(FixtureIndex())
+    other.add("demo", wheel("demo", "7.0"))
+    assert await (await office.member(index_url=other.url)).versions("demo") == ["7.0"]
+
+
+@in_office()
+async def test_away_the_rules_hold_and_only_public_packages_come_from_the_index(
+    office: Office,
+) -> None:
+    company_index(office)
+    await office.rule(Action.BLOCK, "demo==1.1")
+    alice = await office.member()
+    assert await alice.problem() is None
+    office.go_away()
+    assert await alice.problem() == "team-unreachable"
+
+    assert await alice.versions("demo") == ["1.0"]
+    assert await alice.download(GOOD) == (200, GOOD.content)
+    status, body = await alice.download(BAD)
+    assert (status, b"blocked by the team's node: steals tokens" in body) == (403, True)
+    status, body = await alice.get("/simple/acme-tool/")
+    assert (status, json.loads(body)["error"]) == (504, "team-unreachable")
+    assert office.index.count("/simple/acme") == 0
+
+
+@in_office()
+async def test_a_routed_name_comes_through_the_team_without_its_password(office: Office) -> None:
+    company_index(office)
+    alice = await office.member()
+    office.route("acme-tool", "upstream", alice.node)
+    assert await alice.versions("acme-tool") == ["1.0"]
+    assert await alice.download(TOOL) == (200, TOOL.content)
+    assert (await alice.get("/simple/acme-other/"))[0] == 404
+    assert office.index.count("/simple/acme") == 0
+    assert b"hunter2" not in (office.folder / "alice" / "state.db").read_bytes()
+
+
+@in_office()
+async def test_a_block_is_lifted_by_the_team_only(office: Office) -> None:
+    alice = await office.member()
+    await office.rule(Action.BLOCK, BAD.sha256)
+    await office.rule(Action.UNBLOCK, BAD.sha256, alice.node)
+    assert await alice.versions("demo") == ["1.0"]
+    await office.rule(Action.UNBLOCK, BAD.sha256)
+    assert await alice.problem() is None
+    assert await alice.versions("demo") == ["1.0", "1.1"]
+
+
+@in_office()
+async def test_a_member_that_was_asleep_asks_before_it_serves(office: Office) -> None:
+    alice = await office.member()
+    assert await alice.versions("demo") == ["1.0", "1.1"]
+    assert await alice.download(BAD) == (200, BAD.content)
+    await office.rule(Action.BLOCK, "demo==1.1")
+    assert alice.node.membership is not None
+    alice.node.membership._asked_at -= 3600
+    assert (await alice.download(BAD))[0] == 403
+
+
+@in_office(cooldown="7 days", cooldown_exceptions=("exempt",))
+async def test_the_cooldown_of_the_team_holds_with_its_exceptions(office: Office) -> None:
+    for name in ("young", "exempt", "allowed"):
+        office.index.add(name, aged(wheel(name, "1.0"), 30), aged(wheel(name, "2.0"), 3))
+    await office.rule(Action.ALLOW, "allowed==2.0")
+    alice = await office.member(cooldown="1 day", cooldown_exceptions=("young",))
+    assert await alice.versions("young") == ["1.0"]
+    assert await alice.versions("exempt") == ["1.0", "2.0"]
+    assert await alice.versions("allowed") == ["1.0", "2.0"]
+
+
+@in_office(osv_feeds=("feed.json",))
+async def test_malware_in_the_feeds_of_the_team_is_blocked_away_too(office: Office) -> None:
+    home = office.server.settings.home
+    (home / "feed.json").write_text(json.dumps(record("MAL-2026-1", "demo", "1.1")))
+    (home / "config.toml").write_text('osv_feeds = ["feed.json"]')
+    await asyncio.to_thread(command, home, "osv", "update")
+    await office.server.guarding.reload()
+    office.server.guarding.policy.feeds_tried.set()
+    alice = await office.member()
+    assert await alice.problem() is None
+    office.go_away()
+    assert await alice.versions("demo") == ["1.0"]
+    assert b"blocked by MAL-2026-1" in (await alice.download(BAD))[1]
+
+
+@in_office()
+async def test_without_any_rules_a_member_serves_nothing(office: Office) -> None:
+    office.go_away()
+    status, body = await (await office.member()).get("/simple/demo/")
+    assert (status, b"rules of the team are not known yet" in body) == (504, True)
+    assert office.index.requests == []
+
+
+@pytest.mark.parametrize(
+    ("own", "name", "source"),
+    [
+        ({"acme-tool": "upstream"}, "acme-tool", TEAM),
+        ({"acme-tool-*": "https://other/"}, "acme-tool-x", TEAM),
+        ({"acme-*": "upstream"}, "acme-x", TEAM),
+        ({"lib": "upstream"}, "lib", TEAM),
+        ({"*": "https://other/"}, "acme-x", TEAM),
+        ({"*": "https://other/"}, "flask", "https://other/"),
+        ({"lib-*": "https://other/"}, "lib", TEAM),
+        ({"lib-*": "https://other/"}, "lib-x", "https://other/"),
+        ({}, "acme-public", "upstream"),
+        ({"acme-public": "https://other/"}, "acme-public", "https://other/"),
+    ],
+)
+def test_own_routes_do_not_take_names_from_the_team(
+    own: dict[str, str], name: str, source: str
+) -> None:
+    team = {"acme-*": TEAM, "lib": TEAM, "acme-public": "upstream"}
+    assert Routes.from_patterns(add_team_routes(own, team)).source_of(name) == source
+
+
+def test_a_read_only_token_is_listed_as_such(tmp_path: Path) -> None:
+    command(tmp_path, "private", "token", "add", "ci", "--read-only")
+    assert command(tmp_path, "private", "token", "list").endswith("ci  read-only\n")
