@@ -2,7 +2,7 @@
 
 Every `sh` block is run unchanged, and must print what a `text` block after it shows, where "…"
 stands for anything. A first line such as `# On the server` chooses the machine: a shell with an
-empty home directory. Only the first machine of a page is configured with an index.
+empty home directory. Only the first machine of a page, and laptops, are configured with an index.
 
 All this runs in namespaces of its own. So the port, host name and paths of the page are real, the
 node sees its clients as other machines, and no process is left behind.
@@ -88,8 +88,9 @@ def main(page: Path, folder: Path) -> None:
         for commands, shown in STEP.findall(page.read_text("utf-8")):
             name = commands.splitlines()[0] if commands.startswith("# On ") else ""
             if name not in machines:
+                is_laptop = "laptop" in name
                 home = folder / f"machine-{len(machines)}"
-                machines[name] = Machine(home, None if machines else index.url)
+                machines[name] = Machine(home, index.url if not machines or is_laptop else None)
             output = machines[name].run(commands)
             print(commands, output, sep="", flush=True)
             pattern = ".*".join(re.escape(part.strip()) for part in shown.split("…"))

@@ -92,7 +92,7 @@ def test_search_and_copy_by_keyboard(page: Page, office: Office) -> None:
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
     copied = until(lambda: page.evaluate("navigator.clipboard.readText()"))
-    assert copied == f"dpip setup --url {office[0].url}"
+    assert copied == f"uv pip install --default-index {office[0].url}/simple/ -r requirements.txt"
     page.keyboard.type("/invoi")
     expect(page.locator("#found .lead")).to_have_text("1 project on this node for “invoi”")
     page.keyboard.press("Tab")

@@ -80,6 +80,8 @@ async def test_away_the_rules_hold_and_only_public_packages_come_from_the_index(
     status, body = await alice.get("/simple/acme-tool/")
     assert (status, json.loads(body)["error"]) == (504, "team-unreachable")
     assert office.index.count("/simple/acme") == 0
+    page = (await alice.get("/"))[1].decode()
+    assert f"{office.url}</a>: its rules of " in page
 
 
 @in_office()

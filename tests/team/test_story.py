@@ -101,22 +101,26 @@ def test_the_rules_of_a_team_hold_in_the_office_and_on_the_train(tmp_path: Path)
         assert f"{server.url}/files/{TOOL.sha256}/{TOOL.filename}" in lock
         assert index._file_url(GOOD) in lock
         assert lock.count("127.0.0.1") == lock.count(server.url)
-        assert "acme-tool==1.0" in bob.uv("sync", "--locked")
+        assert "1 of 1 projects install offline" in bob.dpip("prefetch")
 
         command(server.home, "block", "demo==1.1", "--why", "steals tokens")
         assert REASON in carol.dpip("download", "demo==1.1", fails=True)
-        assert REASON in bob.uv("pip", "install", "demo==1.1", fails=True)
+        assert REASON in bob.uv("pip", "install", "-t", "site", "demo==1.1", fails=True)
         assert f"team: {server.url} (its rules are current)" in alice.dpip("doctor")
         assert "(from versions: 1.0)" in alice.run(*plain_pip, "demo==1.1", fails=True)
         runner = laptop("runner", DPIP_TEAM=everybody["invitation"])
         assert runner.lock() == lock
-        assert "demo==1.0" in runner.dpip("resolve", "acme-tool")
+        runner.dpip("resolve", "-r", "pyproject.toml", "-o", "pylock.toml")
+        pylock = (runner.project / "pylock.toml").read_text()
+        assert f"{server.url}/files/{TOOL.sha256}/" in pylock
+        assert index._file_url(GOOD) in pylock
+        assert pylock.count("127.0.0.1") == pylock.count(server.url)
         downloads = [seen.path for seen in index.requests if seen.path.endswith(".whl")]
         assert len(downloads) == len(set(downloads)), "the team downloads each file once"
 
         command(server.home, "private", "token", "rm", own["id"])
         assert upload(server, token(server), wheel("acme-tool", "2.0"))[0] == 200
-        output = bob.uv("pip", "install", "acme-tool==2.0", fails=True)
+        output = bob.dpip("download", "acme-tool==2.0", fails=True)
         assert "refuses the invitation" in output
 
         # Away from the team's node.
@@ -129,7 +133,7 @@ def test_the_rules_of_a_team_hold_in_the_office_and_on_the_train(tmp_path: Path)
         # On the train, after a restart.
         index.stop()
         bob.stop()
-        assert "acme-tool==1.0" in bob.uv("sync", "--locked", "--reinstall")
+        assert "acme-tool==1.0" in bob.uv("sync", "--locked")
         assert REASON in bob.uv("pip", "install", "demo==1.1", fails=True)
         assert bob.lock() == lock
         assert index.count("/simple/acme") == 0

@@ -425,6 +425,7 @@ def _build_monitoring(core: _CoreParts, downloads: _DownloadParts) -> _Monitorin
         traffic=core.traffic,
         peers=core.peer_list,
         identify=partial(identify, core.access, core.owner),
+        membership=core.membership,
     )
     return _MonitoringParts(supervisor, stats, readiness, status, metrics, LazyWebApplication(site))
 

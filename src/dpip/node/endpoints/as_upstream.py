@@ -103,13 +103,14 @@ class UpstreamHosts:
         """Return the hosts' origins, the index URLs, and whether names have routes."""
         has_routes = self._index.routes().sources != {DEFAULT_SOURCE}
         origins = await self._origins()
-        if self._index.team is not None:
-            origins = sorted({*origins, _origin(self._index.team.url)})
         # A tool is about to start.
         self._index.check_network()
         urls = [self._index.upstream.url]
         if self.public and (self.replaces(self.roots[-1]) or len(set(self.roots)) == 1):
             urls.append(self.public.url)
+        if self._index.team is not None:
+            urls.append(self._index.team.url)
+            origins = sorted({*origins, _origin(self._index.team.url)})
         return {"origins": origins, "urls": urls, "has_routes": has_routes}
 
     @property

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Scope
     from dpip.store.stores import Stores
+    from dpip.team.membership import Membership
 
 
 @dataclass(slots=True)
@@ -32,5 +33,6 @@ class WebSite:
     traffic: Traffic
     peers: Callable[[], list[PeerStatus]]
     identify: Callable[[Scope], Visitor]
+    membership: Membership | None = None
     stop: asyncio.Event = field(default_factory=asyncio.Event)
     """Ends the event streams, for which a server that stops would wait."""

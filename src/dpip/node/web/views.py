@@ -8,12 +8,15 @@ import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
+from dpip.client.setup import uv_values
+from dpip.client.team import rules_age
 from dpip.errors import DpipError
 from dpip.home import Home
+from dpip.http.pip_config import PipMissing
 from dpip.mirror.sync import queue
 from dpip.node.access.visitors import may_describe
 from dpip.node.guarding import WITHHELD
@@ -75,8 +78,10 @@ class Views:
         health = await site.readiness.describe(detailed=visitor.is_owner)
         problems = health.get("problems", [])
         values = {"problems": problems, **_address(url)}
+        values["uv_settings"] = await self.run(_uv_settings, url)
         if visitor.is_reader:
             recent, alarms = [], []
+            team = site.membership.describe() if site.membership else None
             # The page must also open on a damaged home: it says what is wrong.
             with suppress(DpipError):
                 alarms = await self.run(site.guarding.watch.alarms)
@@ -86,6 +91,7 @@ class Views:
             values |= {
                 "recent": recent,
                 "alarms": alarms,
+                "team": team and {**team, "rules": rules_age(team)},
                 "week": plot_week(site.traffic.hours, time.time()),
                 "savings": site.traffic.summary(time.time()),
                 "totals": await self.run(totals, self._catalog),
@@ -191,6 +197,15 @@ class Views:
                 pass
         except DpipError as error:
             log.warning("cannot update the search index: %s", error.message)
+
+
+@lru_cache(maxsize=8)
+def _uv_settings(url: str) -> str:
+    """Return a `uv.toml` for the node at a URL; empty if the public index is not known."""
+    try:
+        return "\n".join(f"{key} = {value}" for key, value in uv_values(url, "node").items())
+    except PipMissing:
+        return ""
 
 
 def _address(url: str) -> dict[str, Any]:
