@@ -113,7 +113,12 @@ class Member:
         """Ask for the rules, as a command does; return the slug of what went wrong."""
         assert self.node.membership is not None
         found = (await self.node.membership.status())["problem"]
-        return found and found["error"]
+        return str(found["error"]) if found else None
+
+    def sleep(self) -> None:
+        """Let an hour pass in which the monotonic clock stands still."""
+        assert self.node.index.team is not None
+        self.node.index.team.client._clock_offset -= 3600
 
     async def get(self, path: str) -> tuple[int, bytes]:
         async with self.office.session.get(self.url + path, headers=JSON) as response:

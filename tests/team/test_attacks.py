@@ -110,8 +110,7 @@ async def test_older_rules_never_replace_newer_ones(office: Office) -> None:
 async def test_a_node_with_another_key_gets_neither_the_token_nor_names(office: Office) -> None:
     office.route("acme-*", "private")
     alice = await member_with_a_block(office)
-    assert alice.node.index.team is not None
-    alice.node.index.team.client._proven_at -= 3600  # on the way to another network
+    alice.sleep()
     office.front = (await office.node_with_key("stranger")).application
     office.seen.clear()
 

@@ -11,7 +11,7 @@ from tests.guard.records import aged, command, record
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.team.office import BAD, GOOD, Office, in_office
 
-from dpip.guard.rules import Action
+from dpip.guard.rules import Action, Subject
 from dpip.simple.routing import TEAM, Routes, add_team_routes
 
 TOOL, IMPOSTOR = wheel("acme-tool", "1.0"), wheel("acme-tool", "99.0")
@@ -113,9 +113,57 @@ async def test_a_member_that_was_asleep_asks_before_it_serves(office: Office) ->
     assert await alice.versions("demo") == ["1.0", "1.1"]
     assert await alice.download(BAD) == (200, BAD.content)
     await office.rule(Action.BLOCK, "demo==1.1")
-    assert alice.node.membership is not None
-    alice.node.membership._asked_at -= 3600
+
+    # The lid is closed during a question, whose connection is dead afterwards.
+    is_asking = asyncio.Event()
+
+    async def silent(*_: object) -> None:
+        is_asking.set()
+        await asyncio.Event().wait()
+
+    office.front = silent
+    before = asyncio.create_task(alice.problem())
+    await is_asking.wait()
+    office.front = office.server.application
+    alice.sleep()
     assert (await alice.download(BAD))[0] == 403
+    await before
+
+
+@in_office()
+async def test_who_has_covers_members_and_names_those_that_are_away(office: Office) -> None:
+    alice, bob = await office.member(), await office.member("bob")
+    await alice.versions("demo")
+    await alice.download(BAD)
+    members = office.server.guarding.members
+    [of_alice] = members._seen
+    await bob.problem()
+    [of_bob] = members._seen.keys() - {of_alice}
+    members._seen[of_bob] -= 3600
+
+    asking = asyncio.create_task(office.server.guarding.who_has(Subject("demo", "1.1"), None))
+    while not asking.done():
+        assert await alice.problem() is None
+    found = asking.result()
+    places = {(copy["url"], copy["where"]) for copy in found["copies"] if copy["kind"] == "stored"}
+    assert places == {("", BAD.filename), (f"member {of_alice}", BAD.filename)}
+    assert list(found["unanswered"]) == [f"member {of_bob}"]
+
+
+@in_office(cooldown="7 days")
+async def test_an_unknown_age_is_said(office: Office) -> None:
+    office.index.add("dated", aged(wheel("dated", "1.0"), 30))
+    alice = await office.member()
+    await alice.versions("dated")
+    office.index.switches.upload_times = False
+    await alice.versions("demo")
+    assert await alice.download(GOOD) == (200, GOOD.content)
+    guarding = alice.node.guarding
+    assert [notice.kind for _, _, notice in guarding.guard.warnings] == ["age-unknown"]
+    alarms = (await guarding.status())["alarms"]
+    assert [(alarm.kind, alarm.project) for alarm in alarms] == [("age-unknown", "demo")]
+    for name, reason in {"demo": "age unknown", "dated": "it is older than the cooldown"}.items():
+        assert guarding.watch.explain(Subject(name))["files"][0]["reason"].startswith(reason)
 
 
 @in_office(cooldown="7 days", cooldown_exceptions=("exempt",))
@@ -130,15 +178,24 @@ async def test_the_cooldown_of_the_team_holds_with_its_exceptions(office: Office
 
 
 @in_office(osv_feeds=("feed.json",))
-async def test_malware_in_the_feeds_of_the_team_is_blocked_away_too(office: Office) -> None:
-    home = office.server.settings.home
+async def test_new_malware_raises_an_alarm_and_is_blocked_away_too(office: Office) -> None:
+    office.server.guarding.policy.feeds_tried.set()
+    alice, home = await office.member(), office.server.settings.home
+    await alice.versions("demo")
+    for archive in (GOOD, BAD):
+        await alice.download(archive)
+    for node in (office.server, alice.node):
+        assert (await node.guarding.status())["alarms"] == []
+
     (home / "feed.json").write_text(json.dumps(record("MAL-2026-1", "demo", "1.1")))
     (home / "config.toml").write_text('osv_feeds = ["feed.json"]')
     await asyncio.to_thread(command, home, "osv", "update")
     await office.server.guarding.reload()
-    office.server.guarding.policy.feeds_tried.set()
-    alice = await office.member()
     assert await alice.problem() is None
+    for node in (office.server, alice.node):
+        [alarm] = (await node.guarding.status())["alarms"]
+        assert (alarm.kind, alarm.version) == ("malware-served", "1.1")
+        assert alarm.message.endswith("already downloaded by 127.0.0.1")
     office.go_away()
     assert await alice.versions("demo") == ["1.0"]
     assert b"blocked by MAL-2026-1" in (await alice.download(BAD))[1]

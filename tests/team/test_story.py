@@ -7,6 +7,7 @@ import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.guard.records import command
@@ -79,7 +80,7 @@ def test_the_rules_of_a_team_hold_in_the_office_and_on_the_train(tmp_path: Path)
     with PublicIndex(folder=tmp_path) as index, ExitStack() as stack:
         index.add("demo", GOOD, BAD)
         index.add("acme-tool", IMPOSTOR)
-        environ = {**index.variables, "DPIP_PRIVATE_READERS": "192.0.2.0/24"}
+        environ: dict[str, Any] = {**index.variables, "DPIP_PRIVATE_READERS": "192.0.2.0/24"}
         server = stack.enter_context(node(tmp_path / "server", **environ))
         assert upload(server, token(server), TOOL)[0] == 200
         everybody, own = (command(server.home, "invite", "--json") for _ in range(2))

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
     from dpip.guard.rules import ListedFile
 
 ALARMS = (
+    NoticeKind.MALWARE_SERVED,
+    NoticeKind.AGE_UNKNOWN,
     NoticeKind.VANISHED,
     NoticeKind.LATE_FILE,
     NoticeKind.PROVENANCE_LOST,
@@ -22,6 +24,7 @@ ALARMS = (
 LATE = 14 * DAY
 LATE_FILES_REFUSED = datetime(2026, 8, 1, tzinfo=UTC).timestamp()
 """Until July 2026 the public index accepted late files, and many honest projects added some."""
+MAX_HOLDERS = 5
 POPULAR = 1000
 SHORTEST_NAME = 4
 """Nearly all shorter names are one letter away from another project."""
@@ -39,6 +42,21 @@ def late_files(
         if version and delay > LATE and (at > LATE_FILES_REFUSED or file.filename in arrivals):
             message = f"{file.filename} was added {delay / DAY:.0f} days after its release"
             yield _alarm(NoticeKind.LATE_FILE, name, file.filename, message)
+
+
+def age_unknown(name: str, filename: str = "") -> Notice:
+    """Return the alarm about a file, or a project, that the cooldown cannot judge."""
+    message = f"age unknown: the index of {name} gives no upload time, so the cooldown lets it pass"
+    return Notice(NoticeKind.AGE_UNKNOWN, name, version_of(name, filename), filename, message)
+
+
+def malware_served(block: Notice, holders: Sequence[str]) -> Notice:
+    """Return the alarm about a release that was served before it was known to be malware."""
+    more = f" and {len(holders) - MAX_HOLDERS} more" if len(holders) > MAX_HOLDERS else ""
+    named = printable(", ".join(holders[:MAX_HOLDERS]))
+    message = f"{block.message}; but it was already {named}{more}"
+    hint = f"find all copies with `dpip who-has {block.project}=={block.version}`"
+    return Notice(NoticeKind.MALWARE_SERVED, block.project, block.version, "", message, hint)
 
 
 def by_age(files: Iterable[ListedFile]) -> list[ListedFile]:

@@ -9,6 +9,7 @@ import threading
 import time
 from collections import Counter, deque
 from dataclasses import dataclass, field, replace
+from math import inf
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -244,6 +245,14 @@ class Guard:
             rules = replace(rules, arrivals=self.catalog.arrivals(rules.name))
         return rules.decide(files, now)
 
+    def of_unknown_age(self, name: str) -> list[str]:
+        """Return the names of the files on the stored page that a cooldown cannot judge."""
+        if not self.rules(name).cooldown:
+            return []
+        files = [f.filename for f in listed_files(self.catalog.page(name)) if f.uploaded is None]
+        arrivals = self.catalog.arrivals(name) if files else {}
+        return [filename for filename in files if filename not in arrivals]
+
     def decisions(self, name: str) -> list[Notice]:
         """Return the decisions about the stored page of a project."""
         rules = self.block_rules(name)
@@ -264,6 +273,8 @@ class Guard:
         gone = [each for each in self.catalog.tombstones(name) if each.reason in _VANISHED]
         found = [alarms.vanished(name, each.filename) for each in gone if self._is_from_index(name)]
         found += alarms.late_files(name, files, arrivals, arrivals.get(FIRST_STORED, now))
+        if self.of_unknown_age(name):
+            found.append(alarms.age_unknown(name))
         if any(file.provenance for file in files):
             found += alarms.provenance_changes(name, files, self._publishers(name))
         if self.is_public(name):
@@ -326,7 +337,7 @@ class Guard:
         return source not in _NO_INDEX and stored_from in {source, DEFAULT_SOURCE}
 
     async def cooldown_of(self, filename: str) -> Notice | None:
-        """Return the notice of a file that is in cooldown."""
+        """Return the notice of a file that is in cooldown, or whose age is unknown."""
         name = project_from_filename(filename)
         if not self.policy.longest_cooldown or name is None:
             return None
@@ -334,12 +345,14 @@ class Guard:
         known = self._young.get(name)
         if known is None or known[0] != state:
             found = await asyncio.to_thread(self.decisions, name)
+            unknown = await asyncio.to_thread(self.of_unknown_age, name)
             if len(self._young) >= MAX_REMEMBERED:
                 self._young.clear()
             young = {each.filename: each for each in found if each.kind is NoticeKind.COOLDOWN}
+            young |= {each: alarms.age_unknown(name, each) for each in unknown}
             known = self._young[name] = state, young
         notice = known[1].get(filename)
-        return notice if notice and (notice.until or 0) > self.now() else None
+        return notice if notice and (notice.until or inf) > self.now() else None
 
     def known_files(self, name: str) -> list[tuple[str, str, str]]:
         """Return (key, SHA-256 or key, file name) of all files that a project has or had."""

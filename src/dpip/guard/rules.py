@@ -51,6 +51,8 @@ class NoticeKind(enum.StrEnum):
     BLOCKED = "blocked"
     ALLOWED = "allowed"
     COOLDOWN = "cooldown"
+    MALWARE_SERVED = "malware-served"
+    AGE_UNKNOWN = "age-unknown"
     VANISHED = "vanished"
     LATE_FILE = "late-file"
     PROVENANCE_LOST = "provenance-lost"

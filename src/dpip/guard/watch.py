@@ -8,20 +8,21 @@ from __future__ import annotations
 import logging
 import socket
 from collections import Counter
+from dataclasses import replace
 from itertools import product
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.guard.alarms import POPULAR, by_age
+from dpip.guard.alarms import POPULAR, age_unknown, by_age, malware_served
 from dpip.guard.environments import installations, installed
 from dpip.guard.policy import listed_files
 from dpip.guard.rules import DAY, NoticeKind, Subject, printable, version_of
-from dpip.guard.store import GuardHistory
+from dpip.guard.store import MAX_DOWNLOADS, GuardHistory
 from dpip.resolve.popular_names import PROJECTS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
     from pathlib import Path
 
     from dpip.guard.catalogs import Guards
@@ -60,14 +61,18 @@ class Watch:
         self._settings = settings
         self._change = guard.catalog.last_change()
         self._reviewed: set[str] = set()
+        self._feeds: object = None
         self.history = GuardHistory(settings.home)
         self.at_peers: Mapping[str, int] = {}
         """Requests by project at trusted nodes."""
 
     @property
     def is_behind(self) -> bool:
-        """Whether the catalog has changed since the last review."""
-        return self._guard.catalog.last_change() != self._change
+        """Whether the catalog, or what is known of malware, has changed since the last review."""
+        return self._guard.catalog.last_change() != self._change or self._feeds != self._feeds_now()
+
+    def _feeds_now(self) -> object:
+        return self._guard.policy.advisories.version, self._guard.policy.team_serial
 
     def review(self, activity: ClientActivity, touched: Iterable[str]) -> set[str]:
         """Save the activity and update the alarms; return the projects of downloaded files."""
@@ -80,10 +85,14 @@ class Watch:
         while changed := catalog.changed_since(self._change):
             due.update(name for _, name in changed if self.history.was_requested(name))
             self._change = changed[-1][0]
+        if (feeds := self._feeds_now()) != self._feeds:
+            due |= self._with_malware()
+            self._feeds = feeds
         if due:
             self._rank()
         for name in due:
-            for alarm in self.history.set_alarms(name, self._relevant(name), self._guard.now()):
+            found = [*self._malware_served(name), *self._relevant(name)]
+            for alarm in self.history.set_alarms(name, found, self._guard.now()):
                 log.warning("alarm: %s", alarm.message)
         self._reviewed = due if len(self._reviewed) > 20 * POPULAR else self._reviewed | due
         return used
@@ -163,9 +172,10 @@ class Watch:
             usual = (
                 "it is older than the cooldown" if rules.cooldown else "exempt from the cooldown"
             )
-        files = []
+        files, unknown = [], set(guard.of_unknown_age(name))
         for key, sha256, filename in known:
-            row = {"decision": "served", "reason": usual, "hint": ""}
+            reason = age_unknown(name).message if filename in unknown else usual
+            row = {"decision": "served", "reason": reason, "hint": ""}
             if notice := guard.about_file(key, filename) or decided.get(filename):
                 row = {"decision": notice.kind, "reason": notice.message, "hint": notice.hint}
             elif key not in on_page:
@@ -190,6 +200,28 @@ class Watch:
         counts = Counter(self.most_requested()) + Counter(self.at_peers)
         counts.update(dict.fromkeys(PROJECTS, HEAD_START))
         self._guard.popular = dict(counts.most_common(POPULAR + len(PROJECTS)))
+
+    def _with_malware(self) -> set[str]:
+        """Return the requested projects that are, or were, known to have malware."""
+        policy = self._guard.policy
+        found = {each.project for each in self.alarms() if each.kind is NoticeKind.MALWARE_SERVED}
+        if policy.advisories.version or policy.team.malicious:
+            names = self.history.most_requested(MAX_DOWNLOADS)
+            found |= policy.advisories.malicious_among(list(names))
+            found |= names.keys() & policy.team.malicious.keys()
+        return found
+
+    def _malware_served(self, name: str) -> Iterator[Notice]:
+        """Yield an alarm for each malicious release that a client or an environment has."""
+        # Whoever blocks a release by hand knows of it.
+        rules = replace(self._guard.block_rules(name), rulings=(), hashes={})
+        holders: dict[Notice, list[str]] = {}
+        for copy in self._copies(self._guard, Subject(name)) if rules.names_project else ():
+            if copy.kind != "stored" and (block := rules.block(copy.release.partition("==")[2])):
+                preposition = "by" if copy.kind == "downloaded" else "in"
+                holders.setdefault(block, []).append(f"{copy.kind} {preposition} {copy.where}")
+        for block, places in holders.items():
+            yield malware_served(block, list(dict.fromkeys(places)))
 
     def _relevant(self, name: str) -> list[Notice]:
         """Return the alarms about stored and recent files, and not a project's whole past."""

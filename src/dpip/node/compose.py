@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import socket
 import time
 from dataclasses import dataclass
 from functools import cache, partial
+from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from dpip.guard.audit import AuditApplication
@@ -276,6 +279,10 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         verdicts=guarding.news.handler,
     )
     state = StateOperations(stored, index, guarding)
+    membership = None
+    if team is not None:
+        copies, machine = guarding.holdings_for_team, _machine(settings)
+        membership = Membership(team.client, teams, state.reload_rules, copies, machine)
     return _CoreParts(
         settings=settings,
         stored=stored,
@@ -292,7 +299,7 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         kubo=kubo,
         hosts=UpstreamHosts(index, stored.catalog, is_chosen=bool(settings.index_url)),
         state=state,
-        membership=Membership(team.client, teams, state.reload_rules) if team else None,
+        membership=membership,
     )
 
 
@@ -301,6 +308,11 @@ def _choose_team(settings: Settings, teams: Teams) -> TeamIndex | None:
     invitation = Invitation.parse(settings.team) if settings.team else None
     teams.choose(invitation.key if invitation else "")
     return TeamIndex(TeamClient(invitation, settings)) if invitation else None
+
+
+def _machine(settings: Settings) -> str:
+    """Return by what a member is known to its team. Several homes may be on one machine."""
+    return f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"
 
 
 def _team_application(core: _CoreParts) -> Application:

@@ -33,6 +33,8 @@ from dpip.ipfs.connections import ConnectionPool, HttpRequest
 from dpip.ipfs.errors import IpfsError
 from dpip.peers.news.trust import key_hash
 from dpip.simple.model import is_valid_name
+from dpip.simple.routing import TEAM
+from dpip.team.members import Members
 from koinode import KoiError
 
 if TYPE_CHECKING:
@@ -143,6 +145,7 @@ class Guarding:
         self.content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
         self.news = VerdictNews(self.policy, self.is_private)
         self.watch = Watch(self.guards, settings)
+        self.members = Members()
 
     def is_private(self, subject: Subject) -> bool:
         """Return whether a subject is a private project or file. Blocks."""
@@ -226,12 +229,23 @@ class Guarding:
         await self.review()
         return await asyncio.to_thread(self.watch.who_has, subject)
 
+    async def holdings_for_team(self, subject: Subject) -> list[Holding]:
+        """Return the copies that the team may know of: not those of this home's own names."""
+        is_of_team = subject.name and self.guard.source_of(subject.name) == TEAM
+        if not is_of_team and await asyncio.to_thread(self.is_private, subject):
+            return []
+        return await self.holdings(subject)
+
     async def who_has(self, subject: Subject, keys: Container[str] | None) -> dict[str, Any]:
-        """Return the copies here and at the peers with these keys, and who did not answer."""
+        """Return the copies here, at members and at peers with these keys, and who was silent."""
         deadline = time.monotonic() + PEER_TIMEOUT
         while self._node() is None and time.monotonic() < deadline:  # noqa: ASYNC110 - just started
             await asyncio.sleep(0.05)
-        answers = await self._peers.ask(f"/guard/has/{subject}", list[Holding], keys)
+        answers, of_members = await asyncio.gather(
+            self._peers.ask(f"/guard/has/{subject}", list[Holding], keys),
+            self.members.who_has(str(subject)),
+        )
+        answers |= {f"member {name}": answer for name, answer in of_members.items()}
         silent = {url: answer for url, answer in answers.items() if isinstance(answer, str)}
         answers = {"": await self.holdings(subject), **dict(sorted(answers.items()))}
         copies = [

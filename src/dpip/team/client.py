@@ -76,14 +76,29 @@ class TeamClient:
         self._transport: AsyncTransport | None = None
         self._files: Upstream | None = None
         self._proven_at = 0.0
+        self._clock_offset = _clock_offset()
+        self._has_dead_connections = False
         self.problem: TeamError | None = None
         """Why the last question was not answered."""
 
     @property
     def is_connected(self) -> bool:
         """Whether the team's node has answered a moment ago."""
-        # The monotonic clock stands still while a laptop sleeps.
-        return self.problem is None and 0 <= time.time() - self._proven_at < PROOF_AGE
+        is_recent = 0 <= time.time() - self._proven_at < PROOF_AGE
+        return self.problem is None and is_recent and not self.has_slept
+
+    @property
+    def has_slept(self) -> bool:
+        """Whether the machine was asleep since the last call of `notice_sleep`."""
+        return abs(_clock_offset() - self._clock_offset) > 1
+
+    def notice_sleep(self) -> bool:
+        """Return `has_slept`; if so, the next question connects anew and asks for the key."""
+        if not self.has_slept:
+            return False
+        self._clock_offset, self._proven_at = _clock_offset(), 0.0
+        self._has_dead_connections = True
+        return True
 
     async def ask(self, question: protocol.Question) -> protocol.Answer:
         """Return the node's verified answer. Raises TeamError."""
@@ -94,6 +109,9 @@ class TeamClient:
                     f"the team's node {url} is not asked, because dpip is offline",
                     hint="turn off the setting offline",
                 )
+            if self._has_dead_connections:
+                self._has_dead_connections = False
+                await self.aclose()
             if not self.is_connected:
                 await self._exchange(protocol.Hello(), {}, MAX_HELLO)
             login = {"Authorization": f"Bearer {self.invitation.token}"}
@@ -124,11 +142,23 @@ class TeamClient:
         return TeamUnreachable(f"the team's node {self.invitation.url} does not answer in time")
 
     async def aclose(self) -> None:
-        """Close all connections."""
+        """Close all connections. Later questions open new ones."""
         if self._transport is not None:
             await self._transport.aclose()
 
     async def _exchange(
+        self, question: protocol.Question, headers: dict[str, str], limit: int
+    ) -> protocol.Answer:
+        began = time.monotonic()
+        try:
+            return await self._exchange_once(question, headers, limit)
+        except TeamUnreachable:
+            # The server may have closed an idle connection, and aiohttp does not repeat a POST.
+            if time.monotonic() - began > 1:
+                raise
+        return await self._exchange_once(question, headers, limit)
+
+    async def _exchange_once(
         self, question: protocol.Question, headers: dict[str, str], limit: int
     ) -> protocol.Answer:
         base, received = self.invitation.url, bytearray()
@@ -174,3 +204,8 @@ class TeamClient:
             )
             self._files = Upstream(url, transport=with_token)
         return self._transport
+
+
+def _clock_offset() -> float:
+    # The monotonic clock stands still while a laptop sleeps.
+    return time.time() - time.monotonic()

@@ -16,15 +16,17 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.errors import DpipError, UsageError
+from dpip.guard.rules import Subject
 from dpip.guard.team_rules import TeamRules, decode_rules
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes
 from dpip.store.teams import KeptRules
 from dpip.team.client import TeamError
-from dpip.team.protocol import AskRules, Rules
+from dpip.team.protocol import MAX_COPIES, AskRules, Report, Rules, Wanted
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from dpip.guard.watch import Holding
     from dpip.invitation import Invitation
     from dpip.store.teams import Teams
     from dpip.team.client import TeamClient
@@ -36,8 +38,8 @@ INTERVAL = 15.0
 """Seconds between questions in the background."""
 PATIENCE = 8.0
 """Seconds for which a request waits for the rules. pip gives up after 15."""
-PATIENCE_AWAY = 1.0
-"""The same if the last question was not answered: such a network often drops packets."""
+PATIENCE_SILENT = 1.0
+"""The same after a question took too long: away from the office, packets are often dropped."""
 SAVE_INTERVAL = 300.0
 """Seconds after which a confirmation is written to disk again."""
 
@@ -64,11 +66,18 @@ def keep_rules(teams: Teams, invitation: Invitation, answer: Rules) -> TeamRules
 
 
 class Membership:
-    """`apply` puts the rules in `teams` in force."""
+    """`apply` puts the rules in `teams` in force. `copies` answers `dpip who-has` of the team."""
 
     def __init__(
-        self, client: TeamClient, teams: Teams, apply: Callable[[], Awaitable[None]]
+        self,
+        client: TeamClient,
+        teams: Teams,
+        apply: Callable[[], Awaitable[None]],
+        copies: Callable[[Subject], Awaitable[list[Holding]]],
+        machine: str,
     ) -> None:
+        self._copies = copies
+        self._machine = machine
         self._client = client
         self._teams = teams
         self._apply = apply
@@ -76,11 +85,12 @@ class Membership:
         self._saved_at = self._asked_at = 0.0
         self._asking: asyncio.Task[None] | None = None
         self._problem: DpipError | None = None
-        self._is_away = False
+        self._is_silent = False
 
     async def require_rules(self) -> None:
         """Return when the rules are current, or cannot be had. Raises TeamError without any."""
-        if not 0 <= time.time() - self._asked_at < MAX_AGE:
+        max_age = INTERVAL if self._is_silent else MAX_AGE
+        if self._client.has_slept or not 0 <= time.time() - self._asked_at < max_age:
             await self.refresh()
         if self._kept is None:
             problem = self._problem or self._client.why_not()
@@ -89,12 +99,18 @@ class Membership:
 
     async def refresh(self) -> None:
         """Ask for the rules, and wait a while for them. Concurrent callers share one question."""
+        if self._client.notice_sleep():
+            # The machine may be in another network now.
+            self._is_silent, self._asked_at = False, 0.0
+            if self._asking is not None:
+                self._asking.cancel()
+            self._asking = None
         if self._asking is None or self._asking.done():
             self._asking = asyncio.create_task(self._ask())
-        is_away = self._is_away and self._kept is not None
-        await asyncio.wait([self._asking], timeout=PATIENCE_AWAY if is_away else PATIENCE)
-        if not self._asking.done():
-            self._is_away, self._asked_at = True, time.time()
+        asking, is_brief = self._asking, self._is_silent and self._kept is not None
+        await asyncio.wait([asking], timeout=PATIENCE_SILENT if is_brief else PATIENCE)
+        if not asking.done():
+            self._is_silent, self._asked_at = True, time.time()
 
     async def status(self) -> dict[str, Any]:
         """Ask the team's node, and return what `describe` does."""
@@ -103,7 +119,7 @@ class Membership:
 
     def describe(self) -> dict[str, Any]:
         """Return the `url`, the `age` of the rules in seconds or None, and a `problem` or None."""
-        problem = self._problem or (self._client.why_not() if self._is_away else None)
+        problem = self._problem or (self._client.why_not() if self._is_silent else None)
         return {
             "url": self._client.invitation.url,
             "age": self._kept and max(0.0, time.time() - self._kept.confirmed_at),
@@ -120,6 +136,7 @@ class Membership:
                 await asyncio.to_thread(self._teams.confirm, self._kept.confirmed_at)
 
     async def _ask(self) -> None:
+        began = time.monotonic()
         try:
             await self._update()
         except DpipError as error:
@@ -128,11 +145,12 @@ class Membership:
             self._problem = error
         else:
             self._problem = None
-        self._is_away, self._asked_at = not self._client.is_connected, time.time()
+        was_slow = time.monotonic() - began > PATIENCE_SILENT
+        self._is_silent, self._asked_at = was_slow and not self._client.is_connected, time.time()
 
     async def _update(self) -> None:
         kept, now = self._kept, time.time()
-        answer = await self._client.ask(AskRules(kept and kept.serial))
+        answer = await self._client.ask(AskRules(kept.serial if kept else None, self._machine))
         if isinstance(answer, Rules):
             await asyncio.to_thread(keep_rules, self._teams, self._client.invitation, answer)
             await self._apply()
@@ -142,3 +160,6 @@ class Membership:
             if abs(now - self._saved_at) > SAVE_INTERVAL:
                 self._saved_at = now
                 await asyncio.to_thread(self._teams.confirm, now)
+        for subject in answer.subjects if isinstance(answer, Wanted) else ():
+            copies = await self._copies(Subject.parse(subject))
+            await self._client.ask(Report(self._machine, subject, copies[:MAX_COPIES]))

@@ -1,4 +1,4 @@
-"""What a member asks its team's node, and how it knows that the answer is the node's. Pure.
+"""What a member asks its team's node, and how it knows that the answer is the node's.
 
 A member posts a question to `/team/`, with a random nonce. The node signs its answer together with
 the hash of that request, with its KOI-net key. So an answer fits one request only: it cannot be
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from dpip.guard.watch import Holding  # noqa: TC001 - msgspec reads the type
 from dpip.simple.response import PageResponse  # noqa: TC001 - msgspec reads the type
 from koinode.signing import key_id, verifies
 
@@ -20,7 +21,9 @@ if TYPE_CHECKING:
     from koinode.signing import PrivateKey
 
 PATH = "/team/"
-MAX_REQUEST = 8192
+MAX_REQUEST = 2**18
+MAX_COPIES = 200
+"""Copies in a `Report`, so that it fits into a request."""
 _PURPOSE = b"dpip-team\n"
 
 
@@ -29,9 +32,21 @@ class Hello(msgspec.Struct, tag=True):
 
 
 class AskRules(msgspec.Struct, tag=True):
-    """Gets `Rules`, or `Nothing` if their serial is `known`."""
+    """Gets `Rules`, or if their serial is `known`, `Wanted` or `Nothing`.
+
+    A member's node names its `machine`, for `dpip who-has`.
+    """
 
     known: int | None = None
+    machine: str = ""
+
+
+class Report(msgspec.Struct, tag=True):
+    """A member's copies of a subject that was `Wanted`. Gets `Nothing`."""
+
+    machine: str
+    subject: str
+    copies: list[Holding]
 
 
 class AskPage(msgspec.Struct, tag=True):
@@ -58,6 +73,12 @@ class Rules(msgspec.Struct, tag=True):
     index: str
 
 
+class Wanted(msgspec.Struct, tag=True):
+    """The rules are current, and `dpip who-has` waits for a `Report` about each of these."""
+
+    subjects: list[str]
+
+
 class Page(msgspec.Struct, tag=True):
     """The page of a project."""
 
@@ -74,8 +95,8 @@ class Failed(msgspec.Struct, tag=True):
     message: str
 
 
-Question = Hello | AskRules | AskPage
-Answer = Nothing | Rules | Page | Refused | Failed
+Question = Hello | AskRules | AskPage | Report
+Answer = Nothing | Rules | Wanted | Page | Refused | Failed
 
 
 class Request(msgspec.Struct):

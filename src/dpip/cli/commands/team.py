@@ -135,7 +135,10 @@ def _join(args: argparse.Namespace) -> Result:
         lines += setup.describe(done, dry_run=False)
     if not has_same_index:
         lines.append("The team's node uses another index, so public pages come from your own.")
-    lines.append("The team's node sees your address, and which packages you ask for.")
+    lines.append(
+        "The team's node sees this machine's name and address, and which packages you ask for. It"
+        " can also ask in which folders a package is installed."
+    )
     lines.append("To undo this: dpip leave")
     return {"url": invitation.url, "name": rules.name, "setup": done}, lines
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.errors import DpipError
-from dpip.guard.rules import Action
+from dpip.guard.rules import Action, printable
 from dpip.guard.team_rules import TeamRules, encode_rules
 from dpip.node.http.mounts import send_text
 from dpip.simple.model import is_valid_name
@@ -24,7 +24,7 @@ from dpip.simple.server.routes import Router, read_body
 from dpip.simple.server.upload import token_from_header
 from dpip.store.teams import Teams
 from dpip.team import protocol
-from dpip.team.protocol import Answer, AskPage, AskRules, Failed, Nothing, Page, Refused, Rules
+from dpip.team.protocol import Answer, AskPage, Failed, Nothing, Page, Refused, Rules
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -82,11 +82,20 @@ class TeamApplication(Router):
         if isinstance(question, protocol.Hello):
             return Nothing()
         secret = token_from_header(header(scope, b"authorization") or "")
-        if secret is None or self._stored.private.grant(secret) is None:
+        if (grant := self._stored.private.grant(secret) if secret else None) is None:
             return Refused()
-        if isinstance(question, AskRules):
-            rules = await self._rules()
-            return Nothing() if rules.serial == question.known else rules
+        if isinstance(question, AskPage):
+            return await self._page(question)
+        members, member = self._guarding.members, f"{grant.owner}, {printable(question.machine)}"
+        if isinstance(question, protocol.Report):
+            members.report(member, question.subject, question.copies)
+            return Nothing()
+        rules, wanted = await self._rules(), members.wanted_from(member) if question.machine else []
+        if rules.serial != question.known:
+            return rules
+        return protocol.Wanted(wanted) if wanted else Nothing()
+
+    async def _page(self, question: AskPage) -> Answer:
         name = question.name
         if not is_valid_name(name) or name != normalize(name):
             return Nothing()

@@ -296,6 +296,15 @@ def _clean_uv_cache(program: str, home: Path) -> None:
     clean_uv_cache(str(uv), lambda name: routes.source_of(name) != DEFAULT_SOURCE)
 
 
+def _described(warnings: Sequence[Mapping[str, str]]) -> Iterator[str]:
+    """Yield the lines for the node's warnings about the files that it has served."""
+    unknown = [each for each in warnings if each["kind"] == "age-unknown"]
+    for message in dict.fromkeys(each["message"] for each in warnings if each not in unknown):
+        yield f"a locked file was served, but {message}"
+    if names := ", ".join(dict.fromkeys(each["project"] for each in unknown)):
+        yield f"age unknown, so the cooldown did not apply: {names}; the index has no upload times"
+
+
 @contextlib.contextmanager
 def _guarded(command: Sequence[str], loaded: Settings, node: RunningNode) -> Iterator[None]:
     """Let a command have its locked files in spite of a cooldown, and print the node's warnings.
@@ -322,8 +331,7 @@ def _guarded(command: Sequence[str], loaded: Settings, node: RunningNode) -> Ite
     folders = environments.remember_environments(home, used)
     with contextlib.suppress(DpipError):
         found = admin.get("warnings", seconds=f"{time.monotonic() - began:.3f}")
-        for message in dict.fromkeys(warning["message"] for warning in found["warnings"]):
-            sys.stderr.write(f"dpip: warning: a locked file was served, but {message}\n")
+        sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _described(found["warnings"]))
         # Tools also install from their own caches, without asking the node.
         for folder in sorted(folders) if found["has_rules"] else ():
             for notice in admin.get("blocked_in", folder=folder):

@@ -1,0 +1,68 @@
+"""The members that a team's node has heard from since it started, and its questions to them.
+
+Nothing can reach a member. So a question waits until the member next asks for the rules.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from cachetools import LRUCache
+
+from dpip.guard.rules import moment
+from dpip.team.membership import INTERVAL
+
+if TYPE_CHECKING:
+    from dpip.guard.watch import Holding
+
+MAX_MEMBERS = 10_000
+PATIENCE = INTERVAL + 10
+"""Seconds in which a member that is connected asks for the rules."""
+
+
+@dataclass(eq=False)
+class _Question:
+    subject: str
+    waiting: set[str]
+    answers: dict[str, list[Holding]] = field(default_factory=dict)
+    is_answered: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class Members:
+    """Members by a label with the name of their invitation, which they cannot choose."""
+
+    def __init__(self) -> None:
+        self._seen: LRUCache[str, float] = LRUCache(MAX_MEMBERS)
+        self._questions: list[_Question] = []
+
+    def wanted_from(self, member: str) -> list[str]:
+        """Note that a member is connected; return the subjects that it has to report on."""
+        self._seen[member] = time.time()
+        return [each.subject for each in self._questions if member not in each.answers]
+
+    def report(self, member: str, subject: str, copies: list[Holding]) -> None:
+        """Take a member's answer."""
+        for question in self._questions:
+            if question.subject == subject:
+                question.answers[member] = copies
+                question.waiting.discard(member)
+                if not question.waiting:
+                    question.is_answered.set()
+
+    async def who_has(self, subject: str) -> dict[str, list[Holding] | str]:
+        """Return each member's copies of a subject, or a text that says why it did not answer."""
+        recent = time.time() - PATIENCE
+        question = _Question(subject, {name for name, at in self._seen.items() if at > recent})
+        self._questions.append(question)
+        try:
+            if question.waiting:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(question.is_answered.wait(), PATIENCE)
+        finally:
+            self._questions.remove(question)
+        silent = {name: f"last seen {moment(at)}" for name, at in self._seen.items()}
+        return {**silent, **question.answers}
