@@ -190,6 +190,8 @@ class Settings:
     """Base URL at which peers reach this node. Default: the address that it listens on."""
     allowed_hosts: TextList = ()
     """Additional host names that clients may use, such as pypi.example, separated by commas."""
+    trusted_proxies: TextList = ()
+    """Networks of reverse proxies whose X-Forwarded-For names the client, separated by commas."""
     peer_networks: TextList = ()
     """Private networks in which the node may connect to peers, such as 10.0.0.0/8, separated by
     commas."""

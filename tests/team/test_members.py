@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from pathlib import Path
 
 import pytest
 from tests.guard.records import aged, command, record
@@ -229,8 +228,3 @@ def test_own_routes_do_not_take_names_from_the_team(
 ) -> None:
     team = {"acme-*": TEAM, "lib": TEAM, "acme-public": "upstream"}
     assert Routes.from_patterns(add_team_routes(own, team)).source_of(name) == source
-
-
-def test_a_read_only_token_is_listed_as_such(tmp_path: Path) -> None:
-    command(tmp_path, "private", "token", "add", "ci", "--read-only")
-    assert command(tmp_path, "private", "token", "list").endswith("ci  read-only\n")

@@ -13,7 +13,7 @@ import msgspec
 from dpip.guard.rules import Ruling
 from dpip.guard.store import RulingLog
 from dpip.ipc.admin import Admin
-from dpip.simple.routing import DEFAULT_SOURCE, normalize_route
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, normalize_route
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -53,7 +53,8 @@ def add_ruling(databases: Databases, ruling: dict[str, Any]) -> None:
 def add_token(
     databases: Databases, name: str, projects: list[str] | None, now: str, expires: str | None
 ) -> dict[str, Any]:
-    """Create an upload token; return its fields and its `secret`."""
+    """Create an upload token; return its fields and its `secret`. Raises UsageError."""
+    projects = projects and [normalize_route(each, PRIVATE)[0] for each in projects]
     token, secret = databases.private.add_token(name, projects, now, expires)
     return {**asdict(token), "secret": secret}
 

@@ -10,6 +10,7 @@ The first of these that applies decides:
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import re
 from dataclasses import dataclass, field
@@ -20,7 +21,9 @@ from math import inf
 from typing import TYPE_CHECKING
 
 import msgspec
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.utils import canonicalize_version
+from packaging.version import InvalidVersion, Version
 
 from dpip.errors import DpipError, UsageError
 from dpip.simple.model import is_valid_name, version_in
@@ -37,6 +40,7 @@ TEAM_ISSUER = "team"
 """The issuer of the rulings among the rules of a team."""
 _SHA256 = re.compile(r"(?:sha256[:=])?([0-9a-f]{64})")
 _VERSION = re.compile(r"[0-9a-z][0-9a-z.!+_-]{0,99}")
+_RANGE = re.compile(r"([\w.-]+) *([<>~!=]=?[0-9a-z.!+*<>~=, ]{1,200})")
 
 
 class PackageBlocked(DpipError):
@@ -73,7 +77,10 @@ class Notice(msgspec.Struct, frozen=True):
 
 
 class Subject(msgspec.Struct, frozen=True):
-    """What a command is about: a project, one of its releases, or a file by its hash."""
+    """What a command is about: a project, some of its releases, or a file by its hash.
+
+    `version` is one version, or a range such as `>=1.1,<1.3`.
+    """
 
     name: str = ""
     version: str = ""
@@ -81,16 +88,29 @@ class Subject(msgspec.Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str) -> Subject:
-        """Read `NAME`, `NAME==VERSION` or a SHA-256. Raises UsageError."""
+        """Read `NAME`, `NAME==VERSION`, a name with a range, or a SHA-256. Raises UsageError."""
         text = text.strip().lower()
         if found := _SHA256.fullmatch(text):
             return cls(sha256=found[1])
         name, equals, version = map(str.strip, text.partition("=="))
-        if not is_valid_name(name) or (equals and not _VERSION.fullmatch(version)):
-            raise UsageError(f"{text[:200]!r} is not NAME, NAME==VERSION or a SHA-256")
-        return cls(normalize(name), version)
+        if is_valid_name(name) and (not equals or _VERSION.fullmatch(version)):
+            return cls(normalize(name), version)
+        if (found := _RANGE.fullmatch(text)) and is_valid_name(found[1]) and "===" not in text:
+            with contextlib.suppress(InvalidSpecifier):
+                specifiers = str(SpecifierSet(found[2]))
+                # `a==1,` would be a second spelling of one version.
+                if re.search("[<>~*,]|!=", specifiers):
+                    return cls(normalize(found[1]), specifiers)
+        raise UsageError(f"{text[:200]!r} is not NAME, NAME==VERSION, a range or a SHA-256")
+
+    @property
+    def is_range(self) -> bool:
+        """Whether `version` is a range."""
+        return self.version.startswith(tuple("<>~!="))
 
     def __str__(self) -> str:
+        if self.is_range:
+            return self.name + self.version
         return self.sha256 or (f"{self.name}=={self.version}" if self.version else self.name)
 
     @property
@@ -102,6 +122,8 @@ class Subject(msgspec.Struct, frozen=True):
         """Return whether a version is meant. As in PEP 440, `==1.0` includes 1.0.0 and 1.0+cpu."""
         if not self.version:
             return True
+        if self.is_range:
+            return version == self.version or _is_in(version, self.version)
         found = _canonical(version)
         return _canonical(self.version) in {found, found.partition("+")[0]}
 
@@ -284,6 +306,14 @@ def printable(text: str) -> str:
 @lru_cache(maxsize=4096)
 def _canonical(version: str) -> str:
     return canonicalize_version(version)
+
+
+@lru_cache(maxsize=4096)
+def _is_in(version: str, specifiers: str) -> bool:
+    try:
+        return SpecifierSet(specifiers).contains(Version(version), prereleases=True)
+    except (InvalidVersion, InvalidSpecifier):
+        return False
 
 
 def _location(url: str) -> str:

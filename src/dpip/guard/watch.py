@@ -192,7 +192,7 @@ class Watch:
             "advisories": [
                 {"id": printable(record.id), "summary": printable(record.summary or "")}
                 for record, _ in records
-                if not subject.version or record.affects(name, subject.version)
+                if not subject.version or subject.is_range or record.affects(name, subject.version)
             ],
         }
 

@@ -16,12 +16,14 @@ def is_reader_address(networks: Sequence[str], address: str) -> bool:
     return is_inside("127.0.0.1" if address == "localhost" else address, parse_networks(networks))
 
 
-def parse_networks(texts: Sequence[str]) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
-    """Return the networks of the setting `private_readers`. Raises UsageError."""
+def parse_networks(
+    texts: Sequence[str], setting: str = "private_readers"
+) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
+    """Return the networks of a setting. Raises UsageError."""
     try:
         return [ipaddress.ip_network(text.strip()) for text in texts if text]
     except ValueError as error:
-        raise UsageError(f"setting private_readers: {error}") from None
+        raise UsageError(f"setting {setting}: {error}") from None
 
 
 def is_inside(

@@ -189,6 +189,10 @@ class PrivatePackages:
         rows = self._state.read("SELECT attestations FROM uploads WHERE filename=?", filename)
         return rows[0][0] if rows else None
 
+    def uploaders(self) -> dict[str, str]:
+        """Return the name of the token that each file was uploaded with, by file name."""
+        return dict(self._state.read("SELECT filename, owner FROM uploads"))
+
     def listed_hashes(self) -> set[str]:
         """Return the SHA-256 of all private files that are not deleted."""
         return {

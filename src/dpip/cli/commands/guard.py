@@ -22,7 +22,7 @@ from dpip import output, settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import print_result
 from dpip.client import changes, control
-from dpip.errors import UsageError
+from dpip.errors import DpipError, UsageError
 from dpip.guard import feeds
 from dpip.guard.advisories import Advisories, NoOsvData
 from dpip.guard.environments import remember_environments, used_environments
@@ -31,18 +31,20 @@ from dpip.guard.osv import ECOSYSTEM
 from dpip.guard.policy import GuardPolicy, describe
 from dpip.guard.rules import MAX_REASON, Action, Ruling, Subject, issuer_name, moment, printable
 from dpip.guard.store import RulingLog
+from dpip.home import Home
 from dpip.http.pip_config import connection_settings
 from dpip.http.transport import Transport
 from dpip.http.urls import without_credentials
 from dpip.ipc.admin import Admin
 from dpip.resolve.bootstrap.places import cache
+from dpip.resolve.popular_names import PROJECTS
 from dpip.simple.repository import FileNotFound
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
 
-SUBJECT = "NAME[==VERSION]|SHA256"
+SUBJECT = "NAME, NAME==VERSION, 'NAME>=A,<B' or SHA256"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -67,7 +69,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         text = "How long the exception lasts, such as 12h (default: 3d); 0 ends it"
         add("--for", dest="duration", metavar="DURATION", default="3d", help=text)
     else:
-        add("subject", metavar="PACKAGE", help=f"A project, a release or a file: {SUBJECT}")
+        several = "+" if command in {"block", "unblock"} else None
+        text = f"A project, releases or a file: {SUBJECT}"
+        add("subject", metavar="PACKAGE", nargs=several, help=text)
     if command in set(Action):
         text = "The reason, which is logged and shown to clients"
         add("--why", metavar="TEXT", required=command != "unblock", default="", help=text)
@@ -94,40 +98,66 @@ Result = tuple[Any, list[str]]
 
 
 def _rule(args: argparse.Namespace, loaded: settings.Settings) -> Result:
-    action, subject, now = Action(args.command), Subject.parse(args.subject), time.time()
+    """Make a ruling about each subject, after checking all of them."""
+    texts = [args.subject] if args.command == Action.ALLOW else args.subject
+    rulings = [_ruling(args, text, loaded.home) for text in texts]
+    return rulings, [line for ruling in rulings for line in _add(ruling, loaded.home)]
+
+
+def _ruling(args: argparse.Namespace, text: str, home: Path) -> Ruling:
+    action, subject, now = Action(args.command), Subject.parse(text), time.time()
     if action is not Action.UNBLOCK:
-        _check_spelling(args.subject.strip(), subject)
+        _check_spelling(text.strip(), subject)
     why, until = printable(args.why), None
     if len(why) > MAX_REASON or not (why or action is Action.UNBLOCK):
         raise UsageError(f"--why needs a reason of at most {MAX_REASON} characters")
     if action is Action.ALLOW:
-        if not subject.version:
+        if not subject.version or subject.is_range:
             hint = "to exempt a whole project, add it to the setting cooldown_exceptions"
             raise UsageError("name one release: NAME==VERSION", hint=hint)
         until = now + settings.parse_duration(args.duration)
-    ruling = Ruling(action, subject, why, _user(), now, until)
     if action is Action.UNBLOCK and not any(
-        (each.issuer, each.subject.key) == ("", subject.key) for each in _blocks(loaded.home)
+        (each.issuer, each.subject.key) == ("", subject.key) for each in _blocks(home)
     ):
         hint = "see `dpip rules`; a block can only be lifted where it was made"
         raise UsageError(f"this home has not blocked {subject}", hint=hint)
-    changes.change(loaded.home, changes.add_ruling, ruling=msgspec.to_builtins(ruling))
+    return Ruling(action, subject, why, _user(), now, until)
+
+
+def _add(ruling: Ruling, home: Path) -> list[str]:
+    action, subject, until = ruling.action, ruling.subject, ruling.until
+    changes.change(home, changes.add_ruling, ruling=msgspec.to_builtins(ruling))
     lines = [f"{action}ed {subject}" + (f" until {moment(until)}" if until else "")]
     if action is not Action.ALLOW:
-        if (admin := Admin.find(loaded.home)) is None:
-            lines.append("No node is running: peers get this after `dpip node start`.")
+        if (admin := Admin.find(home)) is None:
+            lines.append("No node is running: members and peers get this after `dpip node start`.")
         elif admin.get("is_private", subject=subject):
-            lines.append("It does not come from upstream here, so only private_nodes get this.")
+            lines.append(
+                "It does not come from upstream here, so only private_nodes and members get it."
+            )
     if action is Action.BLOCK:
-        lines.append(f"Installed copies are not removed. Find them with `dpip who-has {subject}`.")
+        shown = f"'{subject}'" if subject.is_range else subject
+        lines.append(f"Installed copies are not removed. Find them with `dpip who-has {shown}`.")
+        if subject.name and not _is_known(subject.name, home):
+            sys.stderr.write(f"warning: this home has never seen {subject.name}; is it misspelt?\n")
     else:
         lines += [
             f"{each.subject} is still blocked by {issuer_name(each)}: {each.why}"
-            for each in _blocks(loaded.home)
+            for each in _blocks(home)
             if (each.subject.name, each.subject.sha256) == (subject.name, subject.sha256)
             and each.subject.covers(subject.version or each.subject.version)
         ]
-    return ruling, lines
+    return lines
+
+
+def _is_known(name: str, home: Path) -> bool:
+    """Return whether a home has seen a project. Asking an index could reveal a private name."""
+    if name in PROJECTS:
+        return True
+    with suppress(DpipError), Databases(home) as databases:
+        if Home(home).catalog.exists():
+            return bool(databases.catalog.known_files(name) or databases.catalog.indexes(name))
+    return False
 
 
 def _blocks(home: Path) -> list[Ruling]:
@@ -137,13 +167,13 @@ def _blocks(home: Path) -> list[Ruling]:
 
 def _check_spelling(text: str, subject: Subject) -> None:
     """Raise UsageError for mistakes that would make a rule that matches nothing."""
-    hint = "use NAME, NAME==VERSION with one exact version, or all 64 digits of a SHA-256"
+    hint = "use NAME, NAME==VERSION with one exact version, a range, or all 64 digits of a SHA-256"
     if re.search(r"-\d.*\.(whl|tar\.\w+|zip)$", text):
         raise UsageError(f"{text} is a file name", hint=hint)
     if re.fullmatch(r"[0-9a-f]{32,}", subject.name) and not subject.version:
         raise UsageError(f"{text} is not a SHA-256", hint=hint)
     try:
-        Version(subject.version or "0")
+        Version("0" if subject.is_range else subject.version or "0")
     except InvalidVersion:
         raise UsageError(f"{subject.version} is not a version", hint=hint) from None
 

@@ -54,7 +54,10 @@ def _tokens(parser: argparse.ArgumentParser) -> None:
     add.add_argument("name", help="Name of the token, such as ci")
     rights = add.add_mutually_exclusive_group()
     rights.add_argument(
-        "--project", action="append", metavar="NAME", help="Upload only this project; repeatable"
+        "--project",
+        action="append",
+        metavar="NAME",
+        help="Upload only this project, or a prefix such as 'acme-*'; repeatable",
     )
     rights.add_argument(
         "--read-only", dest="project", action="store_const", const=[], help="Allow no uploads"
@@ -130,16 +133,20 @@ def _list_tokens(private: PrivatePackages, *, as_json: bool) -> None:
 
 
 def _list(private: PrivatePackages, *, as_json: bool) -> None:
+    uploaders = private.uploaders()
     rows = [
         {"project": name, "filename": file.filename, "size": file.size, "sha256": file.sha256,
-         "uploaded": file.upload_time, "yanked": file.yanked}
+         "uploaded": file.upload_time, "uploader": uploaders.get(file.filename, ""),
+         "yanked": file.yanked}
         for name in private.projects()
         for page in [private.project(name)]
         if page is not None
         for file in page.files
     ]  # fmt: skip
     lines = [
-        f"{row['filename']}  {row['size']}  {row['sha256']}{_mark(row['yanked'])}" for row in rows
+        f"{row['filename']}  {row['size']}  {row['sha256']}  by {row['uploader'] or 'unknown'}"
+        + _mark(row["yanked"])
+        for row in rows
     ]
     _print(rows, lines, as_json=as_json)
 

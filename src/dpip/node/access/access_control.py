@@ -62,6 +62,7 @@ class AccessControl:
 
     def __init__(self, application: Application, settings: Settings) -> None:
         self._application = application
+        self._proxies = parse_networks(settings.trusted_proxies, "trusted_proxies")
         public = urlsplit(settings.public_url)
         self._public_origin = public.netloc.lower()
         named = {settings.host, public.hostname or "", *settings.allowed_hosts}
@@ -70,6 +71,8 @@ class AccessControl:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request, or refuse it."""
+        if self._proxies:
+            self._name_client(scope)
         host = header(scope, b"host")
         if host is not None and not self._is_ours(host, scope):
             await self._other_host(host, scope, receive, send)
@@ -81,6 +84,16 @@ class AccessControl:
             return
         scope[CROSS_SITE] = cross_site
         await self._application(scope, receive, send)
+
+    def _name_client(self, scope: Scope) -> None:
+        """Put the client in the place of trusted proxies, for records. It is no reader by that."""
+        client, forwarded = scope.get("client"), header(scope, b"x-forwarded-for") or ""
+        # Each proxy appends its client; what comes before that is the client's own claim.
+        for text in reversed(forwarded.split(",")):
+            address = parse_address(text.strip())
+            if address is None or client is None or not is_inside(client[0], self._proxies):
+                break
+            client = scope["client"] = (str(address), 0)
 
     async def _other_host(self, host: str, scope: Scope, receive: Receive, send: Send) -> None:
         subdomain = Subdomain.parse(host)

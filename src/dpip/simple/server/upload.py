@@ -24,6 +24,7 @@ from python_multipart.multipart import MultipartParser
 from dpip.errors import DpipError
 from dpip.simple.archive_metadata import Distribution, DistributionInvalid, read_distribution
 from dpip.simple.names import normalize
+from dpip.simple.routing import PRIVATE, Routes
 from dpip.simple.server.asgi import send_whole
 
 if TYPE_CHECKING:
@@ -210,21 +211,24 @@ class FileExists(DpipError):
 
 @dataclass(frozen=True, slots=True)
 class TokenPermissions:
-    """Permissions of a token: projects for uploads (normalized names), or None for all."""
+    """Permissions of a token: normalized names and prefixes for uploads, or None for all."""
 
     owner: str
     projects: frozenset[str] | None = None
 
     def covers(self, project: str) -> bool:
         """Return whether the token is valid for a project."""
-        return self.projects is None or normalize(project) in self.projects
+        if self.projects is None:
+            return True
+        routes = Routes.from_patterns(dict.fromkeys(self.projects, PRIVATE))
+        return routes.source_of(normalize(project)) == PRIVATE
 
 
 @dataclass(frozen=True, slots=True)
 class Upload:
     """A validated upload. `path` is a temporary file that the receiver may move.
 
-    `is_named` is True if the token is for this project and not for all.
+    `is_named` is True if the token names this very project.
     """
 
     distribution: Distribution
@@ -293,7 +297,7 @@ def check(form: UploadForm, path: Path, grant: TokenPermissions) -> Upload:
     attestations = _attestations(form.first("attestations"))
     return Upload(
         distribution, path, form.size, form.sha256, grant.owner, attestations,
-        is_named=grant.projects is not None,
+        is_named=normalize(distribution.name) in (grant.projects or ()),
     )  # fmt: skip
 
 

@@ -1,0 +1,93 @@
+"""The team's node: the rights of tokens, blocks of several releases, and a proxy in front of it."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from tests.guard.records import command
+from tests.team.office import BAD, GOOD, Office, in_office
+
+from dpip.cli.main import main
+from dpip.errors import UsageError
+from dpip.guard.rules import Action, Subject
+from dpip.store.databases import Databases
+from dpip.store.teams import Teams
+
+
+def test_a_token_may_upload_a_prefix_or_nothing(tmp_path: Path) -> None:
+    prefix = command(tmp_path, "private", "token", "add", "ci", "--project", "Corp_*").strip()
+    command(tmp_path, "private", "token", "add", "reader", "--read-only")
+    assert "reader  read-only\n" in command(tmp_path, "private", "token", "list")
+    with Databases(tmp_path) as databases:
+        grant = databases.private.grant(prefix)
+    assert grant is not None
+    assert list(map(grant.covers, ["Corp.A", "corporate", "tomli"])) == [True, False, False]
+    assert main(["private", "token", "add", "x", "--project", "a*b", "--home", str(tmp_path)]) == 2
+
+
+def test_block_takes_several_names_and_warns_of_unknown_ones(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["block", "flask", "a/b", "--why", "x", "--home", str(tmp_path)]) == 2
+    assert command(tmp_path, "rules", "--json") == []
+    capsys.readouterr()
+    command(tmp_path, "block", "requests >= 1.1, <1.3", "dmeo==1.1", "--why", "malware")
+    assert capsys.readouterr().err == "warning: this home has never seen dmeo; is it misspelt?\n"
+    command(tmp_path, "unblock", "requests<1.3,>=1.1")
+    assert [each["subject"]["name"] for each in command(tmp_path, "rules", "--json")] == ["dmeo"]
+
+
+@pytest.mark.parametrize(
+    ("text", "inside", "outside"),
+    [
+        ("a>=1.1,<1.3", ["1.1", "1.2rc1", "1.2+cpu"], ["1.0", "1.3", "", "nonsense"]),
+        ("a==1.*", ["1", "1.9"], ["2.0", ""]),
+        ("a!=1.0", ["0.9"], ["1.0.0", ""]),
+    ],
+)
+def test_a_range_covers_its_versions(text: str, inside: list[str], outside: list[str]) -> None:
+    subject = Subject.parse(text)
+    assert Subject.parse(str(subject)) == subject
+    assert [version for version in inside + outside if subject.covers(version)] == inside
+
+
+@pytest.mark.parametrize("text", ["a>", "a>=x", "a===1", ">=1", "a>=1/2", "a=1", "a==,", "a==1,"])
+def test_an_invalid_range_is_refused(text: str) -> None:
+    with pytest.raises(UsageError):
+        Subject.parse(text)
+
+
+@in_office()
+async def test_a_blocked_range_reaches_members(office: Office) -> None:
+    await office.rule(Action.BLOCK, "demo>1.0")
+    assert await (await office.member()).versions("demo") == ["1.0"]
+
+
+@in_office(trusted_proxies=("127.0.0.1",))
+async def test_a_trusted_proxy_names_the_client(office: Office) -> None:
+    await office.server.index.pages.page("demo")
+    for archive, forwarded in ((GOOD, "192.0.2.1, 192.0.2.9"), (BAD, "nonsense")):
+        url = f"{office.url}/files/{archive.sha256}/{archive.filename}"
+        async with office.session.get(url, headers={"x-forwarded-for": forwarded}) as response:
+            assert await response.read() == archive.content
+    copies = await office.server.guarding.holdings(Subject("demo"))
+    clients = {copy.release: copy.where for copy in copies if copy.kind == "downloaded"}
+    assert clients == {"demo==1.0": "192.0.2.9", "demo==1.1": "127.0.0.1"}
+
+
+def test_the_serial_of_the_rules_grows_even_if_the_clock_is_set_back(tmp_path: Path) -> None:
+    with Databases(tmp_path) as databases:
+        serial = Teams(databases.state).own_serial
+        assert serial("a", 100) == serial("a", 200) < serial("b", 50) < serial("a", 50)
+
+
+def test_a_home_from_before_teams_is_upgraded(tmp_path: Path) -> None:
+    command(tmp_path, "route", "set", "acme-*", "private")
+    with closing(sqlite3.connect(tmp_path / "state.db")) as database:
+        database.executescript("DROP TABLE teams; DROP TABLE own_rules; PRAGMA user_version=1")
+    with Databases(tmp_path) as databases:
+        assert databases.routes().source_of("acme-a") == "private"
+        assert Teams(databases.state).kept() is None
