@@ -116,6 +116,10 @@ def _parse_fleet_secret(text: str) -> str:
     return text
 
 
+def _parse_team(text: str) -> str:
+    return text and Invitation.parse(text).text
+
+
 def _checked_by(parse: Callable[[str], object]) -> Callable[[str], str]:
     """Return a parser that keeps the text, after `parse` has accepted it."""
 
@@ -142,7 +146,7 @@ Size = Annotated[int, _kind("a size such as 500MB or 10GB", parse_size, ge=0)]
 Duration = Annotated[str, _kind("a duration such as '7 days'", _checked_by(parse_duration))]
 IndexUrl = Annotated[str | None, _kind("a URL", _parse_index_url)]
 Cluster = Annotated[str, _kind("a DNS name or a URL", _checked_by(cluster_address))]
-Team = Annotated[str, _kind("an invitation", _checked_by(Invitation.parse))]
+Team = Annotated[str, _kind("an invitation", _parse_team)]
 FleetSecret = Annotated[str, _kind("text", _parse_fleet_secret)]
 LogLevel = Annotated[
     Literal["debug", "info", "warning", "error"], _kind("debug, info, warning or error", str.lower)

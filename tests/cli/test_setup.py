@@ -154,6 +154,8 @@ def test_if_the_port_is_taken_nothing_starts_and_nothing_falls_back(
     assert pip("download", "demo").returncode == 1
     assert index.requests == []
     assert dpip("node", "status").returncode == 6
+    doctor = dpip("doctor")
+    assert (doctor.returncode, "the node does not answer" in doctor.stdout) == (1, True)
     assert dpip("setup", "--port", str(int(port) + 1)).returncode == 0
     assert pip("download", "demo").returncode == 0
 

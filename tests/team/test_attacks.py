@@ -22,7 +22,7 @@ from dpip.simple.server.routes import read_body
 from dpip.team import protocol
 from koinode.signing import PrivateKey
 
-NO_RULES = protocol.Rules(2**62, encode_rules(TeamRules()), "")
+NO_RULES = protocol.RulesAnswer(2**62, encode_rules(TeamRules()), "")
 
 
 async def member_with_a_block(office: Office) -> Member:
@@ -141,12 +141,12 @@ async def test_without_a_token_the_node_tells_nothing(office: Office) -> None:
     office.route("acme-*", "private")
     key = (await office.invite()).key
     for question in (protocol.AskRules(), protocol.AskPage("acme-tool")):
-        request = msgspec.json.encode(protocol.Request("0", question))
+        request = msgspec.json.encode(protocol.TeamRequest("0", question))
         for headers in ({}, {"authorization": "Bearer dpip-guess"}):
             async with office.session.post(
                 f"{office.url}/team/", data=request, headers=headers
             ) as r:
-                assert protocol.verify(request, await r.read(), key) == protocol.Refused()
+                assert protocol.verify(request, await r.read(), key) == protocol.TokenRefused()
     async with office.session.post(f"{office.url}/team/", data=b"\xff[") as response:
         assert response.status == 400
 

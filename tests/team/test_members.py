@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import replace
+from typing import Any
 
 import pytest
 from tests.guard.records import aged, command, record
@@ -93,6 +95,21 @@ async def test_a_routed_name_comes_through_the_team_without_its_password(office:
     assert (await alice.get("/simple/acme-other/"))[0] == 404
     assert office.index.count("/simple/acme") == 0
     assert b"hunter2" not in (office.folder / "alice" / "state.db").read_bytes()
+
+
+@in_office()
+async def test_the_node_of_the_team_may_be_below_a_path(office: Office) -> None:
+    async def proxy(scope: Any, receive: Any, send: Any) -> None:
+        assert scope["path"].startswith("/python/")
+        inside = {"path": scope["path"].removeprefix("/python"), "raw_path": scope["raw_path"][7:]}
+        await office.server.application({**scope, **inside}, receive, send)
+
+    company_index(office)
+    office.front = proxy
+    invitation = replace(await office.invite(), url=f"{office.url}/python")
+    alice = await office.member(team=invitation.text)
+    assert await alice.versions("acme-tool") == ["1.0"]
+    assert await alice.download(TOOL) == (200, TOOL.content)
 
 
 @in_office()

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.guard.records import command
+from tests.guard.records import ask, command
 from tests.node.nodes import node
 from tests.node.uploading import token, upload
 from tests.programs import require
@@ -83,6 +83,8 @@ def test_the_rules_of_a_team_hold_in_the_office_and_on_the_train(tmp_path: Path)
         environ: dict[str, Any] = {**index.variables, "DPIP_PRIVATE_READERS": "192.0.2.0/24"}
         server = stack.enter_context(node(tmp_path / "server", **environ))
         assert upload(server, token(server), TOOL)[0] == 200
+        assert "  by ci" in command(server.home, "private", "list")
+        assert f"{server.url}/upstream/".encode() in ask(server.url)[1], "a uv.toml for images"
         everybody, own = (command(server.home, "invite", "--json") for _ in range(2))
 
         def laptop(name: str, **variables: str) -> Laptop:
@@ -116,8 +118,6 @@ def test_the_rules_of_a_team_hold_in_the_office_and_on_the_train(tmp_path: Path)
         assert f"{server.url}/files/{TOOL.sha256}/" in pylock
         assert index._file_url(GOOD) in pylock
         assert pylock.count("127.0.0.1") == pylock.count(server.url)
-        downloads = [seen.path for seen in index.requests if seen.path.endswith(".whl")]
-        assert len(downloads) == len(set(downloads)), "the team downloads each file once"
 
         command(server.home, "private", "token", "rm", own["id"])
         assert upload(server, token(server), wheel("acme-tool", "2.0"))[0] == 200

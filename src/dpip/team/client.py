@@ -113,10 +113,10 @@ class TeamClient:
                 self._has_dead_connections = False
                 await self.aclose()
             if not self.is_connected:
-                await self._exchange(protocol.Hello(), {}, MAX_HELLO)
+                await self._exchange(protocol.AskKey(), {}, MAX_HELLO)
             login = {"Authorization": f"Bearer {self.invitation.token}"}
             answer = await self._exchange(question, login, self._settings.max_page_size)
-            if isinstance(answer, protocol.Refused):
+            if isinstance(answer, protocol.TokenRefused):
                 raise InvitationRefused(
                     f"the team's node {url} refuses the invitation: it is wrong, has expired or"
                     " was revoked"
@@ -125,7 +125,7 @@ class TeamClient:
             self.problem = error
             raise
         self.problem, self._proven_at = None, time.time()
-        if isinstance(answer, protocol.Failed):
+        if isinstance(answer, protocol.CannotAnswer):
             raise TeamError(f"the team's node {url} cannot answer: {answer.message}")
         return answer
 
@@ -163,7 +163,7 @@ class TeamClient:
     ) -> protocol.Answer:
         base, received = self.invitation.url, bytearray()
         url = base + protocol.PATH
-        request = msgspec.json.encode(protocol.Request(secrets.token_hex(16), question))
+        request = msgspec.json.encode(protocol.TeamRequest(secrets.token_hex(16), question))
         try:
             async with (
                 asyncio.timeout(LONGEST_ANSWER),

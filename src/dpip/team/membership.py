@@ -21,7 +21,7 @@ from dpip.guard.team_rules import TeamRules, decode_rules
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes
 from dpip.store.teams import KeptRules
 from dpip.team.client import TeamError
-from dpip.team.protocol import MAX_COPIES, AskRules, Report, Rules, Wanted
+from dpip.team.protocol import MAX_COPIES, AskRules, CopiesReport, CopiesWanted, RulesAnswer
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -51,7 +51,7 @@ class OlderRules(TeamError):
     default_hint = "if the team's node was restored from a backup, repeat the lost changes there"
 
 
-def keep_rules(teams: Teams, invitation: Invitation, answer: Rules) -> TeamRules:
+def keep_rules(teams: Teams, invitation: Invitation, answer: RulesAnswer) -> TeamRules:
     """Store the rules in a verified answer, and return them. Raises TeamError."""
     try:
         rules = decode_rules(answer.rules)
@@ -151,7 +151,7 @@ class Membership:
     async def _update(self) -> None:
         kept, now = self._kept, time.time()
         answer = await self._client.ask(AskRules(kept.serial if kept else None, self._machine))
-        if isinstance(answer, Rules):
+        if isinstance(answer, RulesAnswer):
             await asyncio.to_thread(keep_rules, self._teams, self._client.invitation, answer)
             await self._apply()
             self._kept, self._saved_at = KeptRules(answer.serial, now), now
@@ -160,6 +160,6 @@ class Membership:
             if abs(now - self._saved_at) > SAVE_INTERVAL:
                 self._saved_at = now
                 await asyncio.to_thread(self._teams.confirm, now)
-        for subject in answer.subjects if isinstance(answer, Wanted) else ():
+        for subject in answer.subjects if isinstance(answer, CopiesWanted) else ():
             copies = await self._copies(Subject.parse(subject))
-            await self._client.ask(Report(self._machine, subject, copies[:MAX_COPIES]))
+            await self._client.ask(CopiesReport(self._machine, subject, copies[:MAX_COPIES]))

@@ -23,16 +23,16 @@ if TYPE_CHECKING:
 PATH = "/team/"
 MAX_REQUEST = 2**18
 MAX_COPIES = 200
-"""Copies in a `Report`, so that it fits into a request."""
+"""Copies in a `CopiesReport`, so that it fits into a request."""
 _PURPOSE = b"dpip-team\n"
 
 
-class Hello(msgspec.Struct, tag=True):
+class AskKey(msgspec.Struct, tag=True):
     """Asked without a token, which goes only to a node that has shown its key. Gets `Nothing`."""
 
 
 class AskRules(msgspec.Struct, tag=True):
-    """Gets `Rules`, or if their serial is `known`, `Wanted` or `Nothing`.
+    """Gets `RulesAnswer`, or if their serial is `known`, `CopiesWanted` or `Nothing`.
 
     A member's node names its `machine`, for `dpip who-has`.
     """
@@ -41,8 +41,8 @@ class AskRules(msgspec.Struct, tag=True):
     machine: str = ""
 
 
-class Report(msgspec.Struct, tag=True):
-    """A member's copies of a subject that was `Wanted`. Gets `Nothing`."""
+class CopiesReport(msgspec.Struct, tag=True):
+    """A member's copies of a subject that was `CopiesWanted`. Gets `Nothing`."""
 
     machine: str
     subject: str
@@ -50,7 +50,7 @@ class Report(msgspec.Struct, tag=True):
 
 
 class AskPage(msgspec.Struct, tag=True):
-    """Gets a `Page`, or `Nothing` if the node has none.
+    """Gets a `PageAnswer`, or `Nothing` if the node has none.
 
     With `index`, it is the response of the public index at that URL, with the status 304 if `etag`
     is current. Without, it is the node's own page of one of the team's names.
@@ -65,7 +65,7 @@ class Nothing(msgspec.Struct, tag=True):
     """There is nothing, or nothing new."""
 
 
-class Rules(msgspec.Struct, tag=True):
+class RulesAnswer(msgspec.Struct, tag=True):
     """`TeamRules` as JSON. A higher `serial` is newer. `index` is the node's upstream."""
 
     serial: int
@@ -73,33 +73,33 @@ class Rules(msgspec.Struct, tag=True):
     index: str
 
 
-class Wanted(msgspec.Struct, tag=True):
-    """The rules are current, and `dpip who-has` waits for a `Report` about each of these."""
+class CopiesWanted(msgspec.Struct, tag=True):
+    """The rules are current, and `dpip who-has` waits for a `CopiesReport` about each of these."""
 
     subjects: list[str]
 
 
-class Page(msgspec.Struct, tag=True):
+class PageAnswer(msgspec.Struct, tag=True):
     """The page of a project."""
 
     response: PageResponse
 
 
-class Refused(msgspec.Struct, tag=True):
+class TokenRefused(msgspec.Struct, tag=True):
     """The token is unknown, revoked or expired."""
 
 
-class Failed(msgspec.Struct, tag=True):
+class CannotAnswer(msgspec.Struct, tag=True):
     """The node cannot answer this question."""
 
     message: str
 
 
-Question = Hello | AskRules | AskPage | Report
-Answer = Nothing | Rules | Wanted | Page | Refused | Failed
+Question = AskKey | AskRules | AskPage | CopiesReport
+Answer = Nothing | RulesAnswer | CopiesWanted | PageAnswer | TokenRefused | CannotAnswer
 
 
-class Request(msgspec.Struct):
+class TeamRequest(msgspec.Struct):
     """The body of a request, as JSON."""
 
     nonce: str
@@ -132,7 +132,7 @@ def verify(request: bytes, response: bytes, key_hash: str) -> Answer | None:
     try:
         answer: Answer = msgspec.msgpack.decode(zlib.decompress(signed.answer), type=Answer)
     except (msgspec.DecodeError, zlib.error):
-        return Failed("it has another version of dpip")
+        return CannotAnswer("it has another version of dpip")
     return answer
 
 

@@ -24,7 +24,7 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
 )
 from dpip.store.catalog.file_records import OWN_INDEX
-from dpip.team.protocol import AskPage, Page
+from dpip.team.protocol import AskPage, PageAnswer
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -51,7 +51,7 @@ class TeamIndex(FilesByUrl):
         if not self.client.is_connected:
             raise self.client.why_not()
         answer = await self.client.ask(AskPage(name, etag=known.etag if known else None))
-        if not isinstance(answer, Page):
+        if not isinstance(answer, PageAnswer):
             raise ProjectNotFound(f"{name} is a name of the team, whose node has no such project")
         if answer.response.status == 304 and known is not None:
             return Fetched(None, known, index_url=self.url)
@@ -72,7 +72,7 @@ class TeamIndex(FilesByUrl):
         except DpipError as error:
             log.info("asking the index for %s: %s", name, error.message)
             return None
-        return answer.response if isinstance(answer, Page) else None
+        return answer.response if isinstance(answer, PageAnswer) else None
 
     def fetcher_for_url(self, url: str) -> FileFetcher:
         """Return the client that has the token. Raises TeamError."""

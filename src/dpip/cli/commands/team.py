@@ -34,7 +34,7 @@ from dpip.store.databases import Databases
 from dpip.store.teams import Teams
 from dpip.team.client import TeamClient, TeamError
 from dpip.team.membership import keep_rules
-from dpip.team.protocol import AskRules, Rules
+from dpip.team.protocol import AskRules, RulesAnswer
 
 if TYPE_CHECKING:
     import argparse
@@ -153,10 +153,10 @@ def _check_new_member(loaded: Settings, invitation: Invitation) -> None:
             raise UsageError("this home is the team's node itself", hint="join on another machine")
 
 
-async def _ask_rules(invitation: Invitation, loaded: Settings) -> Rules:
+async def _ask_rules(invitation: Invitation, loaded: Settings) -> RulesAnswer:
     async with aclosing(TeamClient(invitation, loaded)) as client:
         answer = await client.ask(AskRules())
-    if not isinstance(answer, Rules):
+    if not isinstance(answer, RulesAnswer):
         raise TeamError(f"the team's node {invitation.url} has sent no rules")
     return answer
 

@@ -24,7 +24,15 @@ from dpip.simple.server.routes import Router, read_body
 from dpip.simple.server.upload import token_from_header
 from dpip.store.teams import Teams
 from dpip.team import protocol
-from dpip.team.protocol import Answer, AskPage, Failed, Nothing, Page, Refused, Rules
+from dpip.team.protocol import (
+    Answer,
+    AskPage,
+    CannotAnswer,
+    Nothing,
+    PageAnswer,
+    RulesAnswer,
+    TokenRefused,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -59,13 +67,13 @@ class TeamApplication(Router):
         self._guarding = guarding
         self._key = key
         self._building = asyncio.Lock()
-        self._built: tuple[tuple[Routes, int], Rules] | None = None
+        self._built: tuple[tuple[Routes, int], RulesAnswer] | None = None
         super().__init__({f"POST {protocol.PATH}": self._serve})
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = await read_body(scope, receive, protocol.MAX_REQUEST)
         try:
-            question = msgspec.json.decode(request, type=protocol.Request).question
+            question = msgspec.json.decode(request, type=protocol.TeamRequest).question
         except (ValueError, msgspec.DecodeError, RecursionError) as error:
             raise BadRequest(f"not a question of a member: {error}") from None
         key = await self._key()
@@ -74,26 +82,26 @@ class TeamApplication(Router):
         except ProjectNotFound:
             answer = Nothing()
         except DpipError as error:
-            answer = Failed(error.message)
+            answer = CannotAnswer(error.message)
         signed = await asyncio.to_thread(protocol.sign, request, answer, key)
         await send_text(send, 200, signed, b"application/vnd.msgpack")
 
     async def _answer(self, scope: Scope, question: protocol.Question) -> Answer:
-        if isinstance(question, protocol.Hello):
+        if isinstance(question, protocol.AskKey):
             return Nothing()
         secret = token_from_header(header(scope, b"authorization") or "")
         if (grant := self._stored.private.grant(secret) if secret else None) is None:
-            return Refused()
+            return TokenRefused()
         if isinstance(question, AskPage):
             return await self._page(question)
         members, member = self._guarding.members, f"{grant.owner}, {printable(question.machine)}"
-        if isinstance(question, protocol.Report):
+        if isinstance(question, protocol.CopiesReport):
             members.report(member, question.subject, question.copies)
             return Nothing()
         rules, wanted = await self._rules(), members.wanted_from(member) if question.machine else []
         if rules.serial != question.known:
             return rules
-        return protocol.Wanted(wanted) if wanted else Nothing()
+        return protocol.CopiesWanted(wanted) if wanted else Nothing()
 
     async def _page(self, question: AskPage) -> Answer:
         name = question.name
@@ -108,8 +116,8 @@ class TeamApplication(Router):
         page = await self._guarding.pages.confirmed(question.name)
         headers = {"content-type": f"{PREFIX}v1+json", "etag": page.etag}
         if page.etag == question.etag:
-            return Page(PageResponse("", 304, headers))
-        return Page(PageResponse("", 200, headers, page.json))
+            return PageAnswer(PageResponse("", 304, headers))
+        return PageAnswer(PageResponse("", 200, headers, page.json))
 
     async def _public_page(self, question: AskPage) -> Answer:
         """Return upstream's own bytes, so that locks are the same. The member applies the rules."""
@@ -127,10 +135,10 @@ class TeamApplication(Router):
             return Nothing()
         headers = stored.headers | (_STALE if page.stale else {})
         if question.etag is not None and question.etag == record.etag:
-            return Page(PageResponse(stored.url, 304, headers))
-        return Page(msgspec.structs.replace(stored, headers=headers))
+            return PageAnswer(PageResponse(stored.url, 304, headers))
+        return PageAnswer(msgspec.structs.replace(stored, headers=headers))
 
-    async def _rules(self) -> Rules:
+    async def _rules(self) -> RulesAnswer:
         await self._guarding.policy.wait_for_feeds()
         await self._index.upstream.prepare()
         async with self._building:
@@ -139,7 +147,7 @@ class TeamApplication(Router):
                 self._built = version, await asyncio.to_thread(self._build, version[0])
             return self._built[1]
 
-    def _build(self, routes: Routes) -> Rules:
+    def _build(self, routes: Routes) -> RulesAnswer:
         guard, policy = self._guarding.guard, self._guarding.policy
         rulings = [
             # Members need not know the user name.
@@ -162,4 +170,4 @@ class TeamApplication(Router):
         )
         encoded = encode_rules(rules)
         serial = Teams(self._stored.state).own_serial(sha256(encoded).hexdigest(), time.time())
-        return Rules(serial, encoded, self._index.upstream.root)
+        return RulesAnswer(serial, encoded, self._index.upstream.root)
