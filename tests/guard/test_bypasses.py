@@ -208,7 +208,9 @@ def test_a_blocked_tool_does_not_run_from_the_cache_of_uv(
 def test_a_cooldown_without_upload_times_is_reported(home: Path, index: FixtureIndex) -> None:
     index.switches.upload_times = False
     with node(home, DPIP_COOLDOWN="7 days"):
-        assert "the index gives no upload times for demo" in said("download", "demo", fails=False)
+        assert "age unknown, so the cooldown did not apply: demo" in said(
+            "download", "demo", fails=False
+        )
 
 
 def test_an_install_from_the_cache_of_uv_fails(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,6 +7,7 @@ import threading
 from typing import TYPE_CHECKING
 
 from dpip.client import control
+from dpip.client.team import ensure_current
 from dpip.errors import DpipError, NotRunning
 from dpip.ipc.admin import Admin, connect
 from dpip.ipc.owner import Owner
@@ -25,13 +26,13 @@ class NodeLink:
     """Connects to a node that has the settings of this command, and starts one if necessary.
 
     `may_go_without` returns whether tools may ask their hosts themselves if that fails with an
-    error. Raises the errors of `ensure_running`.
+    error. Raises the errors of `ensure_current`.
     """
 
     def __init__(self, settings: Settings, may_go_without: Callable[[DpipError], bool]) -> None:
         self._settings = settings
         self._may_go_without = may_go_without
-        self.node = control.ensure_running(settings)
+        self.node = ensure_current(settings)
         self.token = Owner(settings.home).token()
         self.on_restart: Callable[[], None] = lambda: None
         """Tells a new node what the former one was told."""

@@ -57,7 +57,6 @@ from dpip.ipc.relay_protocol import (
     PASS_THROUGH,
     RELAY,
     ROUTED,
-    UNDATED,
     WITHHELD_RELEASES,
     RelayContext,
 )
@@ -441,7 +440,6 @@ def _note(report: ProxyReport, place: Origin, response: ResponseStart) -> None:
     notes = {
         WITHHELD_RELEASES: report.withheld,
         ROUTED: report.routed,
-        UNDATED: report.undated,
         FOLLOWED_PROJECT: report.followed,
     }
     for name, noted in notes.items():

@@ -26,8 +26,6 @@ class ProxyReport:
     """Projects with files that only a followed index has, and which a tool may have locked."""
     routed: set[str] = field(default_factory=set)
     """Projects that a tool has requested from another index than the one of their route."""
-    undated: set[str] = field(default_factory=set)
-    """Projects whose pages lack the upload times that a cooldown needs."""
     refused: set[str] = field(default_factory=set)
     """Hosts that tools could have reached only without the node, and so without its rules."""
     node_errors: set[str] = field(default_factory=set)
@@ -66,11 +64,6 @@ class ProxyReport:
             found.append(
                 f"refused: {_named(self.refused)}, because your rules need a TLS connection that"
                 " both the tool and dpip can verify; `--no-node` bypasses the node, and its rules"
-            )
-        if self.undated:
-            found.append(
-                f"warning: the index gives no upload times for {_named(self.undated)}; the cooldown"
-                " holds back only files that appear from now on"
             )
         if self.routed:
             found.append(

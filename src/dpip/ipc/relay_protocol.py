@@ -21,8 +21,6 @@ FOLLOWED_PROJECT = "dpip-followed"
 """Header of a page that links to files which only a followed index has: the project's name."""
 ROUTED = "dpip-routed"
 """Header with the name of a project whose route has kept the tool's index from being asked."""
-UNDATED = "dpip-undated"
-"""Header with the name of a project whose page lacks the upload times for a cooldown."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
 

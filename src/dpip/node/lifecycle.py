@@ -21,6 +21,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.totals import totals
 from dpip.store.content_store import ipfs_errors
 from dpip.store.rebuild import compute_missing_cids
+from dpip.team.membership import INTERVAL as TEAM_INTERVAL
 
 if TYPE_CHECKING:
     from dpip.index.files.downloads import Downloader
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from dpip.published.kubo import KuboConnection
     from dpip.settings import Settings
     from dpip.store.stores import Stores
+    from dpip.team.membership import Membership
 
 log = logging.getLogger(__name__)
 RELOAD_INTERVAL = 2.0
@@ -84,6 +86,7 @@ class Node:
     web: LazyWebApplication
     kubo: KuboConnection | None = None
     keeping: Keeping = field(default_factory=Keeping)
+    membership: Membership | None = None
     versions: DiskVersions = field(default_factory=DiskVersions)
 
     def set_port(self, port: int) -> None:
@@ -123,6 +126,8 @@ class Node:
         start("self-check", self.readiness.log_changes, every=CHECK_INTERVAL)
         if not self.settings.offline:
             start("upstream", index.upstream.watch)
+        if self.membership is not None:
+            start("rules of the team", self.membership.refresh, every=TEAM_INTERVAL)
         index.following.start_search()
         self.downloader.after_storing(self.keeping.note_download)
         self.supervisor.include(
@@ -137,6 +142,8 @@ class Node:
     async def aclose(self) -> None:
         """Stop all tasks and transfers, then close connections and stores."""
         await self.supervisor.stop()
+        if self.membership is not None:
+            await self.membership.aclose()
         await self.web.aclose()
         await self.index.cancel_requests()
         await self.downloader.close()
