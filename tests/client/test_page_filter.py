@@ -14,7 +14,7 @@ from packaging.tags import sys_tags
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
 
-from dpip.client.page_filter import PageFilter
+from dpip.client.page_filter import WheelFilter
 from dpip.simple.wheel_tags import WheelTags
 
 PIP = (sys.executable, "-m", "pip")
@@ -41,7 +41,7 @@ def build_wheel(folder, *_):
 
 
 def tags_for(line: str, **environ: str) -> WheelTags | None:
-    pages = PageFilter([*PIP, *line.split()], {"PIP_CONFIG_FILE": os.devnull, **environ})
+    pages = WheelFilter([*PIP, *line.split()], {"PIP_CONFIG_FILE": os.devnull, **environ})
     return pages.tags_for("/simple/a/")
 
 
@@ -73,7 +73,7 @@ def test_pages_are_complete_if_a_build_may_come_first(given: str) -> None:
 
 @pytest.mark.process
 def test_only_the_first_connection_with_a_page_gets_tags() -> None:
-    pages = PageFilter([*PIP, "install", "a"], {"PIP_CONFIG_FILE": os.devnull})
+    pages = WheelFilter([*PIP, "install", "a"], {"PIP_CONFIG_FILE": os.devnull})
     with ThreadPoolExecutor(1) as other:
         assert not other.submit(pages.tags_for, "/simple/pip/").result()
         assert pages.tags_for("/simple/a/")

@@ -36,7 +36,7 @@ print("tags:", *get_supported())
 """Prints the tags of `pip debug --verbose`, without loading all of pip. It may fail."""
 
 
-class PageFilter:
+class WheelFilter:
     """Knows the tags of `PYTHON -m pip …`. The proxy asks from a thread for each connection."""
 
     def __init__(self, command: Sequence[str], environ: Mapping[str, str]) -> None:

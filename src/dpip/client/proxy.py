@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
     from pathlib import Path
 
-    from dpip.client.page_filter import PageFilter
+    from dpip.client.page_filter import WheelFilter
     from dpip.client.tool_settings import ToolSettings
     from dpip.http.connection_settings import ConnectionSettings
 
@@ -79,7 +79,7 @@ class NodeAccess(NamedTuple):
     token: str
     started: float | None = None
     """When a single install began. Pages that upstream has confirmed since then are current."""
-    page_filter: PageFilter | None = None
+    page_filter: WheelFilter | None = None
 
 
 class ProxiedIndexes(NamedTuple):

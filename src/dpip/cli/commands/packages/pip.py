@@ -243,9 +243,9 @@ def environment_through_node(
 
 
 def _with_page_filter(node: NodeAccess, command: Sequence[str]) -> NodeAccess:
-    from dpip.client.page_filter import PageFilter
+    from dpip.client.page_filter import WheelFilter
 
-    return node._replace(page_filter=PageFilter(command, os.environ))
+    return node._replace(page_filter=WheelFilter(command, os.environ))
 
 
 def _variables_for_locks(
