@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 # Some versions of pip warn about other names and versions, whatever the tags of the wheel.
 _WHEEL = re.compile(
     r"(?:[^?#]*/)?[A-Za-z0-9]++(?:[_.][A-Za-z0-9]++|(?!))*+"
-    r"-\d++(?:\.\d++|(?!))*+(?:(?:a|b|rc)\d++)?(?:\.post\d++)?(?:\.dev\d++)?(?:(?:\+|%2B)[a-z0-9.]++)?"
+    r"-\d++(?:\.\d++|(?!))*+"
+    r"(?:(?:a|b|rc)\d++)?(?:\.post\d++)?(?:\.dev\d++)?(?:(?:\+|%2B)[a-z0-9.]++)?"
     r"(?:-\d\w*+)?-([a-z][a-z0-9_.]*+-[a-z0-9_.]++-[a-z0-9_.]+)\.whl"
     r"(?:\?[^#]*+)?(?:#\w++=[0-9a-f]{32,})?",
     re.ASCII,
