@@ -67,7 +67,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.client.certificates import HostCertificates
-    from dpip.client.page_filter import PageFilter
+    from dpip.client.page_filter import WheelFilter
     from dpip.client.tool_settings import ToolSettings
     from dpip.http.connection_settings import ConnectionSettings
 
@@ -93,7 +93,7 @@ class NodeAccess(NamedTuple):
     token: str
     started: float | None = None
     """When a single install began. Pages that upstream has confirmed since then are current."""
-    page_filter: PageFilter | None = None
+    page_filter: WheelFilter | None = None
     connect: Callable[[], socket.socket | None] | None = None
     """Replaces connecting to `url`, see `NodeLink.connect`."""
 
