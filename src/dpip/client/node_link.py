@@ -25,7 +25,7 @@ class NodeLink:
     """Connects to a node that has the settings of this command, and starts one if necessary.
 
     `may_go_without` returns whether tools may ask their hosts themselves if that fails with an
-    error. Raises the errors of `ensure_running`.
+    error; with `index_url` or `offline` they never do. Raises the errors of `ensure_running`.
     """
 
     def __init__(self, settings: Settings, may_go_without: Callable[[DpipError], bool]) -> None:
@@ -67,7 +67,8 @@ class NodeLink:
         try:
             self.node = control.ensure_running(self._settings)
         except DpipError as error:
-            if not self._may_go_without(error):
+            has_own_index = self._settings.index_url or self._settings.offline
+            if has_own_index or not self._may_go_without(error):
                 raise
             self._is_given_up = True
         else:

@@ -60,6 +60,13 @@ class ProxyReport:
                 f"refused: {_named(self.refused)}, because your rules need a TLS connection that"
                 " both the tool and dpip can verify; `--no-node` bypasses the node, and its rules"
             )
+        if self.node_errors:
+            return [*found, _named({min(self.node_errors)})]
+        # If a rule is the reason, the failure says more about that.
+        return [*found, failure] if failure else found + self._about_rules()
+
+    def _about_rules(self) -> list[str]:
+        found = []
         if self.undated:
             found.append(
                 f"warning: the index gives no upload times for {_named(self.undated)}; the cooldown"
@@ -70,12 +77,7 @@ class ProxyReport:
                 f"routed to another source than the tool's index: {_named(self.routed)};"
                 " see `dpip route list`"
             )
-        if self.node_errors:
-            found.append(_named({min(self.node_errors)}))
-        elif failure:
-            # If a rule is the reason, it says more about that.
-            found.append(failure)
-        elif self.withheld:
+        if self.withheld:
             found.append(
                 f"hidden from the resolver: {_named(self.withheld)}; see `dpip explain NAME`"
             )
