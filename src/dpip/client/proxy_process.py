@@ -129,7 +129,7 @@ def _detach() -> None:
     """Leave the terminal, and close what dpip has inherited: its caller may wait for that."""
     os.setsid()
     null = os.open(os.devnull, os.O_RDWR)
-    for entry in list(Path("/proc/self/fd").glob("*")):
+    for descriptor in {0, 1, 2, *(int(each.name) for each in Path("/proc/self/fd").glob("*"))}:
         with contextlib.suppress(OSError):
-            if os.get_inheritable(int(entry.name)):
-                os.dup2(null, int(entry.name))
+            if os.get_inheritable(descriptor):
+                os.dup2(null, descriptor)
