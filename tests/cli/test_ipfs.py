@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import json
+import time
 from typing import TYPE_CHECKING
 
 import pytest
@@ -104,7 +105,7 @@ def test_names(run: Run, files: Path, tmp_path: Path) -> None:
     assert run("name", "resolve", name) == f"/ipfs/{root}"
     assert run("cat", f"/ipns/{name}/a.txt") == "hi"
     again = json.loads(run("name", "publish", f"/ipfs/{root}/sub", "--json"))
-    assert again["Sequence"] == 1
+    assert abs(time.time() - again["Sequence"] / 1000) < 600
     (tmp_path / "record").write_bytes(b"nonsense")
     assert "IPNS record" in run("name", "put", name, tmp_path / "record", code=1)
     assert "duration" in run("name", "publish", root, "--ttl", "soon", code=2)

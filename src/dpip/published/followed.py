@@ -91,7 +91,9 @@ class FollowedIndexes:
         for text, index in zip(self.settings.index[::-1], self.indexes[::-1], strict=True):
             subscription = Subscription.parse(text)
             if subscription.only:
-                pages = OrderedIndexes([index, pages])
+                pages = OrderedIndexes(
+                    [merged.ClosedPages(index, merged.PublisherTimeout()), pages]
+                )
                 continue
             saved = merged.SavedListings(subscription.folder(self.settings.home))
             timeout = merged.PublisherTimeout()

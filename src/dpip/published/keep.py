@@ -112,6 +112,17 @@ class Keeper:
                 with contextlib.suppress(NoLink):
                     self._keep_archive(folder, file)
 
+    def missing_file(self, root: CID, name: str) -> CID | None:
+        """Return one of a project's archives that the home has in no form, or None."""
+        folder, archives = dag.resolve(self.blocks, root, [name]).cid, self._archives
+        for file in reversed(json_codec.decode_project(self._keep_file(folder, JSON_PAGE)).files):
+            if not (file.sha256 and archives.files.find(file.sha256, file.filename)):
+                with contextlib.suppress(NoLink):
+                    cid = dag.resolve(self.blocks, folder, [file.filename]).cid
+                    if not archives.store.has(cid):
+                        return cid
+        return None
+
     def follow(self, root: CID, stop: Callable[[], bool]) -> None:
         """Store all projects in use below `root`, and then release earlier roots."""
         self._hold(root)

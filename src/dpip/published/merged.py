@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.index.protocols import FileFetcher, PageFetcher
+    from dpip.published.subscribed import PublishedIndex
     from dpip.simple.client.upstream import FileStream
     from dpip.simple.model import ProjectEntry
     from dpip.store.catalog.catalog import Catalog
@@ -162,6 +163,29 @@ class PublisherTimeout:
         except TimeoutError:
             self._paused_until = time.monotonic() + PAUSE
             raise silent from None
+
+
+class ClosedPages:
+    """A closed index as a PageFetcher that notices an outage, although its pages are kept here.
+
+    During an outage the node lists only the files that it has, so that installers choose those.
+    """
+
+    def __init__(self, index: PublishedIndex, timeout: PublisherTimeout) -> None:
+        self._index = index
+        self._timeout = timeout
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return a page. Raises UpstreamUnavailable for a known one whose files are cut off."""
+        fetched = await self._index.fetch(name, known)
+        if fetched.project is None and (missing := await self._index.missing_file(name)):
+            async with self._timeout():
+                await self._index.check_reachable(missing)
+        return fetched
+
+    def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the names of the index."""
+        return self._index.projects()
 
 
 class MergedPages:

@@ -21,6 +21,7 @@ from msgspec import structs
 from dpip.index.protocols import PageFilter
 from dpip.ipfs.cid import RAW
 from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
+from dpip.ipfs.gateway.client import in_thread
 from dpip.ipfs.unixfs import dag, files
 from dpip.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.simple import html_codec, json_codec, root
@@ -150,6 +151,21 @@ class PublishedIndex:
         except IndexUnavailable as error:
             self.unreadable = name, error.message
             raise
+
+    async def missing_file(self, name: str) -> CID | None:
+        """Return the CID of one of a project's files that the home lacks, or None."""
+        keeper = self.keeper
+        return await self._run(lambda: keeper.missing_file(self.root(), name)) if keeper else None
+
+    async def check_reachable(self, cid: CID) -> None:
+        """Raise IndexUnavailable if the sources of a block fail; "not found" is an answer."""
+
+        def ask() -> None:
+            with contextlib.suppress(NotFound):
+                self._store.size(cid)
+
+        with _map_errors():
+            await asyncio.wrap_future(in_thread(ask))
 
     async def _wait_for_head(self) -> None:
         """Wait for the first head, not for the slowest gateway."""
