@@ -1,4 +1,4 @@
-"""Fetches what projects need to be installed offline, and checks whether everything is stored.
+"""Fetches what projects need to be installed offline; `readiness.py` says if that is enough.
 
 `Planner` chooses the files that pip, uv, poetry and pdm would install. With a node it reads the
 pages of the index; without one it sees only what the home has, as an offline node does. The node
@@ -11,37 +11,46 @@ file tells its index by the path at which the node serves that index.
 from __future__ import annotations
 
 import json
+import os
 import re
 import time
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.cache_directory import default_directory
 from dpip.client import control
+from dpip.client.build_needs import BUILD_FILES, BuildNeeds, build_needs
 from dpip.client.installed_archives import import_cached, pip_cache
 from dpip.client.project_indexes import MAX_INDEXES
-from dpip.client.projects import build_requires, read
 from dpip.errors import DpipError
-from dpip.home import Home
+from dpip.guard.catalogs import Guards
+from dpip.guard.policy import Guard, GuardPolicy
+from dpip.guard.routing_table import routes_at
+from dpip.guard.rules import NoticeKind
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.credentials import basic
 from dpip.http.errors import HttpFailure
+from dpip.http.pip_config import PipMissing, public_index, settings_on, user_environment
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root, without_credentials
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, extra_path
+from dpip.ipfs.errors import InvalidArchive
+from dpip.resolve.errors import BadMetadata
 from dpip.resolve.fetch import page_parser
 from dpip.resolve.fetch.cache import ResolveCache
 from dpip.resolve.fetcher import in_parallel
-from dpip.resolve.formats.pyproject import PROJECT_FILE
+from dpip.resolve.markers import algebra
 from dpip.resolve.metadata import core_metadata, records
 from dpip.resolve.metadata.local_archives import wheel_metadata
-from dpip.resolve.metadata.sdist import UnbuiltSdistReader
+from dpip.resolve.metadata.sdist import UnbuiltSdistReader, static_metadata
 from dpip.resolve.resolver import IndexConfig, Resolver, run_session
 from dpip.resolve.search.candidates import Candidates
 from dpip.resolve.search.facts import (
@@ -52,9 +61,10 @@ from dpip.resolve.search.facts import (
     UnavailableFact,
     split_page_key,
 )
-from dpip.resolve.search.request import ResolveRequest, UserRequirement
+from dpip.resolve.search.request import FormatControl, ResolveRequest, UserRequirement
 from dpip.resolve.search.result import Solution
 from dpip.simple.archive_metadata import read_source
+from dpip.simple.filenames import project_from_filename
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
 
@@ -68,14 +78,17 @@ if TYPE_CHECKING:
     from dpip.resolve.formats.read_locks import LockedPackage
     from dpip.resolve.markers.environment import Target
     from dpip.resolve.search.facts import Dependencies, PackageSource
+    from dpip.resolve.search.result import Pin
+    from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
 
     ShowProgress = Callable[[int, int], Any]
 
-MAX_FOLDERS = 2000
-"""Number of folders in which a summary looks for projects."""
 MAX_PAGES = 300
 """Number of parsed pages that are kept in memory."""
+MAX_LINES = 1000
+"""Number of requirements that are solved one by one if they have no solution together."""
 MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""
 MAX_TRANSFERS = 8
@@ -97,9 +110,12 @@ def _index_in(text: str) -> str:
 
 
 class StoredIndex:
-    """What a home has of one index."""
+    """What a home has of one index. With a `guard`, what its rules withhold does not count."""
 
-    def __init__(self, index: str, catalog: Catalog, archives: Archives) -> None:
+    def __init__(
+        self, index: str, catalog: Catalog, archives: Archives, guard: Guard | None = None
+    ) -> None:
+        self._guard = guard
         self._base = f"http://node.invalid{_path_of(index)}"
         self._catalog = catalog
         self._archives = archives
@@ -109,6 +125,26 @@ class StoredIndex:
     def has(self, file: CandidateFile) -> bool:
         """Return whether a file is stored."""
         return bool(self._catalog.stored_keys([_key(file.url)]))
+
+    def why_not(self, file: CandidateFile) -> str:
+        """Return why an offline node would not serve a file; "" if it would."""
+        return self._why_not(_key(file.url), file.filename)
+
+    def why_not_named(self, filename: str) -> list[str]:
+        """Return `why_not` for each file of this name."""
+        name = project_from_filename(filename) or ""
+        found = self._catalog.files_named(name, filename, listed=False)
+        return [self._why_not(file.key, filename) for file in found]
+
+    def _why_not(self, key: str, filename: str) -> str:
+        notice = self._guard and self._guard.about_file(key, filename)
+        if notice and notice.kind is NoticeKind.BLOCKED:
+            return notice.message
+        return "" if self._catalog.stored_keys([key]) else f"{filename} is not stored"
+
+    def record(self, file: CandidateFile) -> FileRecord | None:
+        """Return what the catalog knows of a file."""
+        return self._catalog.file(_key(file.url), file.filename)
 
     def has_page(self, name: str) -> bool:
         """Return whether the page of a project is stored."""
@@ -132,10 +168,16 @@ class StoredIndex:
             page = self._page(name)
             rows = {_key(row.url): row for row in page_parser.rows(page)} if page else {}
             stored = self._catalog.stored_keys(rows)
-            found = page_parser.group(
-                (rows[key] for key in rows if key in stored), name, self._base, self._base
-            )
-            self._projects[name] = page_parser.project(found) if stored else _not_stored(name)
+            notices = self._guard.decisions(name) if self._guard and page else []
+            withheld = {x.filename: x.message for x in notices if x.kind is not NoticeKind.ALLOWED}
+            present = [rows[key] for key in rows if key in stored]
+            if offered := [row for row in present if row.filename not in withheld]:
+                found = page_parser.group(offered, name, self._base, self._base)
+                self._projects[name] = page_parser.project(found)
+            elif present:
+                self._projects[name] = UnavailableFact("offline", withheld[present[-1].filename])
+            else:
+                self._projects[name] = _not_stored(name)
         return self._projects[name]
 
     def _read_page(self, name: str) -> ParsedPage | None:
@@ -162,15 +204,23 @@ class StoredIndex:
                 return wheel_metadata(path, file.filename)
             return UnbuiltSdistReader().metadata(path, file.filename)
 
-    def build_requires(self, file: CandidateFile) -> tuple[UserRequirement, ...]:
-        """Return what the build of a stored source archive requires. Raises DpipError."""
+    def build_needs(self, file: CandidateFile, *, is_locked: bool) -> BuildNeeds:
+        """Return what the build of a stored source archive needs. Raises DpipError."""
         with self._opened(file) as path:
-            found = read_source(path, (PROJECT_FILE,)).get(PROJECT_FILE, b"")
-        return build_requires(found.decode("utf-8", "replace"), file.filename)
+            try:
+                read = read_source(path, BUILD_FILES)
+            except InvalidArchive as error:
+                raise BadMetadata(f"{file.filename}: not a source archive: {error}") from None
+            texts = {name: data.decode("utf-8", "replace") for name, data in read.items()}
+            found = build_needs(texts, file.filename)
+            if found.doubt or is_locked or static_metadata(path, file.filename) is not None:
+                return found
+        doubt = f"the dependencies of {file.filename} are known only after a build"
+        return found._replace(doubt=doubt)
 
     @contextmanager
     def _opened(self, file: CandidateFile) -> Iterator[Path]:
-        record = self._catalog.file(_key(file.url), file.filename)
+        record = self.record(file)
         sha256 = (record and record.sha256) or ""
         with ipfs_errors():
             whole = self._archives.files.find(sha256, file.filename)
@@ -205,6 +255,11 @@ class StoredPackages:
         """Return the files that are not stored."""
         return [file for file in files if not self.for_file(file).has(file)]
 
+    def why_not_named(self, filename: str) -> str:
+        """Return why an offline node would serve no file of this name; "" if it would."""
+        reasons = [why for index in self.indexes.values() for why in index.why_not_named(filename)]
+        return min(reasons, default=f"{filename} is not stored")
+
     def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project with the files that are stored."""
         name, source = split_page_key(key)
@@ -228,6 +283,39 @@ def _stored_packages(home: Path, extra: Iterable[str]) -> Iterator[StoredPackage
         yield StoredPackages({url: StoredIndex(url, view, archives) for url, view in views.items()})
 
 
+@contextmanager
+def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterator[StoredPackages]:
+    """Open what an offline node would offer to projects: all its indexes, under its rules."""
+    home, routes = settings.home, routes_at(settings.home)
+    with (
+        opened(home) as archives,
+        Databases(home) as databases,
+        closing(GuardPolicy(settings, databases.state)) as policy,
+    ):
+        catalog, apart = databases.catalog, _public_index_if_apart(settings)
+        known = catalog.indexes()
+        extra = _extra_indexes(tasks, lambda url: url in known or url == apart)
+        guards = Guards(Guard(policy, catalog, routes.source_of, lambda: settings.index_url or ""))
+        indexes = {UPSTREAM: StoredIndex(UPSTREAM, catalog, archives, guards.main)}
+        for url in extra:
+            indexes[url] = StoredIndex(url, catalog.for_index(url), archives, guards.of(url))
+        yield StoredPackages(indexes)
+
+
+def _public_index_if_apart(settings: Settings) -> str | None:
+    """Return the public index if upstream is a mirror that only pip has been told of."""
+    if settings.index_url or settings.index:
+        return None
+    # As the node does, this ignores the variables of the command.
+    mirror = settings_on(["index-url"], user_environment(os.environ)).get("index-url")
+    with suppress(PipMissing):
+        public = index_root(public_index().url)
+        # After `dpip setup`, pip's index is the node.
+        if mirror and index_root(mirror) != public and not control.needs_port(settings.home):
+            return public
+    return None
+
+
 def _key(url: str) -> str:
     """Return the key of a file in its URL on a node."""
     return url.rsplit("/", 2)[-2]
@@ -239,10 +327,11 @@ def _not_stored(name: str) -> UnavailableFact:
 
 @dataclass(slots=True)
 class Plan:
-    """The files that an install needs, and what is known to be missing."""
+    """The files that an install needs, what is known to be missing, and why there may be more."""
 
     files: set[CandidateFile] = field(default_factory=set)
     problems: list[str] = field(default_factory=list)
+    doubts: list[str] = field(default_factory=list)
 
 
 class Planner:
@@ -255,23 +344,31 @@ class Planner:
 
     def plan(self, task: InstallTask) -> Plan:
         """Return the files for a project, with those of builds if source archives are stored."""
-        needs, plan = task.needs, Plan(problems=[*task.needs.problems])
+        needs, plan = task.needs, Plan(problems=[*task.needs.problems], doubts=[*task.needs.doubts])
+        settings = needs.uv_settings
+        formats = FormatControl(frozenset(settings.no_binary), frozenset(settings.only_binary))
         for package, page in self._pages(needs.locked, needs):
-            found = page if isinstance(page, str) else _choose(package, page, task.target)
+            found = page if isinstance(page, str) else _choose(package, page, task.target, formats)
             if isinstance(found, str):
                 plan.problems.append(f"{package.name} {package.version}".strip() + f": {found}")
             else:
                 plan.files.add(found)
-        waiting, built = needs.requests, set[CandidateFile]()
+        waiting, built, locked = needs.requests, set[CandidateFile](), set(plan.files)
         while True:
             for alternatives in waiting:
-                self._add_solution(alternatives, self._indexes(needs), plan)
+                pins = self._add_solution(alternatives, self._indexes(needs, solved=True), plan)
+                # The last request is that of the project; those before it are for builds.
+                if needs.universal is not None and needs.requests[-1:] == [alternatives]:
+                    plan.doubts += islice(_differs_elsewhere(alternatives[0], pins, needs), 1)
             sources = {file for file in plan.files - built if file.kind == "sdist"}
             sources.difference_update(self._stored.missing(sources))
             if not sources:
                 return plan
             built |= sources
-            waiting = [self._build(file, task.target, plan) for file in _by_name(sources)]
+            waiting = [
+                self._build(file, task, plan, is_locked=file in locked)
+                for file in _by_name(sources)
+            ]
 
     def other_wheels(self, needs: Needs) -> Iterator[CandidateFile]:
         """Yield a wheel of each release that is locked for other environments only.
@@ -284,12 +381,16 @@ class Planner:
                 if wheels := [file for file in files if file.kind == "wheel"]:
                     yield min(wheels, key=lambda file: file.upload_time or 0)
 
-    def _indexes(self, needs: Needs, locked_to: str = "") -> tuple[str, ...]:
+    def _indexes(
+        self, needs: Needs, locked_to: str = "", *, solved: bool = False
+    ) -> tuple[str, ...]:
         """Return the indexes to ask, in order. Any that has no store stands for upstream."""
         known = self._stored.indexes
         if root := index_root(locked_to):
             return (root if root in known else UPSTREAM,)
-        return (*(url for url in needs.indexes if url in known), UPSTREAM)
+        named = (*needs.indexes, *(needs.build_indexes if solved else ()))
+        last = needs.default_index if needs.default_index in known else UPSTREAM
+        return (*dict.fromkeys(url for url in named if url in known and url != last), last)
 
     def _pages(
         self, packages: Sequence[LockedPackage], needs: Needs
@@ -309,27 +410,53 @@ class Planner:
                 page = index.listed(package.name)
             yield package, page.detail if isinstance(page, UnavailableFact) else page
 
-    def _build(self, file: CandidateFile, target: Target, plan: Plan) -> tuple[ResolveRequest]:
+    def _build(
+        self, file: CandidateFile, task: InstallTask, plan: Plan, *, is_locked: bool
+    ) -> tuple[ResolveRequest]:
         """Return what the build of a stored source archive requires; errors go into `plan`."""
         try:
-            requires = self._stored.for_file(file).build_requires(file)
+            found = self._stored.for_file(file).build_needs(file, is_locked=is_locked)
         except DpipError as error:
             plan.problems.append(error.message)
-            requires = ()
-        return (ResolveRequest(requires, target),)
+            found = BuildNeeds(())
+        plan.doubts += filter(None, [found.doubt])
+        return (task.needs.build_request(found.requires, task.target),)
 
     def _add_solution(
         self, alternatives: Sequence[ResolveRequest], indexes: tuple[str, ...], plan: Plan
-    ) -> None:
-        """Add the files for requirements: for all together, else for each part."""
-        found = [self._solve(alternatives[0], indexes)]
-        if isinstance(found[0], str) and len(alternatives) > 1:
-            found = [self._solve(request, indexes) for request in alternatives[1:]]
-        for solution in found:
-            if not isinstance(solution, str):
-                plan.files |= {pin.file for pin in solution.pins}
-            elif solution not in plan.problems:
-                plan.problems.append(solution)
+    ) -> list[Pin]:
+        """Add the files for requirements: for all together, else for each part.
+
+        A part without a solution is solved line by line, so that the other lines are fetched.
+        """
+        found = [(alternatives[0], self._solve(alternatives[0], indexes))]
+        if isinstance(found[0][1], str) and len(alternatives) > 1:
+            found = [(request, self._solve(request, indexes)) for request in alternatives[1:]]
+        solutions = []
+        for request, solution in found:
+            lines = self._by_line(request, indexes) if isinstance(solution, str) else []
+            # Their reasons name what is missing; without any, the lines contradict each other.
+            solutions += lines if any(isinstance(x, str) for x in lines) else [*lines, solution]
+        pins = [pin for each in solutions if not isinstance(each, str) for pin in each.pins]
+        plan.files |= {pin.file for pin in pins}
+        reasons = (each for each in solutions if isinstance(each, str))
+        plan.problems[:] = dict.fromkeys([*plan.problems, *reasons])
+        return pins
+
+    def _by_line(self, request: ResolveRequest, indexes: tuple[str, ...]) -> list[Solution | str]:
+        """Return why some requirements have no solution, and the solutions of the others."""
+        if not 1 < len(request.requirements) <= MAX_LINES:
+            return []
+        alone = [
+            self._solve(replace(request, requirements=(each,), require_hashes=False), indexes)
+            for each in request.requirements
+        ]
+        failed = [each for each in alone if isinstance(each, str)]
+        good = [
+            x for x, y in zip(request.requirements, alone, strict=True) if not isinstance(y, str)
+        ]
+        together = self._solve(replace(request, requirements=tuple(good)), indexes)
+        return alone if isinstance(together, str) else [*failed, together]
 
     def _through_node(self, source: PackageSource) -> PackageSource:
         """Return a source with the URL at which the node serves its index."""
@@ -356,12 +483,33 @@ class Planner:
         return self._solved[key]
 
 
-def _choose(package: LockedPackage, page: ProjectPage, target: Target) -> CandidateFile | str:
+def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Needs) -> Iterator[str]:
+    """Yield why a tool that locks for all environments needs more than the pins for this one."""
+    reason = "there is no lock file, and other platforms or Pythons need"
+    wanted = [(each.requirement, "") for each in request.requirements]
+    for pin in pins:
+        wanted += [(each, extra) for each in pin.record.requires for extra in ("", *pin.extras)]
+    for each, extra in wanted:
+        marker = algebra.given_extra(algebra.from_text(each.marker), extra)
+        if algebra.is_possible(marker) and not request.target.matches(each.marker, extra):
+            yield f"{reason} {each.name}"
+    with suppress(InvalidSpecifier):
+        allowed = SpecifierSet(needs.universal or f">={request.target.python}")
+        # `3.N.99` stands for the last release of a version.
+        versions = list(allowed.filter(f"3.{number}.99" for number in range(30)))[:1]
+        for pin in pins:
+            if not all(each in SpecifierSet(pin.record.requires_python) for each in versions):
+                yield f"{reason} an older {pin.name}"
+
+
+def _choose(
+    package: LockedPackage, page: ProjectPage, target: Target, formats: FormatControl
+) -> CandidateFile | str:
     """Return the file that an installer chooses for a locked package, or why there is none."""
     given = UserRequirement(
         Requirement(package.name, f"=={package.version}"), hashes=package.hashes
     )
-    listed = Candidates(ResolveRequest((given,), target), target, page, (given,))
+    listed = Candidates(ResolveRequest((given,), target, formats=formats), target, page, (given,))
     for number in listed.universe.members(listed.matching(given.requirement)):
         for file in listed.installable(number):
             return file
@@ -485,6 +633,8 @@ class PrefetchResult:
     """Downloaded, or with `dry_run` still to be downloaded."""
     imported: list[str] = field(default_factory=list)
     """Names of files that pip's cache had."""
+    needed: list[FileRecord] = field(default_factory=list)
+    """All files that the projects need, except those that could not be downloaded."""
     problems: list[list[str]] = field(default_factory=list)
 
 
@@ -516,6 +666,9 @@ def prefetch(
             errors = node.download(missing)
             failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
             result.files += [file for file in missing if file not in failed]
+        result.needed = [
+            record for file in files.values() if (record := stored.for_file(file).record(file))
+        ]
         if dry_run:
             result.files = missing
         else:
@@ -529,37 +682,11 @@ def prefetch(
     return result
 
 
-def check(tasks: Sequence[InstallTask], home: Path) -> list[list[str]]:
-    """Return for each project what it lacks to be installed offline."""
-    if not Home(home).has_state():
-        return [["nothing is stored yet"] for _ in tasks]
-    with Databases(home) as databases:
-        extra = _extra_indexes(tasks, databases.catalog.indexes().__contains__)
-    with _stored_packages(home, extra) as stored:
-        return [
-            plan.problems
-            + [f"{file.filename} is not stored" for file in stored.missing(_by_name(plan.files))]
-            for plan in map(Planner(stored).plan, tasks)
-        ]
-
-
 def _extra_indexes(tasks: Sequence[InstallTask], is_extra: Callable[[str], bool]) -> list[str]:
     """Return the extra indexes among all that projects name."""
     urls = {url for task in tasks for url in (*task.needs.indexes, *task.needs.source_indexes)}
+    urls |= {url for task in tasks for url in (*task.needs.build_indexes, task.needs.default_index)}
     urls |= {each.index for task in tasks for each in (*task.needs.locked, *task.needs.others)}
     return sorted({root for url in urls if (root := index_root(url)) and is_extra(root)})[
         :MAX_INDEXES
     ]
-
-
-def count_missing(folder: Path, home: Path) -> dict[str, int]:
-    """Return for each project below a folder how much it lacks to be installed offline.
-
-    Empty if that cannot be found out: in too many folders, or in a home that cannot be opened.
-    """
-    try:
-        tasks = read([folder], max_folders=MAX_FOLDERS)
-        missing = check(tasks, home)
-    except DpipError:
-        return {}
-    return {str(task.project): len(lacks) for task, lacks in zip(tasks, missing, strict=True)}

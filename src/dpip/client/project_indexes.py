@@ -49,6 +49,8 @@ class NamedIndex:
     file_origin: str = ""
     """Where a lock file says that its files are, such as "https://files.example"."""
     name: str = field(default="", compare=False)
+    read_by: str = field(default="", compare=False)
+    """The tool in whose variables or configuration it was found."""
 
 
 def extra_indexes(
@@ -88,17 +90,20 @@ def pdm_sources(folder: Path, environ: Mapping[str, str]) -> Iterator[dict[str, 
 
 def user_indexes(folder: Path, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
     """Yield the indexes in variables and in the configuration of pip and uv, with credentials."""
-    texts = [environ.get(name, "") for name in _VARIABLES]
-    sections: list[Mapping[str, Any]] = [*settings_on(_PIP_OPTIONS, environ).values.values()]
+    texts = [(name.partition("_")[0].lower(), environ.get(name, "")) for name in _VARIABLES]
+    sections: list[tuple[str, Mapping[str, Any]]] = [
+        ("pip", section) for section in settings_on(_PIP_OPTIONS, environ).values.values()
+    ]
     for document in uv_documents(folder, environ).values():
         for row in rows(document, "index"):
             url, name = str(row.get("url")), str(row.get("name", ""))
-            yield NamedIndex(url, for_all_names=not row.get("explicit"), name=name)
-        sections += [document, table(document, "pip")]
-    texts += [str(section.get(key)) for section in sections for key in _PIP_OPTIONS]
-    for url in _URL.findall(" ".join(texts)):
-        if not url.endswith(INDEX_FOR_LOCKS):
-            yield NamedIndex(url, for_all_names=True)
+            yield NamedIndex(url, for_all_names=not row.get("explicit"), name=name, read_by="uv")
+        sections += [("uv", document), ("uv pip", table(document, "pip"))]
+    texts += [(tool, str(section.get(key))) for tool, section in sections for key in _PIP_OPTIONS]
+    for tool, text in texts:
+        for url in _URL.findall(text):
+            if not url.endswith(INDEX_FOR_LOCKS):
+                yield NamedIndex(url, for_all_names=True, read_by=tool)
 
 
 def logins_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, tuple[str, str]]:

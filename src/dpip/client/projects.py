@@ -6,34 +6,43 @@ them opens no URL.
 
 from __future__ import annotations
 
+import hashlib
 import os
-import re
-import tomllib
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from packaging.specifiers import SpecifierSet
+
+from dpip.client.build_needs import BUILD_FILES, build_needs
 from dpip.client.project_indexes import (
     MAX_INDEXES,
     logins_in_variables,
     project_indexes,
     user_indexes,
 )
+from dpip.client.project_pythons import ENVIRONMENT, Pythons, minor
+from dpip.client.project_tools import PIPFILE, default_index, tool_of, unread_settings
 from dpip.client.target_environment import target_python
 from dpip.errors import DpipError, UsageError
 from dpip.http.pip_config import environment_python
-from dpip.http.urls import index_root, split_credentials
-from dpip.resolve.formats import read_locks, requirements_txt
+from dpip.http.urls import index_root, split_credentials, without_credentials
+from dpip.resolve.formats import pyproject, read_locks
 from dpip.resolve.formats.lock_summary import is_lock
 from dpip.resolve.formats.pyproject import PROJECT_FILE
 from dpip.resolve.formats.read_locks import LockedPackage
+from dpip.resolve.formats.requirements_txt import Inputs
 from dpip.resolve.markers import environment
 from dpip.resolve.markers.environment import ALIASES, current_target
-from dpip.resolve.metadata.isolated_build import BuildSystem
-from dpip.resolve.names import normalize, version
+from dpip.resolve.names import normalize
 from dpip.resolve.project.files import ProjectFiles, repository_of
-from dpip.resolve.project.reader import is_project, to_request
+from dpip.resolve.project.reader import PROJECT_FILES, dependencies_of, is_project, to_request
+from dpip.resolve.project.settings import apply_settings
+from dpip.resolve.project.setuptools_files import DynamicProject
+from dpip.resolve.project.workspace import ProjectFolder
 from dpip.resolve.search.request import ResolveRequest, UserRequirement
 from dpip.resolve.without_builds import read_everything
 
@@ -43,37 +52,26 @@ if TYPE_CHECKING:
     from dpip.resolve.markers.environment import Target
 
 MAX_FOLDERS = 200_000
+MAX_DIGESTED = 50
+"""Number of files of one kind that count for `Needs.digest` without being named anywhere."""
 IGNORED = frozenset({"node_modules", "site-packages", "__pycache__"})
-ENVIRONMENT = "pyvenv.cfg"
-"""The file that marks a virtual environment."""
-_VERSION = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
-_NAMES_PYTHON = {
-    ENVIRONMENT: rf"(?m)^version(?:_info)?\s*=\s*{_VERSION}",
-    f".venv/{ENVIRONMENT}": rf"(?m)^version(?:_info)?\s*=\s*{_VERSION}",
-    ".python-version": rf"(?m)^(?:cpython-)?{_VERSION}",
-    PROJECT_FILE: rf"(?m)^requires-python\s*=\s*[\"'][^\"'\n]*>=\s*{_VERSION}",
-}
-"""Where the Python version of a project is found, in order; the last one is a lower bound."""
-HOOK_REQUIRES = {
-    "hatchling": ("editables",),
-    "mesonpy": ("ninja", "patchelf; sys_platform == 'linux'"),
-    "scikit_build_core": ("cmake", "ninja"),
-    "setuptools": ("wheel",),
-}
-"""What the hooks of build backends may require, besides `[build-system] requires`."""
 
 
 @dataclass(frozen=True, slots=True)
 class LocalProject:
-    """A folder with files that name packages, or a virtual environment."""
+    """A file that names packages, or that of a virtual environment."""
 
-    folder: Path
-    files: tuple[Path, ...]
+    path: Path
     place: Path | None = None
     """The folder in which it was looked for. Outside a repository, includes must stay in there."""
 
+    @property
+    def folder(self) -> Path:
+        """The folder of the file."""
+        return self.path.parent
+
     def __str__(self) -> str:
-        return f"{self.folder / self.files[0].name}"
+        return str(self.path)
 
 
 @dataclass(slots=True)
@@ -88,13 +86,47 @@ class Needs:
     because parts may exclude each other."""
     folders: set[Path] = field(default_factory=set)
     """Local projects whose packages are in the lock file."""
+    built: list[Path] = field(default_factory=list)
+    """Local projects that the install builds."""
+    extras: list[str] = field(default_factory=list)
+    """Those of a project without a lock file."""
     problems: list[str] = field(default_factory=list)
+    doubts: list[str] = field(default_factory=list)
+    """Why the install may need more than what is listed here."""
+    digest: str = ""
+    """Changes with the files that decide the install."""
+    universal: str | None = None
+    """The `requires-python` of a project whose tool resolves for all platforms and versions."""
+    default_index: str = ""
+    """The index that the tool asks last; empty: upstream."""
+    build_indexes: tuple[str, ...] = ()
+    """Indexes to ask before that one for the requirements of builds."""
     indexes: tuple[str, ...] = ()
     """Indexes to ask before upstream, if the files do not say which one has a package."""
     source_indexes: set[str] = field(default_factory=set)
     """Indexes that are only for the packages that have them as their source."""
     logins: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
     """User names and passwords by index."""
+    uv_settings: Inputs = field(default_factory=Inputs, repr=False)
+    """Some of them also limit the requirements of builds, which no lock file has."""
+
+    @property
+    def has_cutoff(self) -> bool:
+        """Whether uv accepts only files that were uploaded before some time."""
+        settings = self.uv_settings
+        return settings.exclude_newer is not None or bool(settings.exclude_newer_packages)
+
+    def build_request(
+        self, requires: tuple[UserRequirement, ...], target: Target
+    ) -> ResolveRequest:
+        """Return the request for the requirements of a build."""
+        return ResolveRequest(
+            requires,
+            target,
+            constraints=tuple(self.uv_settings.build_constraints),
+            exclude_newer=self.uv_settings.exclude_newer,
+            exclude_newer_packages=self.uv_settings.exclude_newer_packages,
+        )
 
     def add_logins(self, urls: Iterable[str]) -> None:
         """Add the credentials in URLs of indexes, unless they are variables."""
@@ -113,7 +145,7 @@ class Needs:
         self.indexes = tuple(dict.fromkeys((*self.indexes, *roots)))[:MAX_INDEXES]
 
     def __bool__(self) -> bool:
-        return bool(self.locked or self.requests or self.problems)
+        return bool(self.locked or self.requests or self.problems or self.doubts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +155,12 @@ class InstallTask:
     project: LocalProject
     target: Target
     needs: Needs
+    is_this_platform: bool = True
+
+    @property
+    def python(self) -> str:
+        """The version of Python, such as "3.12"."""
+        return minor(self.target.python)
 
 
 def read(
@@ -135,18 +173,26 @@ def read(
 ) -> list[InstallTask]:
     """Read all projects below folders, for each Python version and platform.
 
-    The default is the Python of each project, on this machine. With `installed`, virtual
+    The default is each Python that a project may use, on this machine. With `installed`, virtual
     environments are projects, too. Raises UsageError.
     """
     found = list(find(places, environments=installed, max_folders=max_folders))
     found += [_active()] if installed else []
-    projects = {(each.folder.resolve(), each.files[0].name): each for each in found}.values()
+    projects = {(each.folder.resolve(), each.path.name): each for each in found}.values()
     target_of = lru_cache(maxsize=None)(_target)
     tasks: list[InstallTask] = []
+    machine, own = Pythons(os.environ), minor(current_target().python)
     for project in projects:
-        for python in pythons or (python_for(project),):
+        for python in pythons or machine.candidates(project.path, tool_of(project.path)):
+            # This interpreter knows its tags best.
+            named = None if not pythons and minor(python) == own else python
             for platform in platforms or (None,):
-                tasks += _tasks(project, target_of(python, platform))
+                target = target_of(named, platform)
+                if needs := needs_of(project, target):
+                    _add_tool_settings(project, needs)
+                    if not (pythons or _has_python(project, python, machine)):
+                        needs.doubts.append(f"Python {minor(python)} is not installed")
+                    tasks.append(InstallTask(project, target, needs, platform is None))
     # Variables know an index by its name only. Any project below could claim it for its own host.
     chosen = places[0] if len(places) == 1 else Path()
     logins = logins_in_variables(chosen.resolve(), os.environ)
@@ -156,23 +202,41 @@ def read(
     return [task for task in tasks if not _is_covered(task.project, covered)]
 
 
-def _tasks(project: LocalProject, target: Target) -> Iterator[InstallTask]:
-    """Yield the task for a project; one for each file if they may use different indexes."""
-    needs = needs_of(project, target)
-    if needs.indexes and len(project.files) > 1:
-        for path in project.files:
-            yield from _tasks(LocalProject(project.folder, (path,), project.place), target)
-    elif needs:
-        configured = list(user_indexes(project.folder.absolute(), os.environ))
-        needs.add_logins(index.url for index in configured)
-        if not is_lock(project.files[0].name):
-            needs.add_indexes([index.url for index in configured if index.for_all_names])
-        yield InstallTask(project, target, needs)
+def _has_python(project: LocalProject, python: str, machine: Pythons) -> bool:
+    has_environment = (project.folder / ".venv" / ENVIRONMENT).is_file()
+    return has_environment or project.path.name == ENVIRONMENT or bool(machine.program(python))
+
+
+def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
+    """Add what variables and the user's files say to the tool of a project."""
+    tool, folder = tool_of(project.path), project.folder.absolute()
+    configured = list(user_indexes(folder, os.environ))
+    needs.add_logins(index.url for index in configured)
+    needs.default_index = default_index(tool, folder, os.environ)
+    # The other tools do not read pip's configuration.
+    own = [
+        each.url
+        for each in configured
+        if each.for_all_names and (tool in {"pip", "pipenv"} or each.read_by == tool)
+    ]
+    if not is_lock(project.path.name):
+        needs.add_indexes(own)
+    elif tool != "pip":
+        own += [each.url for each in project_indexes(folder) if each.for_all_names]
+        needs.build_indexes = tuple(filter(None, map(index_root, own)))[:MAX_INDEXES]
+    if project.path.name != ENVIRONMENT:
+        unread = [f"{each} is not read" for each in unread_settings(tool, folder, os.environ)]
+        needs.doubts += unread
+        needs.digest = _digest([needs.digest, needs.default_index, *needs.indexes, *unread])
+
+
+def _digest(texts: Iterable[str]) -> str:
+    return hashlib.sha256(ascii(list(texts)).encode()).hexdigest()
 
 
 def _is_covered(project: LocalProject, covered: Set[Path]) -> bool:
     """Return whether the packages of a project are in the lock file of another one."""
-    return project.files[0].name == PROJECT_FILE and project.folder.resolve() in covered
+    return is_project(project.path) and project.folder.resolve() in covered
 
 
 def _active() -> LocalProject:
@@ -181,7 +245,7 @@ def _active() -> LocalProject:
     folder = (
         Path(named) if named else (target_python(os.environ) or environment_python()).parents[1]
     )
-    return LocalProject(folder, (folder / ENVIRONMENT,))
+    return LocalProject(folder / ENVIRONMENT)
 
 
 def _target(python: str | None, platform: str | None) -> Target:
@@ -201,7 +265,7 @@ def find(
     for place in places:
         if place.is_file():
             is_here = place.resolve().is_relative_to(Path.cwd())
-            yield LocalProject(place.parent, (place,), Path() if is_here else None)
+            yield LocalProject(place, Path() if is_here else None)
             continue
         if not place.is_dir():
             raise UsageError(f"{place}: no such file or directory")
@@ -215,59 +279,59 @@ def find(
             inner = [each for each in folders if (folder / each / ENVIRONMENT).is_file()]
             hidden = {each for each in folders if each.startswith(".")}
             folders[:] = sorted(set(folders) - IGNORED - hidden - set(inner))
-            if found := tuple(folder / each for each in _named(folder, sorted(files))):
-                yield LocalProject(folder, found, place)
+            yield from (
+                LocalProject(folder / each, place) for each in _named(folder, sorted(files))
+            )
             if environments:
-                yield from (
-                    LocalProject(folder / each, (folder / each / ENVIRONMENT,)) for each in inner
-                )
+                yield from (LocalProject(folder / each / ENVIRONMENT) for each in inner)
 
 
 def _named(folder: Path, files: Sequence[str]) -> list[str]:
-    """Return the files that name packages: locks or pyproject.toml, and requirements files."""
+    """Return the files that name packages: locks or the project's, and requirements files."""
     locks = [name for name in files if is_lock(name)]
     texts = [name for name in files if name.endswith(".txt")]
     # Once such a file is compiled, the result is what gets installed.
     texts += [name for name in files if name.endswith(".in") and f"{name[:-3]}.txt" not in texts]
     if folder.name != "requirements":
         texts = [name for name in texts if "requirements" in name]
-    return [*(locks or {PROJECT_FILE} & set(files)), *texts]
-
-
-def python_for(project: LocalProject) -> str | None:
-    """Return the Python version that a project is installed with; None: that of this process."""
-    current = current_target().python
-    for name, pattern in _NAMES_PYTHON.items():
-        try:
-            match = re.search(pattern, ProjectFiles().text(project.folder / name))
-        except UsageError:
-            continue
-        if match and (name != PROJECT_FILE or version(match[1]) > version(current)):
-            is_current = match[1].split(".")[:2] == current.split(".")[:2]
-            return None if is_current else match[1]
-    return None
+    unlocked = [name for name in (PIPFILE, *PROJECT_FILES[:2]) if name in files][:1]
+    return [*(locks or unlocked), *texts]
 
 
 def needs_of(project: LocalProject, target: Target) -> Needs:
     """Read the files of a project. Errors become problems."""
-    needs = Needs()
-    for path in project.files:
-        try:
-            inside = repository_of(project.folder, project.place or project.folder)
-            _read(path, ProjectFiles(inside=inside), target, needs)
-        except DpipError as error:
-            needs.problems.append(error.message)
-        except RecursionError:
-            needs.problems.append(f"{path} is nested too deeply")
-        except (OSError, ValueError, RuntimeError) as error:
-            # Such as a path that is too long, has a null byte, or is a loop of links.
-            needs.problems.append(f"{path} is invalid: {error}")
+    needs, path = Needs(), project.path
+    files = ProjectFiles()
+    try:
+        files = ProjectFiles(inside=repository_of(project.folder, project.place or project.folder))
+        _read(path, files, target, needs)
+    except DpipError as error:
+        needs.problems.append(error.message)
+    except RecursionError:
+        needs.problems.append(f"{path} is nested too deeply")
+    except (OSError, ValueError, RuntimeError) as error:
+        # Such as a path that is too long, has a null byte, or is a loop of links.
+        needs.problems.append(f"{path} is invalid: {error}")
+    # A setup.py may read its requirements from any of these.
+    for folder in (project.folder, *needs.built):
+        for pattern in ("*.toml", "Pipfile", "*requirements*.*", "requirements/*.*"):
+            for each in islice(folder.glob(pattern), MAX_DIGESTED):
+                with suppress(UsageError):
+                    files.text(each)
+    needs.digest = _digest(sorted(set(files.texts.values())))
+    needs.doubts = list(dict.fromkeys(needs.doubts))
     return needs
 
 
 def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
+    if path.name in {"uv.lock", PROJECT_FILE}:
+        # uv reports invalid settings itself.
+        with suppress(UsageError):
+            apply_settings(ProjectFolder(path.parent, files), needs.uv_settings, {})
     if path.name == ENVIRONMENT:
         needs.locked += _installed(path.parent)
+    elif path.name == PIPFILE:
+        needs.doubts.append("it has no Pipfile.lock")
     elif is_lock(path.name):
         _add_lock(path, files, target, needs)
     else:
@@ -281,12 +345,47 @@ def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> 
         needs.add_indexes([index.url for index in project_indexes(path.parent)])
     needs.locked += lock.packages
     needs.others += lock.others
+    needs.doubts += _unread(needs.uv_settings)
+    needs.doubts += (f"the build of {name} may fetch more" for name in lock.source_archives)
     # These lock files do not list the project itself, which their tools build and install.
     own = ["."] if path.name in {"poetry.lock", "pdm.lock"} else []
-    for name in (*lock.folders, *own):
-        folder = path.parent / name
-        needs.folders.add(folder.resolve())
-        _add_build(folder, files, target, needs)
+    folders = [path.parent / name for name in (*lock.folders, *own)]
+    needs.folders.update(folder.resolve() for folder in folders)
+    for name, folder in zip((*lock.folders, *own), folders, strict=True):
+        if name not in lock.virtual and (name in lock.folders or _is_package(folder, files)):
+            _add_build(folder, files, target, needs)
+    # Unlike the others, these tools lock again if the project has changed.
+    if path.name in {"uv.lock", "pdm.lock"}:
+        for folder in folders:
+            # The dependencies of a dynamic project were known when it was locked.
+            with suppress(UsageError):
+                needs.doubts += _not_locked(ProjectFolder(folder, files), folders, target, needs)
+
+
+def _not_locked(
+    project: ProjectFolder, local: Iterable[Path], target: Target, needs: Needs
+) -> Iterator[str]:
+    """Yield a doubt for each requirement of a project that its lock file does not meet."""
+    parts = list(dependencies_of(project)[1].values())
+    parts += [
+        pyproject.group(project.document, name)[0]
+        for name in pyproject.group_names(project.document)
+    ]
+    overridden = {each.requirement.name for each in needs.uv_settings.overrides}
+    skipped = {ProjectFolder(folder, project.files).name for folder in local}
+    skipped |= {*overridden, *needs.uv_settings.excluded}
+    for wanted in (each.requirement for part in parts for each in part):
+        if wanted.url or wanted.name in skipped or not target.matches(wanted.marker):
+            continue
+        versions = (each.version for each in needs.locked if each.name == wanted.name)
+        if not any(SpecifierSet(wanted.specifier).contains(v, prereleases=True) for v in versions):
+            yield f"the lock file lacks {wanted.name}{wanted.specifier}"
+
+
+def _unread(inputs: Inputs) -> list[str]:
+    """Return a doubt for each setting that the reader has not obeyed, or that needs a URL."""
+    pages = [without_credentials(each) for each in inputs.find_links if "://" in each]
+    return [*inputs.warnings, *(f"--find-links {url} is not read" for url in pages)]
 
 
 def _installed(folder: Path) -> Iterator[LockedPackage]:
@@ -298,41 +397,50 @@ def _installed(folder: Path) -> Iterator[LockedPackage]:
                 yield LockedPackage(normalize(name), release)
 
 
+def _is_package(folder: Path, files: ProjectFiles) -> bool:
+    """Return whether the install of a project's dependencies also builds the project."""
+    document = ProjectFolder(folder, files).document
+    switches = (("uv", "package"), ("poetry", "package-mode"), ("pdm", "distribution"))
+    said = [document.find("tool", *keys) for keys in switches]
+    has_build = document.find("build-system") is not None or (folder / "setup.py").exists()
+    return True in said or (has_build and False not in said)
+
+
 def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
-    """Add the build requirements of a local project, if it is one that can be built."""
-    path = folder / PROJECT_FILE
-    text = files.text(path) if path.exists() else ""
-    if "[build-system]" in text or (folder / "setup.py").exists():
-        needs.requests.append((ResolveRequest(build_requires(text, str(path)), target),))
-
-
-def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
-    """Return what building a project requires, as far as its pyproject.toml tells.
-
-    Raises BadMetadata and InvalidRequirement.
-    """
+    """Add the build requirements of a local project."""
+    needs.built.append(folder)
     try:
-        system = BuildSystem.of(tomllib.loads(text), where)
-    except ValueError as error:
-        raise UsageError(f"{where} is not valid TOML: {error}") from None
-    backend = re.split(r"[.:]", system.backend)[0]
-    lines = (*system.requires, *HOOK_REQUIRES.get(backend, ()))
-    given = (
-        requirements_txt.parse_requirement(line, working_directory=".", origin=where)
-        for line in lines
-    )
-    return tuple(each for each in given if not each.requirement.url)
+        texts = {
+            name: files.text(folder / name) for name in BUILD_FILES if (folder / name).exists()
+        }
+        found = build_needs(texts, os.path.relpath(folder))
+    except DpipError as error:
+        needs.problems.append(error.message)
+        return
+    needs.requests.append((needs.build_request(found.requires, target),))
+    needs.doubts += filter(None, [found.doubt])
 
 
 def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
     """Add what a requirements file, a script or a project without a lock file needs."""
-    parts = read_everything(path, files, target)
+    if is_project(path) and _is_package(path.parent, files):
+        _add_build(path.parent.absolute(), files, target, needs)
+    try:
+        parts = read_everything(path, files, target)
+    except DynamicProject as error:
+        needs.doubts.append(error.message)
+        return
     everything, folders = parts[0]
-    needs.problems += [*everything.problems, *everything.not_on_index]
-    for folder in dict.fromkeys(
-        [path.parent.absolute(), *folders] if is_project(path) else folders
-    ):
-        _add_build(folder, files, target, needs)
+    if is_project(path):
+        needs.extras = [*filter(None, dependencies_of(ProjectFolder(path.parent, files))[1])]
+    if tool_of(path) != "pip":
+        needs.universal = ",".join(everything.requires_python.values())
+    needs.problems += [each for each in everything.problems if each not in everything.dynamic]
+    needs.problems += everything.not_on_index
+    needs.doubts += [*everything.dynamic, *_unread(everything)]
+    for folder in folders:
+        if folder not in needs.built:
+            _add_build(folder, files, target, needs)
     needs.add_indexes([*everything.extra_index_urls, everything.index_url or ""])
     sourced = [source.index for inputs, _ in parts for source in inputs.sources]
     needs.add_logins(sourced)

@@ -68,6 +68,7 @@ ACCEPT_PAUSE = 0.05
 PIECE = 2**18
 """Bytes that are copied at once."""
 _FAILURES = (OSError, DpipError, http.client.HTTPException)
+_ARCHIVES = (".whl", ".zip", ".tar.gz", ".tgz", ".tar.bz2")
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
@@ -237,6 +238,9 @@ class _Requests:
             response = self._ask(None, _for_node(proxy, place, path, request, settings))
             if response.status != PASS_THROUGH:
                 _note(proxy.report, place, response)
+                name = unquote(path.partition("?")[0].rpartition("/")[2])
+                if (request.method, response.status) == ("GET", 200) and name.endswith(_ARCHIVES):
+                    proxy.report.archives.add(name)
                 return self._relay(request, response.data)
             self._close()
         sent = _for_host(place, path, request, settings)

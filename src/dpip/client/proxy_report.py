@@ -19,6 +19,8 @@ class ProxyReport:
     """Hosts of indexes that have sent something that the node does not keep."""
     unseen: set[str] = field(default_factory=set)
     """Hosts that were reached without the node, and so without its rules."""
+    archives: set[str] = field(default_factory=set)
+    """Names of the wheels and source archives that the node has sent."""
     withheld: set[str] = field(default_factory=set)
     """Releases that rules have removed from pages, such as "flask 3.1 (cooldown)"."""
     has_rules: bool = False

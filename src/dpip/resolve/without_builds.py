@@ -7,6 +7,8 @@ expanded.
 
 from __future__ import annotations
 
+import re
+import tomllib
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -14,11 +16,12 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from packaging.specifiers import SpecifierSet
 
-from dpip.errors import DpipError
-from dpip.resolve.formats import pyproject
+from dpip.errors import DpipError, UsageError
+from dpip.resolve.formats import pyproject, requirements_txt
 from dpip.resolve.locations import file_url, path_of, without_password
 from dpip.resolve.markers import algebra
 from dpip.resolve.metadata import core_metadata, records
+from dpip.resolve.metadata.isolated_build import BuildSystem
 from dpip.resolve.metadata.local_archives import wheel_metadata
 from dpip.resolve.names import file_version, wheel_name
 from dpip.resolve.project.reader import (
@@ -28,9 +31,11 @@ from dpip.resolve.project.reader import (
     is_project,
     is_script,
 )
+from dpip.resolve.project.setuptools_files import DynamicProject
 from dpip.resolve.project.workspace import ProjectFolder
 from dpip.resolve.search.request import UserRequirement
 from dpip.resolve.search.sources import sources_of
+from dpip.simple.archive_metadata import read_source
 
 if TYPE_CHECKING:
     from dpip.resolve.formats.requirements_txt import Inputs
@@ -42,6 +47,13 @@ MAX_PARTS = 200
 """With more extras and groups than this, they are not also read one by one."""
 MAX_WHEELS = 10_000
 """Number of files that are looked at in a folder of --find-links."""
+HOOK_REQUIRES = {
+    "hatchling": ("editables",),
+    "mesonpy": ("ninja", "patchelf; sys_platform == 'linux'"),
+    "scikit_build_core": ("cmake", "ninja"),
+    "setuptools": ("wheel",),
+}
+"""What the hooks of build backends may require, besides `[build-system] requires`."""
 
 
 def read_everything(
@@ -80,6 +92,30 @@ def read_everything(
     return found
 
 
+def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
+    """Return what building a project requires, as far as its pyproject.toml tells.
+
+    Raises BadMetadata and InvalidRequirement.
+    """
+    try:
+        system = BuildSystem.of(tomllib.loads(text), where)
+    except ValueError as error:
+        raise UsageError(f"{where} is not valid TOML: {error}") from None
+    backend = re.split(r"[.:]", system.backend)[0]
+    lines = (*system.requires, *HOOK_REQUIRES.get(backend, ()))
+    given = (
+        requirements_txt.parse_requirement(line, working_directory=".", origin=where)
+        for line in lines
+    )
+    return tuple(each for each in given if not each.requirement.url)
+
+
+def archive_build_requires(path: Path, filename: str) -> tuple[UserRequirement, ...]:
+    """Return what building the source archive at `path` requires. Raises DpipError."""
+    found = read_source(path, (pyproject.PROJECT_FILE,)).get(pyproject.PROJECT_FILE, b"")
+    return build_requires(found.decode("utf-8", "replace"), filename)
+
+
 class _LocalPackages:
     """Takes the requirements that are not for an index out of what a reader has found."""
 
@@ -110,6 +146,8 @@ class _LocalPackages:
                     kept.append(given)
             except DpipError as error:
                 inputs.problems.append(error.message)
+                if isinstance(error, DynamicProject):
+                    inputs.dynamic.append(error.message)
         direct = [
             each.name for each in inputs.sources if not each.index and self._applies(each.marker)
         ]

@@ -60,6 +60,10 @@ class Lock(msgspec.Struct, frozen=True):
     """Relative to the lock file."""
     others: tuple[LockedPackage, ...] = ()
     """Packages for other environments, if the tool reads their metadata when it locks again."""
+    virtual: tuple[str, ...] = ()
+    """Those of the `folders` of which only the dependencies are installed."""
+    source_archives: tuple[str, ...] = ()
+    """Names of packages that are built from an archive on this machine."""
 
 
 def read(filename: str, text: str, target: Target | None) -> Lock | None:
@@ -81,7 +85,9 @@ def read(filename: str, text: str, target: Target | None) -> Lock | None:
     packages, others = (
         tuple(filterfalse(_is_local, each)) for each in (lock.packages, lock.others)
     )
-    return Lock(packages, lock.folders, others)
+    local = filter(_is_local, lock.packages)
+    archives = tuple(each.name for each in local if each.url and not each.url.endswith(".whl"))
+    return replace(lock, packages=packages, others=others, source_archives=archives)
 
 
 def _is_local(package: LockedPackage) -> bool:
@@ -204,6 +210,7 @@ def _read_uv(parsed: Any, target: Target | None) -> Lock:
         tuple(
             _uv_package(each) for each in lock.package if (each.name, each.version) not in needed
         ),
+        tuple(each.source.virtual for each in local if each.source.virtual is not None),
     )
 
 

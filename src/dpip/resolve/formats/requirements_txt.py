@@ -100,6 +100,8 @@ class Inputs(msgspec.Struct):
     """What is ignored, with file and line."""
     problems: list[str] = []
     """What could not be read, if the reader was told to keep going."""
+    dynamic: list[str] = []
+    """Those of the `problems` that a build of the project would solve."""
     not_on_index: list[str] = []
     """A sentence for each requirement that `read_everything` has left out."""
 

@@ -14,8 +14,8 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.packages.setup import SetupRecord, require_port
 from dpip.client import control
 from dpip.client.doctor import find_bypasses, names_index
-from dpip.client.prefetch import count_missing
 from dpip.client.project_indexes import uv_documents
+from dpip.client.readiness import Status, summary
 from dpip.client.setup import pip_settings, plain_tools, project_environment
 from dpip.errors import NotRunning, PortTaken
 from dpip.http.pip_config import PYTHON, environment_python
@@ -56,7 +56,7 @@ def run(args: argparse.Namespace) -> int:
     tools = list(plain_tools(Path.cwd(), os.environ, used))
     if record.port:
         tools = _unless_port_taken(tools, dataclasses.replace(config, port=record.port))
-    missing = count_missing(Path(), config.home)
+    offline = summary(Path(), config)
     set_up = {"pip", "uv"} if record.node else set()
     failed = any(finding.bypasses for finding in findings) or any(
         not tool.uses_node for tool in tools if tool.tool in set_up
@@ -69,7 +69,7 @@ def run(args: argparse.Namespace) -> int:
             "default_index": list(settings.default_index()),
             "tools": [dataclasses.asdict(tool) for tool in tools],
             "findings": [dataclasses.asdict(finding) for finding in findings],
-            "missing_offline": missing,
+            "offline": offline,
         }
         sys.stdout.write(json.dumps(report) + "\n")
         return int(failed)
@@ -78,7 +78,7 @@ def run(args: argparse.Namespace) -> int:
     lines = [f"node:    {node}", f"python:  {python}", f"home:    {config.home}"]
     shipped = ", ".join(settings.default_index())
     lines.append(f"default index: {shipped or 'none is shipped with this build'}")
-    lines += [*_plain(tools), *_through_dpip(findings), *_offline(missing)]
+    lines += [*_plain(tools), *_through_dpip(findings), *_offline(offline)]
     sys.stdout.writelines(f"{line}\n" for line in lines)
     return int(failed)
 
@@ -113,15 +113,14 @@ def _through_dpip(findings: Sequence[Finding]) -> Iterator[str]:
         yield "nothing bypasses the node"
 
 
-def _offline(missing: dict[str, int]) -> Iterator[str]:
+def _offline(statuses: dict[str, Status]) -> Iterator[str]:
     """Yield which projects in this folder install offline."""
-    lacking = {project: count for project, count in missing.items() if count}
-    if missing:
-        ready = len(missing) - len(lacking)
-        yield f"{ready} of {len(missing)} projects in this folder install offline"
-    for project, count in lacking.items():
-        packages = "1 package is" if count == 1 else f"{count} packages are"
-        yield f"    {project}: {packages} missing, see `dpip prefetch --check`"
+    others = {project: each for project, each in statuses.items() if each is not Status.READY}
+    if statuses:
+        ready = len(statuses) - len(others)
+        yield f"{ready} of {len(statuses)} projects in this folder install offline"
+    for project, status in others.items():
+        yield f"    {project}: {status}, see `dpip prefetch --check`"
 
 
 def _node(config: settings.Settings) -> tuple[str | None, str]:

@@ -1,25 +1,36 @@
 """`dpip prefetch`: fetch what projects need to be installed offline.
 
-Exit code 1 means that a project cannot be installed offline.
+Exit code 1 means that something is missing for a project, or that this is unknown.
 """
 
 from __future__ import annotations
 
+import os
+import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json, python_version
+from dpip.cli.commands.packages.pip import environment_through_node
 from dpip.cli.output import Progress, print_result
-from dpip.client import control, prefetch, projects
+from dpip.client import control, prefetch, projects, readiness
+from dpip.client.project_pythons import ENVIRONMENT, Pythons
+from dpip.client.readiness import Answer, Status
+from dpip.client.trial_install import Trial, try_install
 from dpip.errors import UsageError
 
 if TYPE_CHECKING:
     import argparse
+    from collections.abc import Iterator, Mapping, Sequence
+    from contextlib import AbstractContextManager
 
     from dpip.client.prefetch import PrefetchResult
     from dpip.client.projects import InstallTask
+    from dpip.client.proxy_report import ProxyReport
     from dpip.settings import Settings
+
+    Answers = list[tuple[InstallTask, Answer]]
 
 
 MAX_LINES = 5
@@ -60,13 +71,21 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--check", action="store_true", help="Download nothing, and say what is missing")
     mode("--dry-run", action="store_true", help="Download nothing, and say how much there is to do")
+    mode(
+        "--build",
+        action="store_true",
+        help="Also install a copy of each project with its own tool, then again offline;"
+        " this runs the project's code",
+    )
     add("-q", "--quiet", action="store_true", help="Hide progress")
     add_home(parser)
     add_json(parser)
 
 
 def run(args: argparse.Namespace) -> int:
-    """Fetch what is missing; returns 1 if a project cannot be installed offline."""
+    """Fetch what is missing; returns 1 unless all projects are ready."""
+    if args.build and args.platform:
+        raise UsageError("--build installs on this machine, so it takes no --platform")
     loaded = settings.load()
     tasks = projects.read(args.places, args.python, args.platform, installed=args.installed)
     if not tasks:
@@ -75,41 +94,112 @@ def run(args: argparse.Namespace) -> int:
             hint="name the folders with your projects",
         )
     fetched = prefetch.PrefetchResult() if args.check else _fetch(tasks, loaded, args)
-    missing = fetched.problems
-    if not args.dry_run:
-        # The reason why a file could not be fetched says more than its absence.
-        now = prefetch.check(tasks, loaded.home)
-        known = fetched.problems or now
-        missing = [still and (reasons or still) for reasons, still in zip(known, now, strict=True)]
+    if args.dry_run:
+        pairs = zip(fetched.problems, tasks, strict=True)
+        answers = [Answer(problems, task.needs.doubts) for problems, task in pairs]
+    else:
+        answers = _answers(tasks, fetched, _build(tasks, loaded, args), loaded)
+    by_file: dict[Path, Answers] = {}
+    by_folder: dict[Path, Answers] = {}
+    for task, answer in zip(tasks, answers, strict=True):
+        by_file.setdefault(task.project.path, []).append((task, answer))
+        by_folder.setdefault(task.project.folder, []).append((task, answer))
     size = sum(file.size or 0 for file in fetched.files)
-    answer = {
+    listed = [_as_json(folder, each) for folder, each in by_folder.items()]
+    result = {
         "files": [file.filename for file in fetched.files],
         "bytes": size,
         "imported": fetched.imported,
-        "projects": [
-            {
-                "folder": str(task.project.folder),
-                "files": [path.name for path in task.project.files],
-                "python": task.target.python,
-                "missing": lacks,
-            }
-            for task, lacks in zip(tasks, missing, strict=True)
-        ],
+        "projects": listed,
     }
     lines = [
-        _printable(f"{task.project}: {each}")
-        for task, lacks in zip(tasks, missing, strict=True)
-        for each in _shortened(lacks)
+        _printable(f"{path}: {line}")
+        for path, each in by_file.items()
+        for line in _lines(each, with_ready=not args.dry_run)
     ]
     if not args.check:
         verb = "to download" if args.dry_run else "downloaded"
         more = f", and took {len(fetched.imported)} from pip's cache" if fetched.imported else ""
         lines.append(f"{verb}: {len(fetched.files)} files, {size / 1e6:.1f} MB{more}")
-    ready = missing.count([])
+    statuses = [each["status"] for each in listed]
     if not args.dry_run:
-        lines.append(f"{ready} of {len(tasks)} projects install offline")
-    print_result(answer, *lines, as_json=args.json)
-    return int(ready < len(tasks))
+        lines.append(f"{statuses.count(Status.READY)} of {len(listed)} projects install offline")
+    if (unknown := statuses.count(Status.UNKNOWN)) and not args.build:
+        lines.append(
+            f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
+        )
+    print_result(result, *lines, as_json=args.json)
+    return int(statuses.count(Status.READY) < len(listed))
+
+
+def _answers(
+    tasks: list[InstallTask], fetched: PrefetchResult, trials: dict[int, Trial], loaded: Settings
+) -> list[Answer]:
+    answers = readiness.check(tasks, loaded)
+    for answer, reasons in zip(answers, fetched.problems, strict=False):
+        # The reason why a file could not be fetched says more than its absence.
+        answer.missing = answer.missing and (reasons or answer.missing)
+    for number, trial in trials.items():
+        answers[number] = readiness.after_trial(answers[number], trial)
+    return answers
+
+
+def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
+    """Return the answer for the files in a folder. `pythons` are those for which all are ready."""
+    each = [answer for _, answer in answers]
+    pythons = dict.fromkeys(task.python for task, _ in answers)
+    failing = {task.python for task, answer in answers if answer.status is not Status.READY}
+    return {
+        "folder": str(folder),
+        "files": list(dict.fromkeys(task.project.path.name for task, _ in answers)),
+        "status": readiness.worst(each),
+        "pythons": [python for python in pythons if python not in failing],
+        "missing": list(dict.fromkeys(line for answer in each for line in answer.missing)),
+        "unknown": list(dict.fromkeys(line for answer in each for line in answer.unknown)),
+        "proved_by": list(dict.fromkeys(answer.proved_by for answer in each if answer.proved_by)),
+    }
+
+
+def _lines(answers: Answers, *, with_ready: bool) -> Iterator[str]:
+    """Yield the answer for one file. Pythons with the same answer share their lines."""
+    pythons: dict[tuple[Status, tuple[str, ...]], list[str]] = {}
+    for python in dict.fromkeys(task.python for task, _ in answers):
+        each = [answer for task, answer in answers if task.python == python]
+        reasons = [line for answer in each for line in (*answer.missing, *answer.unknown)]
+        proofs = [f"`{x.proved_by}` has run without the network" for x in each if x.proved_by]
+        key = readiness.worst(each), tuple(dict.fromkeys(reasons or proofs))
+        pythons.setdefault(key, []).append(python)
+    for (status, details), versions in pythons.items():
+        start = f"{status} for Python {', '.join(versions)}"
+        if details:
+            yield from (f"{start}: {line}" for line in _shortened(list(details)))
+        elif with_ready:
+            yield start
+
+
+def _build(
+    tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace
+) -> dict[int, Trial]:
+    """With --build, try to install each project; return the results by the number of the task."""
+    if not args.build:
+        return {}
+    # The tools run in other folders.
+    os.environ["DPIP_HOME"] = str(loaded.home.absolute())
+    machine, trials = Pythons(os.environ), {}
+    for number, task in enumerate(tasks):
+        if task.project.path.name != ENVIRONMENT:
+            if not args.quiet:
+                doing = f"installing a copy of {task.project} with Python {task.python}"
+                sys.stderr.write(f"dpip: {_printable(doing)}\n")
+            trials[number] = try_install(task, machine.program(task.python), _through_node)
+            readiness.remember(task, trials[number], loaded.home)
+    return trials
+
+
+def _through_node(
+    command: Sequence[str], variables: Mapping[str, str], report: ProxyReport
+) -> AbstractContextManager[Mapping[str, str] | None]:
+    return environment_through_node(command, "the project is not installed", variables, report)
 
 
 def _shortened(lines: list[str]) -> list[str]:
