@@ -70,4 +70,4 @@ def test_projects_that_do_not_install_offline_are_named(
     assert main(["doctor"]) == 0
     said = capsys.readouterr().out
     assert "0 of 2 projects in this folder install offline" in said
-    assert f"{Path('two', 'requirements.txt')}: 1 " in said
+    assert f"{Path('two', 'requirements.txt')}: missing" in said

@@ -28,6 +28,7 @@ def build_wheel(directory, config_settings=None, metadata_directory=None):
     wheel = next(pathlib.Path(__file__).parent.glob("*.whl"))
     return pathlib.Path(shutil.copy(wheel, directory)).name
 """
+PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 SYNC = {
     "uv": ("sync", "--frozen", "--no-cache"),
     "poetry": ("install", "-n"),
@@ -49,6 +50,12 @@ def add_source(index: FixtureIndex) -> None:
         f"source_build/{made.filename}": made.content,
     }
     index.add("source-backend", wheel("source-backend", "1.0", files=files))
+
+
+@pytest.fixture(autouse=True)
+def one_python(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")
+    monkeypatch.setenv("UV_PYTHON_INSTALL_DIR", os.devnull)
 
 
 @pytest.fixture
@@ -138,8 +145,95 @@ def test_what_is_missing_is_named_and_the_rest_is_fetched(
     assert "git.example/repository is not from an index" in done.stdout
     assert "nowhere" in done.stdout
     good, bad = tmp_path / "good", tmp_path / "bad"
-    assert f"{bad / 'requirements.txt'}: " in done.stdout
-    assert f"{good / 'requirements.txt'}: " not in done.stdout
+    assert f"{bad / 'requirements.txt'}: missing for Python {PYTHON}: " in done.stdout
+    assert f"{good / 'requirements.txt'}: ready for Python {PYTHON}\n" in done.stdout
+
+
+def test_one_bad_line_does_not_stop_the_others(index: FixtureIndex, tmp_path: Path) -> None:
+    home, project = tmp_path / "home", requirements(tmp_path / "app", "nowhere\ndemo\nneeded<2\n")
+    with node(home, "--index-url", index.url):
+        found = prefetch(home, project, code=1)
+    assert set(found["files"]) == {"demo-1.0-py3-none-any.whl", "needed-1.0-py3-none-any.whl"}
+    [reason] = found["projects"][0]["missing"]
+    assert "nowhere" in reason
+
+
+@pytest.mark.parametrize("name", ["requirements.txt", "poetry.lock"])
+def test_a_blocked_release_is_missing(name: str, index: FixtureIndex, tmp_path: Path) -> None:
+    home, project = tmp_path / "home", requirements(tmp_path / "app", "needed==1.0\n")
+    (project / "poetry.lock").write_text('[[package]]\nname = "needed"\nversion = "1.0"\n')
+    with node(home, "--index-url", index.url):
+        prefetch(home, project / name)
+    blocked = dpip("block", "needed==1.0", "--why", "stolen token", DPIP_HOME=str(home))
+    assert blocked.returncode == 0, blocked.stderr
+    [answer] = prefetch(home, "--check", project / name, code=1)["projects"]
+    assert (answer["status"], answer["pythons"]) == ("missing", [])
+    assert "stolen token" in answer["missing"][0]
+
+
+def test_a_project_without_a_lock_is_unknown_if_other_platforms_need_more(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    index.add("colors", wheel("colors", "1.0", requires=["terminal; sys_platform == 'other'"]))
+    (tmp_path / "pyproject.toml").write_text('[project]\nname = "a"\ndependencies = ["colors"]')
+    with node(tmp_path / "home", "--index-url", index.url):
+        done = dpip("prefetch", str(tmp_path), DPIP_HOME=str(tmp_path / "home"))
+    assert done.returncode == 1
+    assert f"unknown for Python {PYTHON}: there is no lock file" in done.stdout
+    assert "1 unknown: `dpip prefetch --build`" in done.stdout
+
+
+def with_own_backend(folder: Path, code: str) -> Path:
+    """Make a project whose backend runs `code`, and leaves a file behind."""
+    made = wheel("app", "1.0")
+    requirements(folder, ".\n")
+    (folder / made.filename).write_bytes(made.content)
+    (folder / "backend.py").write_text(f"{BACKEND}open('litter', 'w').close()\n{code}")
+    (folder / "pyproject.toml").write_text(
+        '[project]\nname = "app"\nversion = "1.0"\n'
+        '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
+    )
+    return folder / "requirements.txt"
+
+
+def test_build_keeps_what_only_the_tool_finds(index: FixtureIndex, tmp_path: Path) -> None:
+    hook = "def get_requires_for_build_wheel(config_settings=None): return ['needed<2']"
+    home, file = tmp_path / "home", with_own_backend(tmp_path / "app", hook)
+    before = {path: path.read_bytes() for path in file.parent.iterdir()}
+
+    def status() -> str:
+        done = dpip("prefetch", "--check", "--json", str(file), DPIP_HOME=str(home))
+        return str(json.loads(done.stdout)["projects"][0]["status"])
+
+    with node(home, "--index-url", index.url):
+        assert status() == "unknown"
+        [answer] = prefetch(home, "--build", file, PIP_INDEX_URL=index.url)["projects"]
+    assert (answer["status"], answer["pythons"]) == ("ready", [PYTHON])
+    assert answer["proved_by"] == ["pip install -r requirements.txt"]
+    assert {path: path.read_bytes() for path in file.parent.iterdir()} == before
+    # The proof is for these settings, these files, and these archives.
+    assert status() == "unknown"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PIP_INDEX_URL", index.url)
+        assert status() == "ready"
+        file.write_text(".\n# changed\n")
+        assert status() == "unknown"
+        file.write_bytes(before[file])
+        dpip("block", "needed==1.0", "--why", "broken", DPIP_HOME=str(home))
+        assert status() == "missing"
+
+
+def test_build_finds_a_download_that_the_node_does_not_keep(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    with FixtureIndex() as other:
+        other.add("data", wheel("data", "1.0"))
+        code = f"import urllib.request; urllib.request.urlopen('{other.url}')"
+        home, file = tmp_path / "home", with_own_backend(tmp_path / "app", code)
+        with node(home, "--index-url", index.url):
+            found = prefetch(home, "--build", file, code=1, PIP_INDEX_URL=index.url)
+    [reason] = found["projects"][0]["missing"]
+    assert reason.startswith("`pip install -r requirements.txt` fails without the network: ")
 
 
 def test_extras_that_exclude_each_other_are_fetched_apart(

@@ -10,11 +10,23 @@ import pytest
 from tests.simple.fixture_index import wheel
 
 from dpip.client import projects
+from dpip.client.build_needs import build_needs
+from dpip.client.project_pythons import Pythons
 from dpip.client.projects import LocalProject, Needs, needs_of
 from dpip.errors import UsageError
+from dpip.http.pip_config import public_index
+from dpip.http.urls import index_root
 from dpip.resolve.markers.environment import target
 
 HERE = target(None, None)
+
+
+@pytest.fixture(autouse=True)
+def one_python(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent))
+    for name in ("VIRTUAL_ENV", "CONDA_PREFIX"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("UV_PYTHON_INSTALL_DIR", os.devnull)
 
 
 def write(path: Path, text: str = "") -> Path:
@@ -24,7 +36,7 @@ def write(path: Path, text: str = "") -> Path:
 
 
 def needs(folder: Path, name: str, text: str) -> Needs:
-    return needs_of(LocalProject(folder, (write(folder / name, text),)), HERE)
+    return needs_of(LocalProject(write(folder / name, text)), HERE)
 
 
 def names(found: Needs) -> list[list[str]]:
@@ -40,19 +52,18 @@ def test_projects_are_found_and_environments_skipped(tmp_path: Path) -> None:
         "b/requirements/test.txt", "c/pyproject.toml", "c/.venv/pyvenv.cfg",
         "c/.venv/requirements.txt", "c/node_modules/x/requirements.txt", "c/env/pyvenv.cfg",
         "c/env/requirements.txt", ".hidden/requirements.txt", "a/dev-requirements.in",
-        "d/requirements.in", "d/MANIFEST.in",
+        "d/requirements.in", "d/MANIFEST.in", "e/setup.py", "e/requirements-dev.txt", "f/Pipfile",
     ):  # fmt: skip
         write(tmp_path / name)
 
     def found(*, environments: bool = False) -> list[str]:
         return [
-            path.relative_to(tmp_path).as_posix()
+            project.path.relative_to(tmp_path).as_posix()
             for project in projects.find([tmp_path], environments=environments)
-            for path in project.files
         ]
 
     plain = ["a/uv.lock", "a/dev-requirements.txt", "b/requirements/test.txt", "c/pyproject.toml"]
-    plain.append("d/requirements.in")
+    plain += ["d/requirements.in", "e/setup.py", "e/requirements-dev.txt", "f/Pipfile"]
     assert sorted(found()) == sorted(plain)
     more = ["c/.venv/pyvenv.cfg", "c/env/pyvenv.cfg"]
     assert sorted(found(environments=True)) == sorted([*plain, *more])
@@ -104,8 +115,8 @@ def test_requirements_files_with_what_they_include(tmp_path: Path) -> None:
     write(tmp_path / "lib/pyproject.toml", '[project]\nname = "lib"\ndependencies = ["deep"]')
     text = "-r base.txt\n-c limits.txt\n-e ./lib\nhttps://files.example/x-1.tar.gz\n"
     found = needs(tmp_path, "requirements.txt", text)
-    assert names(found) == [["deep", "web==1.0"]]
-    assert [str(each.requirement) for each in found.requests[0][0].constraints] == ["other<2"]
+    assert names(found) == [["setuptools>=40.8.0", "wheel"], ["deep", "web==1.0"]]
+    assert [str(each.requirement) for each in found.requests[1][0].constraints] == ["other<2"]
     assert found.problems == ["https://files.example/x-1.tar.gz is not from an index"]
 
 
@@ -119,7 +130,7 @@ def test_paths_mean_the_same_from_the_folder_above(
     )
     write(tmp_path / "app/setup.py", setup)
     monkeypatch.chdir(tmp_path)
-    [task] = projects.read([Path()])
+    _, task = projects.read([Path()])
     assert names(task.needs) == [["setuptools>=40.8.0", "wheel"], ["db", "pytest", "web"]]
     [problem] = task.needs.problems
     assert "dev.txt, line 2: invalid requirement" in problem
@@ -140,7 +151,8 @@ def test_setup_cfg_counts_if_setup_py_adds_nothing(
     write(tmp_path / "setup.cfg", "[options]\ninstall_requires =\n  web>1  # why\n")
     found = needs(tmp_path, "requirements.txt", "-e .\npytest")
     assert names(found)[-1] == (["pytest", "web>1"] if is_known else ["pytest"])
-    assert bool(found.problems) != is_known
+    assert not found.problems
+    assert bool(found.doubts) != is_known
 
 
 def test_local_packages_are_not_requested_from_an_index(tmp_path: Path) -> None:
@@ -151,7 +163,7 @@ def test_local_packages_are_not_requested_from_an_index(tmp_path: Path) -> None:
     ]
     write(tmp_path / "member/pyproject.toml", '[project]\nname = "member"\ndependencies = ["web"]')
     text = '[project]\nname = "a"\ndependencies = ["member"]\n[tool.uv.workspace]\nmembers = ["*"]'
-    assert names(needs(tmp_path, "pyproject.toml", text)) == [["web"]]
+    assert names(needs(tmp_path, "pyproject.toml", text))[-1] == ["web"]
 
 
 @pytest.mark.parametrize("line", ["-r ../token", "-r link", "-c file://{}/token"])
@@ -192,7 +204,6 @@ def test_secrets_are_not_put_into_requirements(
         ("pyproject.toml", "project = 5"),
         ("pyproject.toml", "[project]\nname='a'\noptional-dependencies = {a = 'b'}"),
         ("pyproject.toml", "[build-system]\nrequires = [5]"),
-        ("pyproject.toml", "[project]\ndynamic = ['dependencies']"),
         ("pyproject.toml", "[dependency-groups]\na = [{include-group = 'a'}]"),
         ("pyproject.toml", "dependency-groups = 5"),
         ("uv.lock", "version = 5"),
@@ -209,20 +220,144 @@ def test_pipes_are_not_read(tmp_path: Path) -> None:
     assert "no regular file" in task.needs.problems[0]
 
 
+def fake_python(path: Path, version: str) -> None:
+    write(path, f"#!/bin/sh\necho {version}\n").chmod(0o755)
+
+
+LOWER_BOUND = '[project]\nrequires-python = "<4,>={}"'
+
+
+@pytest.mark.process
+@pytest.mark.skipif(os.name == "nt", reason="the Pythons are shell scripts")
 @pytest.mark.parametrize(
-    ("name", "text", "python"),
+    ("tool", "files", "is_active", "expected"),
     [
-        (".venv/pyvenv.cfg", "home = /usr\nversion_info = 3.99.1.final.0", "3.99.1"),
-        (".python-version", "3.98\n", "3.98"),
-        (".python-version", f"{sys.version_info.major}.{sys.version_info.minor}", None),
-        (".python-version", "3.999999999", None),
-        ("pyproject.toml", '[project]\nrequires-python = "<4,>=3.97"', "3.97"),
-        ("pyproject.toml", '[project]\nrequires-python = ">=3.8"', None),
+        ("pip", {}, False, ["3.20.1"]),
+        ("pip", {}, True, ["3.22.3"]),
+        ("uv", {}, True, ["3.20.1"]),
+        ("pip", {".venv/pyvenv.cfg": "version_info = 3.99.1.final.0"}, True, ["3.22.3", "3.99.1"]),
+        (
+            "uv",
+            {".venv/pyvenv.cfg": "version = 3.99.1", ".python-version": "3.98"},
+            False,
+            ["3.98"],
+        ),
+        ("uv", {".python-version": "3.999999999"}, False, ["3.20.1"]),
+        ("poetry", {".python-version": "3.21\n"}, False, ["3.20.1", "3.21"]),
+        ("poetry", {".python-version": "3.98\n"}, False, ["3.20.1"]),
+        ("pipenv", {"Pipfile": '[requires]\npython_version = "3.21"'}, False, ["3.21"]),
+        ("uv", {"pyproject.toml": LOWER_BOUND.format("3.8")}, False, ["3.20.1"]),
+        ("uv", {"pyproject.toml": LOWER_BOUND.format("3.21")}, False, ["3.21.2"]),
+        ("uv", {"pyproject.toml": LOWER_BOUND.format("3.97")}, False, ["3.97"]),
     ],
 )
-def test_the_python_of_a_project(tmp_path: Path, name: str, text: str, python: str | None) -> None:
-    path = write(tmp_path / name, text)
-    assert projects.python_for(LocalProject(tmp_path, (path,))) == python
+def test_the_pythons_of_a_project(
+    tmp_path: Path, tool: str, files: dict[str, str], expected: list[str], *, is_active: bool
+) -> None:
+    fake_python(tmp_path / "bin/python3", "3.20.1")
+    fake_python(tmp_path / "bin/python3.21", "3.21.2")
+    fake_python(tmp_path / "active/bin/python", "3.22.3")
+    for name, text in files.items():
+        write(tmp_path / "app" / name, text)
+    environ = dict.fromkeys(("PYENV_ROOT", "UV_PYTHON_INSTALL_DIR"), str(tmp_path / "none"))
+    environ["PATH"] = str(tmp_path / "bin")
+    environ["VIRTUAL_ENV"] = str(tmp_path / "active") if is_active else ""
+    assert Pythons(environ).candidates(tmp_path / "app/file", tool) == expected
+
+
+def test_uv_prefers_the_python_that_it_has_installed(tmp_path: Path) -> None:
+    for version in ("3.9.1", "3.21.0"):
+        write(tmp_path / f"cpython-{version}-linux-x86_64-gnu/bin/python3")
+    machine = Pythons({"PATH": "", "UV_PYTHON_INSTALL_DIR": str(tmp_path)})
+    assert machine.candidates(tmp_path / "uv.lock", "uv") == ["3.21.0"]
+
+
+def backend(name: str, *requires: str) -> str:
+    return f"[build-system]\nbuild-backend = {name!r}\nrequires = {list(requires)}\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "more", "doubt"),
+    [
+        ("setup.py", "setup(setup_requires=['pbr>=1'])", "pbr>=1", ""),
+        ("setup.cfg", "[options]\nsetup_requires =\n  cffi\n", "cffi", ""),
+        ("setup.py", "setup(setup_requires='rust-plugin')", "rust-plugin", "rust-plugin"),
+        ("setup.py", "setup(setup_requires=find())", "wheel", "the code in setup.py"),
+        ("setup.py", "setup(**arguments)", "wheel", "the code in setup.py"),
+        ("setup.py", "dist.fetch_build_eggs(['a'])\nsetup()", "wheel", "the code in setup.py"),
+        ("pyproject.toml", backend("maturin", "maturin"), "maturin", "the backend maturin"),
+        ("pyproject.toml", backend("flit_core.buildapi", "flit_core"), "flit-core", ""),
+        (
+            "pyproject.toml",
+            backend("hatchling.build", "hatchling") + "[tool.hatch.build.hooks.custom]",
+            "editables",
+            "the hook custom",
+        ),
+    ],
+)
+def test_what_a_build_needs(name: str, text: str, more: str, doubt: str) -> None:
+    found = build_needs({name: text}, "app")
+    assert more in [str(each.requirement) for each in found.requires]
+    assert found.doubt == (doubt and f"the build of app may fetch more, through {doubt}")
+
+
+UV_LOCK = """version = 1
+[[package]]
+name = "app"
+source = { virtual = "." }
+dependencies = [{ name = "web" }]
+[[package]]
+name = "web"
+version = "1.0"
+"""
+APP = '[project]\nname = "app"\ndependencies = ["web"]\n'
+LOCKED = {"uv.lock": UV_LOCK, "pyproject.toml": APP}
+
+
+@pytest.mark.parametrize(
+    ("files", "variable", "doubt"),
+    [
+        (LOCKED, "PIP_CONSTRAINT", ""),
+        (LOCKED, "UV_PYTHON", "the variable UV_PYTHON is not read"),
+        (LOCKED, "UV_NO_BINARY", "the variable UV_NO_BINARY is not read"),
+        ({"requirements.txt": "web"}, "PIP_CONSTRAINT", "the variable PIP_CONSTRAINT is not read"),
+        ({"requirements.txt": "-f https://links.example\nweb"}, "", "links.example is not read"),
+        (LOCKED | {"pyproject.toml": APP.replace("web", "web>1")}, "", "the lock file lacks web>1"),
+        (LOCKED | {"uv.toml": "new-key = true"}, "", "new-key is ignored"),
+        (LOCKED | {".python-version": "3.98"}, "", "Python 3.98 is not installed"),
+        ({"pyproject.toml": "[project]\ndynamic = ['dependencies']"}, "", "in [project]"),
+        ({"Pipfile": ""}, "", "it has no Pipfile.lock"),
+        (
+            {"poetry.lock": "", "poetry.toml": "installer.no-binary = ':all:'"}
+            | {"pyproject.toml": backend("poetry.core.masonry.api", "poetry-core")},
+            "",
+            "poetry.toml is not read",
+        ),
+    ],
+)
+def test_what_is_not_read_is_a_doubt(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    files: dict[str, str],
+    variable: str,
+    doubt: str,
+) -> None:
+    for name, text in files.items():
+        write(tmp_path / name, text)
+    monkeypatch.setenv(variable or "UNRELATED", "1")
+    found = projects.read([tmp_path])[0].needs
+    assert not found.problems
+    assert [each[-len(doubt) :] for each in found.doubts] == ([doubt] if doubt else [])
+
+
+@pytest.mark.process
+def test_only_pip_uses_the_mirror_of_pip(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PIP_INDEX_URL", "https://mirror.example/simple/")
+    write(tmp_path / "pyproject.toml", APP)
+    write(tmp_path / "requirements.txt", "web")
+    uv, pip = (task.needs for task in projects.read([tmp_path], ["3.12"]))
+    assert (uv.indexes, uv.default_index) == ((), index_root(public_index().url))
+    assert (pip.indexes, pip.default_index) == (("https://mirror.example/simple/",), "")
 
 
 def test_a_password_in_a_variable_is_only_for_the_chosen_project(

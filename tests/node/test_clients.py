@@ -16,7 +16,7 @@ from pip._internal.models.index import PyPI
 from tests import programs
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
-from tests.simple.fixture_index import sdist, wheel
+from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 from tests.simple.public_index import PublicIndex
 
 from dpip.store.catalog.catalog import Catalog
@@ -284,3 +284,34 @@ def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
     build = '[build-system]\nrequires = ["backend"]\nbuild-backend = "backend"\n'
     (place.folder / "pyproject.toml").write_text(PYPROJECT + build)
     assert "backend-99" in place.run(*prefetch)
+
+
+def test_prefetch_for_uv_uses_the_public_index_beside_the_mirror_of_pip(place: Place) -> None:
+    uv, command = str(programs.require("uv")), (sys.executable, "-m", "dpip")
+    (place.folder / "pyproject.toml").write_text(
+        '[project]\nname = "a"\nversion = "0"\ndependencies = ["needed"]\n'
+    )
+    with FixtureIndex() as mirror:
+        mirror.add("needed", wheel("needed", "2.0"))
+        (place.folder / "pip.conf").write_text(f"[global]\nindex-url = {mirror.url}\n")
+        more = {"PIP_CONFIG_FILE": str(place.folder / "pip.conf")}
+        place.run(*command, "download", "needed", "-d", "out", **more)
+        with pytest.raises(AssertionError, match="needed is not stored"):
+            place.run(*command, "prefetch", "--check", **more)
+        assert "1 of 1 projects" in place.run(*command, "prefetch", **more)
+    place.index.stop()
+    assert "needed==2.0" in place.run(*command, "run", uv, "sync", cache="empty", **more)
+
+
+def test_the_second_run_of_prefetch_build_reaches_no_host(place: Place) -> None:
+    path = f"{programs.require('uv').parent}{os.pathsep}{os.environ['PATH']}"
+    (place.folder / "pyproject.toml").write_text(PYPROJECT.partition("[tool")[0])
+    printed = place.run(sys.executable, "-m", "dpip", "prefetch", "--build", PATH=path)
+    assert "--all-groups` has run without the network" in printed
+    assert {each.name for each in place.folder.iterdir()} == {
+        ".git",
+        ".gitignore",
+        "pyproject.toml",
+    }
+    asked = [each for each in place.index.requests if each.path.endswith("/simple/demo/")]
+    assert sum(each.headers.get("user-agent", "").startswith("uv/") for each in asked) == 1

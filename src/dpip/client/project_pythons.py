@@ -61,6 +61,8 @@ class Pythons:
         folder = path.parent
         if path.name == ENVIRONMENT:
             return [_search(path, _IN_ENVIRONMENT) or current_target().python]
+        if chosen := self.chosen(tool):
+            return [chosen]
         named = _search(folder / "Pipfile", _IN_PIPFILE) if tool == "pipenv" else ""
         named = named or _in_version_file(folder)
         existing = _search(folder / ".venv" / ENVIRONMENT, _IN_ENVIRONMENT)
@@ -83,13 +85,25 @@ class Pythons:
         lowest = re.search(_LOWER_BOUND, str(allowed))
         return _one_for_each_minor(fitting or [lowest[1] if lowest else current_target().python])
 
+    def chosen(self, tool: str) -> str | None:
+        """Return the version that a variable such as UV_PYTHON names; "" if it is not set.
+
+        Returns None if its value is neither a version nor a Python that runs.
+        """
+        value = self._environ.get(f"{tool.upper()}_PYTHON", "")
+        if not value or re.fullmatch(_VERSION, value):
+            return value
+        program = Path(value if os.sep in value else self._which(value) or "")
+        # A relative path may lead into a project.
+        if not program.is_absolute():
+            return None
+        return self._version_of(program.joinpath(*PYTHON) if program.is_dir() else program) or None
+
     def program(self, python: str) -> Path | None:
         """Return a Python of this minor version, if the machine has one."""
-        self._version_of(Path(self._which("python3") or sys.executable))
-        known = {minor(each): program for each, program in self._programs.items()}
-        if minor(python) not in known:
-            known = {minor(each): self._programs[each] for each in self._installed}
-        return known.get(minor(python))
+        usual = [self._active, self._first_on_path, *self._programs]
+        versions = usual if minor(python) in map(minor, usual) else self._installed
+        return next((self._programs[x] for x in versions if minor(x) == minor(python)), None)
 
     @cached_property
     def _active(self) -> str:
@@ -137,6 +151,9 @@ class Pythons:
         if program not in self._versions:
             self._versions[program] = ""
             with suppress(OSError, subprocess.SubprocessError):
+                if program.samefile(sys.executable):
+                    self._versions[program] = current_target().python
+                    return self._versions[program]
                 # What a shim of pyenv starts depends on the folder.
                 printed = subprocess.run(
                     [program.absolute(), "-ISc", _PRINT_VERSION],

@@ -123,7 +123,8 @@ def unread_settings(tool: str, folder: Path, environ: Mapping[str, str]) -> Iter
     tools = {tool, "pip"} if tool == "pipenv" else {tool}
     for name, value in sorted(environ.items()):
         prefix, _, key = name.lower().partition("_")
-        if prefix in tools and value and _is_deciding(key):
+        # `project_pythons.py` reads the variables that name a Python.
+        if prefix in tools and value and key != "python" and _is_deciding(key):
             yield f"the variable {name}"
     if "pip" in tools:
         for section, values in settings_on(_DECIDING, environ).values.items():

@@ -183,15 +183,16 @@ def read(
     tasks: list[InstallTask] = []
     machine, own = Pythons(os.environ), minor(current_target().python)
     for project in projects:
-        for python in pythons or machine.candidates(project.path, tool_of(project.path)):
+        tool = tool_of(project.path)
+        for python in pythons or machine.candidates(project.path, tool):
             # This interpreter knows its tags best.
             named = None if not pythons and minor(python) == own else python
             for platform in platforms or (None,):
                 target = target_of(named, platform)
                 if needs := needs_of(project, target):
                     _add_tool_settings(project, needs)
-                    if not (pythons or _has_python(project, python, machine)):
-                        needs.doubts.append(f"Python {minor(python)} is not installed")
+                    if not pythons:
+                        needs.doubts += _python_doubts(project, tool, python, machine)
                     tasks.append(InstallTask(project, target, needs, platform is None))
     # Variables know an index by its name only. Any project below could claim it for its own host.
     chosen = places[0] if len(places) == 1 else Path()
@@ -202,9 +203,14 @@ def read(
     return [task for task in tasks if not _is_covered(task.project, covered)]
 
 
-def _has_python(project: LocalProject, python: str, machine: Pythons) -> bool:
-    has_environment = (project.folder / ".venv" / ENVIRONMENT).is_file()
-    return has_environment or project.path.name == ENVIRONMENT or bool(machine.program(python))
+def _python_doubts(project: LocalProject, tool: str, python: str, machine: Pythons) -> list[str]:
+    if project.path.name == ENVIRONMENT:
+        return []
+    if machine.chosen(tool) is None:
+        return [f"the variable {tool.upper()}_PYTHON is not read"]
+    # uv would have to download it.
+    is_there = (project.folder / ".venv" / ENVIRONMENT).is_file() or machine.program(python)
+    return [] if is_there else [f"Python {minor(python)} is not installed"]
 
 
 def _add_tool_settings(project: LocalProject, needs: Needs) -> None:

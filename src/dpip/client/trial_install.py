@@ -2,8 +2,8 @@
 
 The tool installs a copy of the project twice, each time into a new environment with an empty cache.
 In the first run the node keeps what the tool fetches. In the second the tool's proxy is a port on
-which nobody listens. The node connects as the tool would, so for this command all hosts are down,
-as on a train, while other commands go on using the same node.
+which nobody listens. The node connects as the tool would, so for this command all other machines
+are down, as on a train, while other commands go on using the same node.
 """
 
 from __future__ import annotations
@@ -73,8 +73,14 @@ def try_install(task: InstallTask, python: Path | None, through_node: ThroughNod
             offline = ProxyReport()
             with _without_network() as variables:
                 error = _install(task, command, python, through_node, variables, offline)
-            if not error:
+            # Hosts on this machine are never reached through a proxy, so they have answered again.
+            if not (error or offline.passed_through or offline.unseen):
                 return Trial(shown, files=tuple(sorted(offline.archives)))
+            if hosts := sorted(
+                online.passed_through | online.unseen | offline.passed_through | offline.unseen
+            ):
+                error = f"the node does not keep what comes from {', '.join(hosts)}"
+            return Trial(shown, files=tuple(sorted(offline.archives)))
             if hosts := sorted(online.passed_through | online.unseen):
                 error = f"the node does not keep what comes from {', '.join(hosts)}"
             return Trial(shown, f"`{shown}` fails without the network: {error}")
@@ -161,7 +167,7 @@ def _run(command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]
         log.seek(max(0, log.tell() - 2**16))
         lines = [line.strip() for line in log.read().decode("utf-8", "replace").splitlines()]
     lines = [line for line in lines if line] or [f"exit code {code}"]
-    return next(filter(_ERROR.search, lines), lines[-1])[:MAX_REASON]
+    return next(filter(_ERROR.search, reversed(lines)), lines[-1])[:MAX_REASON]
 
 
 def _copy(task: InstallTask, target: Path) -> Path:

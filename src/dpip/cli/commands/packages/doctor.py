@@ -117,8 +117,9 @@ def _offline(statuses: dict[str, Status]) -> Iterator[str]:
     """Yield which projects in this folder install offline."""
     others = {project: each for project, each in statuses.items() if each is not Status.READY}
     if statuses:
-        ready = len(statuses) - len(others)
-        yield f"{ready} of {len(statuses)} projects in this folder install offline"
+        folders = {Path(project).parent for project in statuses}
+        ready = folders - {Path(project).parent for project in others}
+        yield f"{len(ready)} of {len(folders)} projects in this folder install offline"
     for project, status in others.items():
         yield f"    {project}: {status}, see `dpip prefetch --check`"
 
