@@ -276,14 +276,16 @@ def test_uv_does_not_take_a_private_name_from_its_cache(place: Place) -> None:
 
 def test_prefetch_includes_the_builds_of_a_lock(place: Place) -> None:
     place.index.add("old", sdist("old", "1.0"))
-    for name in ("setuptools", "wheel", "backend"):
+    for name in ("setuptools", "wheel", "poetry-core"):
         place.index.add(name, wheel(name, "99"))
     (place.folder / "poetry.lock").write_text('[[package]]\nname = "old"\nversion = "1.0"\n')
     prefetch = (sys.executable, "-m", "dpip", "prefetch", "--json")
     assert "setuptools-99" in place.run(*prefetch)
-    build = '[build-system]\nrequires = ["backend"]\nbuild-backend = "backend"\n'
-    (place.folder / "pyproject.toml").write_text(PYPROJECT + build)
-    assert "backend-99" in place.run(*prefetch)
+    build = (
+        '[build-system]\nrequires = ["poetry-core"]\nbuild-backend = "poetry.core.masonry.api"\n'
+    )
+    (place.folder / "pyproject.toml").write_text(PYPROJECT.partition("[tool")[0] + build)
+    assert "poetry_core-99" in place.run(*prefetch)
 
 
 def test_prefetch_for_uv_uses_the_public_index_beside_the_mirror_of_pip(place: Place) -> None:

@@ -358,7 +358,7 @@ def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> 
     folders = [path.parent / name for name in (*lock.folders, *own)]
     needs.folders.update(folder.resolve() for folder in folders)
     for name, folder in zip((*lock.folders, *own), folders, strict=True):
-        if name not in lock.virtual and (name in lock.folders or _is_package(folder, files)):
+        if name not in lock.virtual and (name in lock.folders or _is_package(path, files)):
             _add_build(folder, files, target, needs)
     # Unlike the others, these tools lock again if the project has changed.
     if path.name in {"uv.lock", "pdm.lock"}:
@@ -403,13 +403,13 @@ def _installed(folder: Path) -> Iterator[LockedPackage]:
                 yield LockedPackage(normalize(name), release)
 
 
-def _is_package(folder: Path, files: ProjectFiles) -> bool:
-    """Return whether the install of a project's dependencies also builds the project."""
-    document = ProjectFolder(folder, files).document
-    switches = (("uv", "package"), ("poetry", "package-mode"), ("pdm", "distribution"))
-    said = [document.find("tool", *keys) for keys in switches]
-    has_build = document.find("build-system") is not None or (folder / "setup.py").exists()
-    return True in said or (has_build and False not in said)
+def _is_package(path: Path, files: ProjectFiles) -> bool:
+    """Return whether the tool of a file builds the project beside it."""
+    document, tool = ProjectFolder(path.parent, files).document, tool_of(path)
+    switch = {"uv": "package", "poetry": "package-mode", "pdm": "distribution"}.get(tool)
+    if switch and isinstance(said := document.find("tool", tool, switch), bool):
+        return said
+    return document.find("build-system") is not None or path.with_name("setup.py").exists()
 
 
 def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
@@ -429,7 +429,7 @@ def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) 
 
 def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
     """Add what a requirements file, a script or a project without a lock file needs."""
-    if is_project(path) and _is_package(path.parent, files):
+    if is_project(path) and _is_package(path, files):
         _add_build(path.parent.absolute(), files, target, needs)
     try:
         parts = read_everything(path, files, target)

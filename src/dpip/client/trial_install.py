@@ -74,14 +74,10 @@ def try_install(task: InstallTask, python: Path | None, through_node: ThroughNod
             with _without_network() as variables:
                 error = _install(task, command, python, through_node, variables, offline)
             # Hosts on this machine are never reached through a proxy, so they have answered again.
-            if not (error or offline.passed_through or offline.unseen):
+            outside = offline.passed_through | offline.unseen
+            if not (error or outside):
                 return Trial(shown, files=tuple(sorted(offline.archives)))
-            if hosts := sorted(
-                online.passed_through | online.unseen | offline.passed_through | offline.unseen
-            ):
-                error = f"the node does not keep what comes from {', '.join(hosts)}"
-            return Trial(shown, files=tuple(sorted(offline.archives)))
-            if hosts := sorted(online.passed_through | online.unseen):
+            if hosts := sorted(outside | online.passed_through | online.unseen):
                 error = f"the node does not keep what comes from {', '.join(hosts)}"
             return Trial(shown, f"`{shown}` fails without the network: {error}")
     except DpipError as error:
