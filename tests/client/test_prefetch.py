@@ -251,6 +251,9 @@ def test_extras_that_exclude_each_other_are_fetched_apart(
         assert prefetch(home, project)["files"] == []
     # Without a node, and without the index.
     assert prefetch(home, "--check", project)["projects"][0]["missing"] == []
+    # The files of upstream do not count for another index.
+    requirements(project, "--index-url https://other.example/simple/\ndemo\n")
+    prefetch(home, "--check", project / "requirements.txt", code=1)
 
 
 def test_an_interrupted_run_is_continued(index: FixtureIndex, tmp_path: Path) -> None:

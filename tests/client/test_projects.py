@@ -12,6 +12,7 @@ from tests.simple.fixture_index import wheel
 from dpip.client import projects
 from dpip.client.build_needs import build_needs
 from dpip.client.project_pythons import Pythons
+from dpip.client.project_tools import install_commands
 from dpip.client.projects import LocalProject, Needs, needs_of
 from dpip.errors import UsageError
 from dpip.http.pip_config import public_index
@@ -358,6 +359,14 @@ def test_only_pip_uses_the_mirror_of_pip(tmp_path: Path, monkeypatch: pytest.Mon
     uv, pip = (task.needs for task in projects.read([tmp_path], ["3.12"]))
     assert (uv.indexes, uv.default_index) == ((), index_root(public_index().url))
     assert (pip.indexes, pip.default_index) == (("https://mirror.example/simple/",), "")
+
+
+def test_a_trial_does_not_give_the_sources_of_uv_to_pip(tmp_path: Path) -> None:
+    path = write(tmp_path / "requirements/dev.txt", "-e .")
+    words = ("pip", "install", "-r", str(Path("requirements/dev.txt")))
+    assert install_commands(path, []) == [words]
+    write(tmp_path / "pyproject.toml", "[tool.uv.sources]\ninhouse = { workspace = true }")
+    assert install_commands(path, []) == [("uv", *words)]
 
 
 def test_a_password_in_a_variable_is_only_for_the_chosen_project(

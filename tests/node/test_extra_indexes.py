@@ -111,7 +111,9 @@ def test_prefetch_uses_the_extra_index_of_pip_with_its_credentials(
     project: Place, extra: FixtureIndex
 ) -> None:
     extra.switches.credentials = ("me", "s3cret")
-    printed = project.run(*DPIP, "prefetch", "--json", PIP_EXTRA_INDEX_URL=extra.url, **DIRECT)
+    (project.folder / "requirements.txt").write_text("demo\n")
+    words = (*DPIP, "prefetch", "--json", "requirements.txt")
+    printed = project.run(*words, PIP_EXTRA_INDEX_URL=extra.url, **DIRECT)
     assert json.loads(printed)["files"] == [SPECIAL.filename, "needed-2.0-py3-none-any.whl"]
     assert project.index.count("/simple/demo") == 0
 

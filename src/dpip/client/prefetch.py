@@ -39,7 +39,7 @@ from dpip.http.credentials import basic
 from dpip.http.errors import HttpFailure
 from dpip.http.pip_config import PipMissing, public_index, settings_on, user_environment
 from dpip.http.transport import Request, Transport
-from dpip.http.urls import index_root, without_credentials
+from dpip.http.urls import index_root, origin, without_credentials
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, extra_path
 from dpip.ipfs.errors import InvalidArchive
@@ -95,6 +95,7 @@ MAX_TRANSFERS = 8
 ATTEMPTS = 3
 """Number of requests for a file whose transfer breaks off. The node resumes its own download."""
 UPSTREAM = ""
+_LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 _EXTRA_PATH = re.compile(r"/extra/([0-9a-f]+)/simple")
 
 
@@ -292,9 +293,12 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
         Databases(home) as databases,
         closing(GuardPolicy(settings, databases.state)) as policy,
     ):
-        catalog, apart = databases.catalog, _public_index_if_apart(settings)
-        known = catalog.indexes()
-        extra = _extra_indexes(tasks, lambda url: url in known or url == apart)
+        catalog = databases.catalog
+        known, upstream = catalog.indexes(), _urls_of_upstream(settings, catalog)
+        # An index on this machine that has no store is taken for the node itself.
+        extra = _extra_indexes(
+            tasks, lambda url: url in known or not (url in upstream or origin(url)[1] in _LOOPBACK)
+        )
         guards = Guards(Guard(policy, catalog, routes.source_of, lambda: settings.index_url or ""))
         indexes = {UPSTREAM: StoredIndex(UPSTREAM, catalog, archives, guards.main)}
         for url in extra:
@@ -302,18 +306,17 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
         yield StoredPackages(indexes)
 
 
-def _public_index_if_apart(settings: Settings) -> str | None:
-    """Return the public index if upstream is a mirror that only pip has been told of."""
-    if settings.index_url or settings.index:
-        return None
+def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
+    """Return the indexes for which a node answers with the pages of upstream."""
     # As the node does, this ignores the variables of the command.
     mirror = settings_on(["index-url"], user_environment(os.environ)).get("index-url")
-    with suppress(PipMissing):
-        public = index_root(public_index().url)
-        # After `dpip setup`, pip's index is the node.
-        if mirror and index_root(mirror) != public and not control.needs_port(settings.home):
-            return public
-    return None
+    records = (catalog.page_record(name) for name, *_ in catalog.page_names()[:MAX_PAGES])
+    urls = [settings.index_url or mirror, *(record.origin for record in records if record)]
+    # A mirror stands in for the public index only if dpip has been told so, and not just pip.
+    if settings.index_url or settings.index or not mirror or control.needs_port(settings.home):
+        with suppress(PipMissing):
+            urls.append(public_index().url)
+    return {index_root(url) for url in urls if url}
 
 
 def _key(url: str) -> str:

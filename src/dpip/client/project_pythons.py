@@ -81,6 +81,9 @@ class Pythons:
         # For the other tools, .python-version counts only through pyenv, which then has it.
         usual += [named] if named and self.program(named) else []
         fitting = [each for each in usual if each and each in allowed]
+        if tool == "uv" and not fitting:
+            # It does not look into the folders of pyenv.
+            fitting = [each for each in self._on_path if each in allowed]
         fitting = fitting or [each for each in self._installed if each in allowed]
         lowest = re.search(_LOWER_BOUND, str(allowed))
         return _one_for_each_minor(fitting or [lowest[1] if lowest else current_target().python])
@@ -124,13 +127,14 @@ class Pythons:
         return self._in_folder(Path(self._environ.get("UV_PYTHON_INSTALL_DIR") or default))
 
     @cached_property
+    def _on_path(self) -> list[str]:
+        programs = filter(None, (self._which(f"python3.{number}") for number in range(6, 30)))
+        return [found for each in programs if (found := self._version_of(Path(each)))]
+
+    @cached_property
     def _installed(self) -> list[str]:
-        found = self._in_folder(Path(self._environ.get("PYENV_ROOT") or "~/.pyenv", "versions"))
-        found = [self._active, *self._managed, *found]
-        for name in (f"3.{number}" for number in range(6, 30)):
-            if name not in map(minor, found) and (program := self._which(f"python{name}")):
-                found.append(self._version_of(Path(program)))
-        return [each for each in found if each]
+        pyenv = self._in_folder(Path(self._environ.get("PYENV_ROOT") or "~/.pyenv", "versions"))
+        return [each for each in (self._active, *self._managed, *self._on_path, *pyenv) if each]
 
     def _in_folder(self, parent: Path) -> list[str]:
         """Return the versions in a folder of uv or pyenv, which has them in its names."""

@@ -79,8 +79,11 @@ def install_commands(path: Path, extras: list[str]) -> list[tuple[str, ...]]:
         command = "sync" if format_of(path.name) == "pipenv" else command
         return [(tool, command, *everything), (tool, command)]
     if not is_project(path):
-        name = path.absolute().relative_to(working_directory(path))
-        return [("pip", "install", "-r", str(name))]
+        folder = working_directory(path)
+        # For a name that has a source of uv, pip would install a stranger's package.
+        sources = table(read_toml(folder / PROJECT_FILE), "tool", "uv", "sources")
+        pip = ("uv", "pip") if sources else ("pip",)
+        return [(*pip, "install", "-r", str(path.absolute().relative_to(folder)))]
     groups = [f"--group={name}" for name in table(read_toml(path), "dependency-groups")]
     plain = ("pip", "install", "-e", ".")
     wide = (*plain[:-1], f".[{','.join(extras)}]" if extras else ".", *groups)
@@ -117,19 +120,21 @@ def default_index(tool: str, folder: Path, environ: Mapping[str, str]) -> str:
     return next(filter(None, (index_root(str(url)) for url in named if url)), "")
 
 
-def unread_settings(tool: str, folder: Path, environ: Mapping[str, str]) -> Iterator[str]:
-    """Yield the settings that change an install, and that the reader of projects does not see."""
+def unread_settings(
+    tool: str, folder: Path, environ: Mapping[str, str]
+) -> Iterator[tuple[str, Any]]:
+    """Yield name and value of settings that change an install, and that are not obeyed."""
     # pipenv runs pip.
     tools = {tool, "pip"} if tool == "pipenv" else {tool}
     for name, value in sorted(environ.items()):
         prefix, _, key = name.lower().partition("_")
         # `project_pythons.py` reads the variables that name a Python.
         if prefix in tools and value and key != "python" and _is_deciding(key):
-            yield f"the variable {name}"
+            yield f"the variable {name}", value
     if "pip" in tools:
         for section, values in settings_on(_DECIDING, environ).values.items():
             if section in {"global", "install"}:
-                yield from (f"pip's setting {key}" for key in values if _is_deciding(key))
+                yield from ((f"pip's setting {k}", values[k]) for k in filter(_is_deciding, values))
     documents = {}
     if tool == "uv":
         found = uv_documents(folder.absolute(), environ).items()
@@ -137,12 +142,13 @@ def unread_settings(tool: str, folder: Path, environ: Mapping[str, str]) -> Iter
     elif tool in {"poetry", "pdm"}:
         documents = {folder / f"{tool}.toml": read_toml(folder / f"{tool}.toml")}
     for path, document in documents.items():
-        names = [*document, *table(document, "installer")]
-        yield from (f"{key} in {path}" for key in names if key != "python" and _is_deciding(key))
+        for key, value in {**document, **table(document, "installer")}.items():
+            if key != "python" and _is_deciding(key):
+                yield f"{key} in {path}", value
     project = table(read_toml(folder / PROJECT_FILE), "tool")
     for keys in _OF_PROJECTS:
-        if keys[0] == tool and table(project, *keys[:-1]).get(keys[-1]):
-            yield f"tool.{'.'.join(keys)}"
+        if keys[0] == tool and (found := table(project, *keys[:-1]).get(keys[-1])):
+            yield f"tool.{'.'.join(keys)}", found
 
 
 def _is_deciding(key: str) -> bool:

@@ -218,7 +218,7 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
     tool, folder = tool_of(project.path), project.folder.absolute()
     configured = list(user_indexes(folder, os.environ))
     needs.add_logins(index.url for index in configured)
-    needs.default_index = default_index(tool, folder, os.environ)
+    needs.default_index = needs.default_index or default_index(tool, folder, os.environ)
     # The other tools do not read pip's configuration.
     own = [
         each.url
@@ -231,9 +231,9 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
         own += [each.url for each in project_indexes(folder) if each.for_all_names]
         needs.build_indexes = tuple(filter(None, map(index_root, own)))[:MAX_INDEXES]
     if project.path.name != ENVIRONMENT:
-        unread = [f"{each} is not read" for each in unread_settings(tool, folder, os.environ)]
-        needs.doubts += unread
-        needs.digest = _digest([needs.digest, needs.default_index, *needs.indexes, *unread])
+        unread = dict(unread_settings(tool, folder, os.environ))
+        needs.doubts += (f"{name} is not read" for name in unread)
+        needs.digest = _digest([needs.digest, needs.default_index, *needs.indexes, str(unread)])
 
 
 def _digest(texts: Iterable[str]) -> str:
@@ -448,6 +448,7 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
         if folder not in needs.built:
             _add_build(folder, files, target, needs)
     needs.add_indexes([*everything.extra_index_urls, everything.index_url or ""])
+    needs.default_index = index_root(everything.index_url or "") or ""
     sourced = [source.index for inputs, _ in parts for source in inputs.sources]
     needs.add_logins(sourced)
     needs.source_indexes.update(filter(None, map(index_root, sourced)))
