@@ -32,7 +32,7 @@ MAX_FOLDERS = 2000
 """Number of folders in which a summary looks for projects."""
 
 
-class Status(enum.StrEnum):
+class Readiness(enum.StrEnum):
     """The three answers, from best to worst."""
 
     READY = "ready"
@@ -50,16 +50,16 @@ class Answer:
     """The command that has succeeded without the network."""
 
     @property
-    def status(self) -> Status:
+    def status(self) -> Readiness:
         """The answer in one word."""
         if self.missing:
-            return Status.MISSING
-        return Status.UNKNOWN if self.unknown else Status.READY
+            return Readiness.MISSING
+        return Readiness.UNKNOWN if self.unknown else Readiness.READY
 
 
-def worst(answers: Iterable[Answer]) -> Status:
+def worst(answers: Iterable[Answer]) -> Readiness:
     """Return the status of several installs together."""
-    return max((each.status for each in answers), key=list(Status).index)
+    return max((each.status for each in answers), key=list(Readiness).index)
 
 
 def check(tasks: Sequence[InstallTask], settings: Settings) -> list[Answer]:
@@ -118,7 +118,7 @@ def _trial(task: InstallTask, mark: str | None) -> Trial | None:
     return trial if digest == task.needs.digest else None
 
 
-def summary(folder: Path, settings: Settings) -> dict[str, Status]:
+def summary(folder: Path, settings: Settings) -> dict[str, Readiness]:
     """Return the status of each file that names packages below a folder.
 
     Empty if that cannot be found out: in too many folders, or in a home that cannot be opened.

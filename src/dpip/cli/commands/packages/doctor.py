@@ -15,7 +15,7 @@ from dpip.cli.commands.packages.setup import SetupRecord, require_port
 from dpip.client import control
 from dpip.client.doctor import find_bypasses, names_index
 from dpip.client.project_indexes import uv_documents
-from dpip.client.readiness import Status, summary
+from dpip.client.readiness import Readiness, summary
 from dpip.client.setup import pip_settings, plain_tools, project_environment
 from dpip.errors import NotRunning, PortTaken
 from dpip.http.pip_config import PYTHON, environment_python
@@ -113,9 +113,9 @@ def _through_dpip(findings: Sequence[Finding]) -> Iterator[str]:
         yield "nothing bypasses the node"
 
 
-def _offline(statuses: dict[str, Status]) -> Iterator[str]:
+def _offline(statuses: dict[str, Readiness]) -> Iterator[str]:
     """Yield which projects in this folder install offline."""
-    others = {project: each for project, each in statuses.items() if each is not Status.READY}
+    others = {project: each for project, each in statuses.items() if each is not Readiness.READY}
     if statuses:
         folders = {Path(project).parent for project in statuses}
         ready = folders - {Path(project).parent for project in others}
