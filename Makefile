@@ -109,6 +109,7 @@ test-parity: $(STAMP)
 	$(BIN)/python -m tests.parity
 
 parity: $(STAMP)
+	$(BIN)/python -m tests.parity scenario=reports
 	$(BIN)/python -m tests.parity --count $(COUNT) --seed $(SEED)
 
 # Mutated requests, uploads, questions and recipes, for twenty minutes.
@@ -162,9 +163,9 @@ simulate-koi: $(STAMP)
 bench-koi: $(STAMP)
 	cd koinode && ../$(BIN)/python -m benchmarks.koi
 
-# bench-serve, bench-node, bench-dedup, …: one for each module in benchmarks/.
+# bench-serve, bench-node, bench-dedup, …: one for each module in benchmarks/. OPTIONS are passed on.
 bench-%: $(STAMP)
-	$(BIN)/python -m benchmarks.$*
+	$(BIN)/python -m benchmarks.$* $(OPTIONS)
 
 .PHONY: openapi
 openapi: $(STAMP)

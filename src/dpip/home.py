@@ -62,10 +62,10 @@ class Home:
     ipns_records = _Entry("ipns")
     published_indexes = _Entry("indexes")
     followed_indexes = _Entry("indexes/followed")
-    kubo_jobs = _Entry("kubo.sqlite3")
 
     koi = _Entry("koi")
     """The identity of this node, and what it knows of the network."""
+    koi_identity = _Entry("koi/identity.json")
     koi_database = _Entry("koi/koi.sqlite3")
     peer_database = _Entry("koi/ledger.sqlite3")
     fleet = _Entry("fleet")
@@ -77,7 +77,7 @@ class Home:
     resolver_cache = _Entry("resolve")
     """Used to find the dependencies of what a mirror selects."""
     tools = _Entry("tools")
-    """The certificate of the proxy."""
+    """The certificates of the proxies of commands."""
     gitignore = _Entry(".gitignore")
     lan_hint = _Entry("lan-hint")
     """Exists once the user has been told of the setting `lan`."""
@@ -88,6 +88,7 @@ class Home:
     node_users = _Entry("node.users")
     """A file for each command that is using the node."""
     mirror_lock = _Entry("mirror.lock")
+    kubo_lock = _Entry("kubo.lock")
     refresh_lock = _Entry("refresh.lock")
     upgrade_lock = _Entry("upgrade.lock")
 

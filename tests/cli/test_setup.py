@@ -154,6 +154,8 @@ def test_if_the_port_is_taken_nothing_starts_and_nothing_falls_back(
     assert pip("download", "demo").returncode == 1
     assert index.requests == []
     assert dpip("node", "status").returncode == 6
+    doctor = dpip("doctor")
+    assert (doctor.returncode, "the node does not answer" in doctor.stdout) == (1, True)
     assert dpip("setup", "--port", str(int(port) + 1)).returncode == 0
     assert pip("download", "demo").returncode == 0
 
@@ -173,6 +175,12 @@ def test_a_project_is_set_up_without_a_change_that_git_sees(user: Path) -> None:
     assert not Path(".venv/pip.conf").exists()
     Path("uv.toml").write_text("offline = false\n")
     assert "not set up: uv" in dpip("setup", "--project").stdout
+
+
+def test_a_link_in_a_project_is_not_followed(user: Path) -> None:
+    Path("uv.toml").symlink_to(user / "outside")
+    assert "uv.toml is a symbolic link" in dpip("setup", "--project").stdout
+    assert not (user / "outside").exists()
 
 
 def test_the_configuration_of_a_venv_counts_without_activating_it(user: Path) -> None:
@@ -213,17 +221,16 @@ def test_variables_of_one_command_never_reach_plain_pip(user: Path, index: Publi
 
 
 def test_a_dry_run_and_invalid_options_change_nothing(user: Path) -> None:
-    assert dpip("setup", "--url", "http://node.invalid/simple/").returncode == 0
+    assert dpip("setup").returncode == 0
     before = files(user / ".config")
-    assert "http://node.invalid/simple/\n" in before[str(user / ".config/pip/pip.conf")]
+    assert "/simple/\ntrusted-host" in before[str(user / ".config/pip/pip.conf")]
     assert "would restore" in dpip("setup", "--undo", "--dry-run").stdout
     assert dpip("setup", "--port", "99999").returncode == 2
-    assert dpip("setup", "--url", "http://[x").returncode == 2
     assert files(user / ".config") == before
 
 
 def test_no_tool_is_set_up_to_ask_a_proxy_for_the_node(user: Path) -> None:
-    words, proxy = ("setup", "--url", "http://127.0.0.1:9"), "http://proxy.invalid"
+    words, proxy = ("setup",), "http://proxy.invalid"
     environ = {"http_proxy": proxy, "NO_PROXY": "", "no_proxy": ""}
     assert "add 127.0.0.1 to NO_PROXY" in dpip(*words, **environ).stderr
     assert not (user / ".config").exists()

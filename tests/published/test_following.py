@@ -83,7 +83,7 @@ def head(upstream: FixtureIndex, tmp_path: Path) -> Any:
 
 def test_mirror_publishes_only_rounds_that_changed_something(head: Any, tmp_path: Path) -> None:
     rounds = [ask(tmp_path / "mirror", "mirror", "sync")["published"] for _ in range(2)]
-    assert [one["sequence"] for one in (head, *rounds)] == [1, 2, 2]
+    assert head["sequence"] < rounds[0]["sequence"] == rounds[1]["sequence"]
     assert f"published as {head['name']}, " in run(tmp_path / "mirror", "mirror", "status")
     run(tmp_path / "other", "mirror", "init", "--allow", "demo", "--publish", "team")
     assert ask(tmp_path / "other", "mirror", "sync")["published"]["name"] != head["name"]
@@ -159,6 +159,17 @@ def test_closed_index_wins_over_upstream_in_resolve_and_mirror_sync(
         assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
 
 
+def test_root_is_followed_by_its_cid(head: Any, tmp_path: Path) -> None:
+    home = tmp_path / "home"
+    run(tmp_path / "mirror", "mirror", "sync")
+    with node(tmp_path / "mirror") as publisher:
+        follow(home, "--only", f"{head['root']}@{publisher.url}")
+        with node(home) as follower:
+            assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
+            assert get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}") == OLD.content
+    assert ask(home, "index", "drop", head["root"]) == []
+
+
 def test_verify_finds_forged_metadata() -> None:
     genuine, forged, unhashed = (
         File(LISTED.filename, "", {"sha256": LISTED.sha256}, core_metadata=hashes)
@@ -168,6 +179,15 @@ def test_verify_finds_forged_metadata() -> None:
     for listed in (genuine, forged, unhashed):
         report.add([listed], [genuine])
     assert [one.name for one in report.findings] == [f"{LISTED.filename}.metadata"] * 2
+
+
+def test_verify_finds_a_yank_that_the_index_lacks() -> None:
+    listed, yanked = (File(LISTED.filename, "", {"sha256": "a"}, yanked=why) for why in (None, ""))
+    report = IndexComparison(index="", root="", total=1)
+    report.add([yanked], [listed])
+    assert report.findings == []
+    report.add([listed], [yanked])
+    assert [one.name for one in report.findings] == [LISTED.filename]
 
 
 def test_outage_of_upstream_leaves_what_can_be_installed(
@@ -259,7 +279,7 @@ def test_closed_index_holds_for_lock_tools_and_during_an_outage(head: Any, tmp_p
     with node(tmp_path / "mirror") as publisher:
         follow(home, f"{head['name']}@{publisher.url}", "--only")
         with node(home) as follower:
-            public = json.loads(get(f"{follower.url}/upstream/"))["urls"][-1]
+            public = control.indexes(home, follower.url)["urls"][-1]
             url = f"{follower.url}/upstream/{public.partition('://')[2].rstrip('/')}/demo/"
             request = urllib.request.Request(url, headers={RELAY: '["https"]'})
             with urllib.request.urlopen(request, timeout=60) as response:

@@ -25,6 +25,7 @@ from dpip.http.connection_settings import ConnectionSettings, from_environment
 from dpip.http.credentials import Credentials
 from dpip.http.errors import BadAnswer, HttpFailure, Unreachable
 from dpip.http.host_lookup import HostLookup
+from dpip.http.node_proof import owner_token_in, require_proof
 from dpip.http.urls import (
     MAX_REDIRECTS,
     REDIRECTS,
@@ -66,7 +67,8 @@ class Transport:
 
     Credentials in `index_urls` are used for all requests to the same host. `attempts` is the
     maximum number of tries after temporary errors. The server at the URL `store` is asked only for
-    what it has stored (`only-if-cached`).
+    what it has stored (`only-if-cached`). `log_in` is called with a URL that has answered 401; if
+    it returns true, the request is sent once more as it is, and the keyring is not asked.
     """
 
     def __init__(
@@ -78,7 +80,9 @@ class Transport:
         attempts: int = 4,
         use_keyring: bool = True,
         store: str = "",
+        log_in: Callable[[str], bool] | None = None,
     ) -> None:
+        self._log_in = log_in
         self._store = store and f"{without_credentials(store)}/"
         self._settings = from_environment() if settings is None else settings
         self._credentials = Credentials(index_urls, use_keyring=use_keyring)
@@ -141,8 +145,9 @@ class Transport:
         response = self._send_with_retries(request, known)
         if response.status != 401:
             return response
-        found = self._credentials.ask_keyring(request.url)
-        if found in {None, known}:
+        if self._log_in is not None and self._log_in(request.url):
+            found = known
+        elif (found := self._credentials.ask_keyring(request.url)) in {None, known}:
             return response
         response.close()
         return self._send_with_retries(request, found)
@@ -197,6 +202,14 @@ class Transport:
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         target = connection.prefix + target.replace(" ", "%20")
         headers = {**request.headers, **connection.proxy_headers}
+        if not connection.is_own_node and (
+            token := owner_token_in(headers.get("Authorization", ""))
+        ):
+            if connection.sock is None:
+                connection.connect()
+            require_proof(connection.sock, token)
+            # A connection that is opened anew would lack the proof.
+            connection.is_own_node, connection.auto_open = True, False
         connection.request(request.method, target, body=request.body, headers=headers)
         return Response(request.url, connection.getresponse(), connection, self)
 
@@ -226,6 +239,7 @@ class _Connection(http.client.HTTPConnection):
     """A connection to an origin. `prefix` makes request URLs absolute, for a proxy."""
 
     prefix = ""
+    is_own_node = False
 
     def __init__(self, place: Origin, hosts: HostLookup, **options: Any) -> None:
         super().__init__(**options)

@@ -13,19 +13,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
+from dpip.cache_directory import state
 from dpip.errors import DpipError
-from dpip.http.async_transport import accepts_connections
+from dpip.http.async_transport import AsyncTransport, accepts_connections
 from dpip.http.connection_settings import Identity
-from dpip.http.pip_config import upstream_of
+from dpip.http.credentials import RenewedLogin
+from dpip.http.pip_config import configuration, upstream_of
 from dpip.http.urls import index_root, without_credentials
-from dpip.simple.client.upstream import TEMPORARY_STATUSES, Upstream
+from dpip.simple.client.upstream import TEMPORARY_STATUSES, Fetched, Upstream, decoded
 from dpip.simple.filenames import project_from_filename
-from dpip.simple.repository import NoResponse, NotStored, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import (
+    AccessDenied,
+    NoResponse,
+    NotStored,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -33,9 +42,11 @@ if TYPE_CHECKING:
     from dpip.http.connection_settings import ConnectionSettings
     from dpip.settings import Settings
     from dpip.simple.client.changelog import Changelog
-    from dpip.simple.client.upstream import Fetched, FileStream, PageExchange, Range, Validators
+    from dpip.simple.client.upstream import FileStream, PageExchange, Range, Validators
     from dpip.simple.model import ProjectEntry
     from dpip.simple.response import PageResponse
+
+    PageCopies = Callable[[str, str, Validators | None], Awaitable[PageResponse | None]]
 
 log = logging.getLogger(__name__)
 FIRST_PAUSE = 1.0
@@ -65,7 +76,7 @@ class ConfiguredUpstream:
     """The configured upstream, or the index of the user's pip, which is asked in a thread.
 
     A project for which `is_private` is true is never requested. `recovered` is called when an
-    upstream that was down answers again.
+    upstream that was down answers again. With `offline`, no page is requested.
     """
 
     def __init__(
@@ -74,17 +85,24 @@ class ConfiguredUpstream:
         *,
         is_private: Callable[[str], bool] = lambda _: False,
         recovered: Callable[[], None] = lambda: None,
+        offline: bool = False,
     ) -> None:
+        self._offline = offline
         self._settings = settings
         self._is_private = is_private
         self._recovered = recovered
         self._asked: asyncio.Task[Upstream] | None = None
         self._connection: ConnectionSettings | None = None
+        self._configured: tuple[str, list[str]] = "", []
+        """The URL with credentials, and the state of pip's files when it was read."""
+        self._login: RenewedLogin | None = None
         self._failed: Probe | None = None
         self._has_failed = asyncio.Event()
         self._is_watched = False
         self.exchange: Callable[[], Awaitable[PageExchange | None]] | None = None
         """Returns the peers that pages are shared with."""
+        self.copy_of: PageCopies | None = None
+        """Returns a nearer node's copy of upstream's response for a page."""
         self._down_since: float | None = None
         self.failure: UpstreamUnavailable | None = None
         """Why upstream is down; None if it answers, or was not asked yet."""
@@ -104,6 +122,11 @@ class ConfiguredUpstream:
         if self.exchange is not None:
             await self.exchange()
 
+    async def read_login_again(self) -> None:
+        """Use the login that is configured now, if the node has one."""
+        if self._login is not None and self._login.find(self.url):
+            await asyncio.to_thread(self._login.read_again)
+
     async def aclose(self) -> None:
         """Close all connections."""
         if self._asked is not None:
@@ -113,17 +136,63 @@ class ConfiguredUpstream:
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page, or that it is not modified."""
+        if self._offline:
+            raise UpstreamUnavailable("the node is offline", retry_after=0)
         # While upstream is down, requests do not wait for pages that are stored.
         insist = known is None or self.failure is None
         await self.prepare()
+        copy = await self._nearer_copy(name, known)
+        if copy is None or copy.is_stale:
+            try:
+                return await self._ask(name, known, insist=insist)
+            except UpstreamUnavailable:
+                if copy is None:
+                    raise
+        if copy.status == 304 and known is not None:
+            return Fetched(None, known, index_url=self.root)
+        return await decoded(copy, name, self.root)
+
+    async def _ask(self, name: str, known: Validators | None, *, insist: bool) -> Fetched:
         peers = await self.exchange() if self.exchange else None
         with self._noting(Probe(name, lambda upstream: upstream.fetch(name))):
-            return await (await self.upstream()).fetch(name, known, insist=insist, peers=peers)
+            try:
+                return await (await self.upstream()).fetch(name, known, insist=insist, peers=peers)
+            except AccessDenied as error:
+                # Indexes on object stores answer 403 for the names that they lack.
+                if known is not None or error.status != 403:
+                    raise
+                unknown_name = error
+        raise unknown_name
+
+    async def _nearer_copy(self, name: str, known: Validators | None) -> PageResponse | None:
+        """Return what upstream would answer for a page in JSON, if a nearer node knows it.
+
+        A stale copy is only better than no answer at all.
+        """
+        # With a login, an index may show more.
+        if self.copy_of is None or (await self.upstream()).authorization:
+            return None
+        copy = await self.copy_of(self.root, name, known)
+        return None if copy is None or (copy.is_stale and copy.status == 304) else copy
 
     async def relay(
-        self, client: Upstream, url: str, name: str, known: Validators | None
+        self, client: Upstream, url: str, name: str, known: Validators | None, *, as_json: bool
     ) -> PageResponse:
         """Return the response to a tool's request for a page, which `client` sends."""
+        is_usual = as_json and url == f"{self.root}{name}/"
+        copy = await self._nearer_copy(name, known) if is_usual else None
+        if copy is None:
+            return await self._relay(client, url, name, known)
+        if copy.is_stale:
+            with contextlib.suppress(UpstreamUnavailable):
+                response = await self._relay(client, url, name, known)
+                if response.status not in TEMPORARY_STATUSES:
+                    return response
+        return copy
+
+    async def _relay(
+        self, client: Upstream, url: str, name: str, known: Validators | None
+    ) -> PageResponse:
         peers = await self.exchange() if self.exchange else None
         response = None
         with (
@@ -279,6 +348,7 @@ class ConfiguredUpstream:
             )
 
     async def _open(self) -> Upstream:
+        states = _pip_files()
         try:
             found = await asyncio.to_thread(upstream_of, self._settings)
         except DpipError as error:
@@ -288,14 +358,31 @@ class ConfiguredUpstream:
         self.url = without_credentials(found.index_url)
         self._connection = found.connection
         log.info("upstream is %s", self.url)
+        self._configured = found.index_url, states
+        self._login = RenewedLogin(found.index_url, self._current_url)
+        transport = AsyncTransport(
+            self.url, found.connection, timeout=self._settings.upstream_timeout, login=self._login
+        )
         upstream = Upstream(
-            found.index_url,
-            found.connection,
-            timeout=self._settings.upstream_timeout,
-            max_page_size=self._settings.max_page_size,
+            self.url, transport=transport, max_page_size=self._settings.max_page_size
         )
         await upstream.prepare()
         return upstream
+
+    def _current_url(self) -> str:
+        """Return the URL of upstream with the login that pip's configuration has for it now."""
+        url, states = self._configured
+        if not self._settings.index_url and (current := _pip_files()) != states:
+            with contextlib.suppress(DpipError):
+                found = upstream_of(self._settings).index_url
+                # The login of another index is not for this one, even on the same host.
+                self._configured = found if index_root(found) == self.root else url, current
+        return self._configured[0]
+
+
+def _pip_files() -> list[str]:
+    """Return the state of pip's configuration, which takes long to read."""
+    return [state(str(path)) for path in configuration(None, os.environ)]
 
 
 def _failed(task: asyncio.Task[Upstream]) -> bool:

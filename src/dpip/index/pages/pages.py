@@ -9,6 +9,7 @@ requests meanwhile, else with those that can be served without it (`available.py
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import logging
 from typing import TYPE_CHECKING
@@ -30,6 +31,7 @@ from dpip.simple.client.upstream import Validators
 from dpip.simple.model import ProjectEntry
 from dpip.simple.render import render
 from dpip.simple.repository import (
+    AccessDenied,
     ProjectNotFound,
     StoredPage,
     UpstreamInvalid,
@@ -70,6 +72,8 @@ class Pages:
     Pages that were last confirmed before `valid_since` are ignored, even during an outage. So are
     those of another index than that at `index_url`, if it returns one.
     `has_changed` returns whether upstream has announced a new page that has not arrived yet.
+    `is_followed` returns whether the source has followed indexes: they are read offline, too.
+    With `passes_refusals`, a refused login is an error even if the page is stored.
     """
 
     def __init__(
@@ -85,14 +89,17 @@ class Pages:
         available: AvailableFiles | None = None,
         is_down: Callable[[], bool] = lambda: False,
         has_changed: Callable[[str], bool] = lambda _: False,
+        is_followed: Callable[[], bool] = lambda: False,
         prepare: Callable[[], Awaitable[None]] | None = None,
         valid_since: float = 0.0,
         index_url: Callable[[], str] = str,
+        passes_refusals: bool = False,
     ) -> None:
         self._upstream = upstream
         self._source = source
         self._catalog = catalog
         self._index_url = index_url
+        self._passes_refusals = passes_refusals
         self.policy = policy
         self._now = now
         self._max_wait = max_wait
@@ -100,6 +107,7 @@ class Pages:
         self._available = available
         self._is_down = is_down
         self._has_changed = has_changed
+        self._is_followed = is_followed
         self._prepare = prepare
         self._valid_since = valid_since
         self._expired_before = 0.0
@@ -150,6 +158,9 @@ class Pages:
     async def _page(self, name: str, policy: FreshnessPolicy) -> StoredPage:
         if self._prepare is not None and not (self._index_url() or policy.offline):
             await self._prepare()
+        if policy.offline and self._is_followed():
+            with contextlib.suppress(DpipError):
+                await self._fetch(name)
         known = self._state(name)
         match decide(known, self._now(), policy):
             case FreshnessDecision.FRESH:
@@ -289,6 +300,9 @@ class Pages:
             return None
         if not record.is_from(self._index_url()):
             return None
+        if record.absent and record.http_status not in {404, 410}:
+            # A tool was refused or redirected. That does not mean that the index lacks the name.
+            return None
         return None if record.confirmed_at < self._valid_since else record
 
     def _state(self, name: str) -> PageState:
@@ -371,9 +385,17 @@ class Pages:
         except ProjectNotFound:
             raise
         except DpipError as error:
+            if self._is_for_client(name, error):
+                raise
             log.warning("serving the stale page of %s: %s", name, error.message)
             outage = isinstance(error, UpstreamUnavailable)
             return await self._during_failure(name, outage=outage)
+
+    def _is_for_client(self, name: str, error: BaseException | None) -> bool:
+        """Return whether an error is a refusal that the client must see, and not an outage."""
+        if not isinstance(error, AccessDenied):
+            return False
+        return self._passes_refusals or (error.status == 403 and not self._state(name).stored)
 
     async def _before_response(
         self, name: str, task: asyncio.Task[StoredPage], answers: int
@@ -402,11 +424,12 @@ class Pages:
         if task.cancelled():
             return
         error = task.exception()
-        outage = isinstance(error, UpstreamUnavailable)
+        is_answer = isinstance(error, ProjectNotFound) or self._is_for_client(name, error)
+        outage = isinstance(error, UpstreamUnavailable) and not is_answer
         if not outage:
             self._answers += 1
             self._silent_until = 0.0
-        if error is None or isinstance(error, ProjectNotFound):
+        if error is None or is_answer:
             self._failures.pop(name, None)
         elif isinstance(error, DpipError):
             failures = self._failures.get(name, PageState()).failures + 1

@@ -10,7 +10,7 @@ from dpip.cli.commands.ipfs.output import action, boolean, home_settings, print_
 from dpip.errors import UsageError
 from dpip.ipfs.unixfs.profiles import profile
 from dpip.ipfs.unixfs.tree import Importer
-from dpip.published import ipfs_content
+from dpip.published import ipfs_content, kubo
 
 if TYPE_CHECKING:
     import argparse
@@ -53,6 +53,9 @@ def declare(actions: Actions) -> None:
         help="Store file data in raw blocks",
     )
     parser.add_argument(
+        "-t", "--trickle", action="store_true", help="Use the trickle layout, not the balanced one"
+    )
+    parser.add_argument(
         "--max-file-links", type=int, metavar="N", help="Maximum number of links in a block"
     )
     parser.add_argument(
@@ -75,6 +78,7 @@ def run(args: argparse.Namespace) -> int:
         chunker=args.chunker,
         raw_leaves=args.raw_leaves,
         max_links=args.max_file_links,
+        trickle=args.trickle,
     )
     if args.only_hash:
         _add(args, Importer(None, chosen, hidden=args.hidden))
@@ -83,6 +87,8 @@ def run(args: argparse.Namespace) -> int:
         for root in _add(args, Importer(store, chosen, hidden=args.hidden)):
             if args.pin:
                 store.pins.add(root.link.cid, args.pin_name)
+    if args.pin:
+        kubo.update_daemon(home_settings(), "added to this home")
     return 0
 
 
