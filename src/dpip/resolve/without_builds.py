@@ -31,6 +31,7 @@ from dpip.resolve.project.reader import (
     is_project,
     is_script,
 )
+from dpip.resolve.project.setuptools_files import DynamicProject
 from dpip.resolve.project.workspace import ProjectFolder
 from dpip.resolve.search.request import UserRequirement
 from dpip.resolve.search.sources import sources_of
@@ -145,6 +146,8 @@ class _LocalPackages:
                     kept.append(given)
             except DpipError as error:
                 inputs.problems.append(error.message)
+                if isinstance(error, DynamicProject):
+                    inputs.dynamic.append(error.message)
         direct = [
             each.name for each in inputs.sources if not each.index and self._applies(each.marker)
         ]

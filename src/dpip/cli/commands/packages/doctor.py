@@ -15,8 +15,8 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.packages.setup import SetupRecord, require_port
 from dpip.client import control
 from dpip.client.doctor import find_bypasses, names_index
-from dpip.client.prefetch import count_missing
 from dpip.client.project_indexes import uv_documents
+from dpip.client.readiness import Readiness, summary
 from dpip.client.setup import pip_settings, plain_tools, project_environment
 from dpip.client.team import team_lines
 from dpip.client.tool_settings import names_proxy
@@ -67,7 +67,7 @@ def run(args: argparse.Namespace) -> int:
         tools = _unless_port_taken(tools, dataclasses.replace(config, port=record.port))
         if node_url is None:
             tools = _not_reaching(tools, "it is set up, but the node does not answer")
-    missing = count_missing(Path(), config.home)
+    offline = summary(Path(), config)
     set_up = {"pip", "uv"} if record.node else set()
     failed = any(finding.bypasses for finding in findings) or any(
         not tool.uses_node for tool in tools if tool.tool in set_up
@@ -82,7 +82,7 @@ def run(args: argparse.Namespace) -> int:
             "default_index": list(settings.default_index()),
             "tools": [dataclasses.asdict(tool) for tool in tools],
             "findings": [dataclasses.asdict(finding) for finding in findings],
-            "missing_offline": missing,
+            "offline": offline,
         }
         sys.stdout.write(json.dumps(report) + "\n")
         return int(failed)
@@ -94,7 +94,7 @@ def run(args: argparse.Namespace) -> int:
     shipped = ", ".join(settings.default_index())
     lines.append(f"default index: {shipped or 'none is shipped with this build'}")
     lines += team_lines(team) if team else ()
-    lines += [*_plain(tools), *_through_dpip(findings), *_offline(missing)]
+    lines += [*_plain(tools), *_through_dpip(findings), *_offline(offline)]
     # Files of a repository could otherwise rewrite the terminal.
     sys.stdout.writelines(f"{_CONTROL.sub('?', line)}\n" for line in lines)
     return int(failed)
@@ -140,15 +140,15 @@ def _through_dpip(findings: Sequence[Finding]) -> Iterator[str]:
         yield "nothing bypasses the node"
 
 
-def _offline(missing: dict[str, int]) -> Iterator[str]:
+def _offline(statuses: dict[str, Readiness]) -> Iterator[str]:
     """Yield which projects in this folder install offline."""
-    lacking = {project: count for project, count in missing.items() if count}
-    if missing:
-        ready = len(missing) - len(lacking)
-        yield f"{ready} of {len(missing)} projects in this folder install offline"
-    for project, count in lacking.items():
-        packages = "1 package is" if count == 1 else f"{count} packages are"
-        yield f"    {project}: {packages} missing, see `dpip prefetch --check`"
+    others = {project: each for project, each in statuses.items() if each is not Readiness.READY}
+    if statuses:
+        folders = {Path(project).parent for project in statuses}
+        ready = folders - {Path(project).parent for project in others}
+        yield f"{len(ready)} of {len(folders)} projects in this folder install offline"
+    for project, status in others.items():
+        yield f"    {project}: {status}, see `dpip prefetch --check`"
 
 
 def _node(config: settings.Settings) -> tuple[str | None, str]:
