@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from tests.guard.records import command
@@ -27,7 +28,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Network, d
     with Network(Certificates(folder)).running() as network:
         network.hosts |= {PUBLIC: Index([]), COMPANY: Index([OURS]), STORE: Index([THEIRS, *DESKS])}
         proxies = ("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy")
-        variables = dict.fromkeys(proxies, f"http://{network.address}")
+        variables: dict[str, Any] = dict.fromkeys(proxies, f"http://{network.address}")
         bundles = ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "PIP_CERT")
         variables |= dict.fromkeys(bundles, str(network.certificates.bundle))
         variables |= {"DPIP_HOME": str(folder / "home"), "PIP_CONFIG_FILE": os.devnull}
@@ -100,8 +101,8 @@ def test_a_proxy_in_the_file_of_a_tool_is_refused_or_reported(
     network: Network, tmp_path: Path
 ) -> None:
     Path("uv.toml").write_text(f"https-proxy = 'http://{network.address}'\n")
-    install = ("run", "--", str(require("uv")), "pip", "install", "--target=here", "--no-deps")
-    install += ("-i", f"https://{STORE}/simple/", "lamp")
+    install = ["run", "--", str(require("uv")), "pip", "install", "--target=here", "--no-deps"]
+    install += ["-i", f"https://{STORE}/simple/", "lamp"]
     reason = f"uv bypasses the node, because {tmp_path / 'uv.toml'} sets a proxy"
     refused = dpip(*install)
     assert (refused.returncode, reason in refused.stderr, network.requests) == (2, True, [])

@@ -68,7 +68,7 @@ def test_only_the_admin_token_of_this_process_is_accepted(running: NodeProcess) 
         assert status(running, "POST", "/admin/set_route", headers) == 404
         assert status(running, "GET", "/admin/guard_status", headers) == 404
     admin = {"Authorization": f"Bearer {owner.admin_token(process.pid, process.started)}"}
-    assert status(running, "GET", "/admin/set_route?pattern=demo&source=private", admin) == 404
+    assert status(running, "GET", "/admin/set_route?pattern=demo&source=private", admin) == 405
     assert filenames(running.url, "demo")
     assert status(running, "POST", "/admin/set_route", admin) == 200
     assert page(running.url, "demo") is None
@@ -116,7 +116,7 @@ def test_errors_are_the_same_with_and_without_a_node(running: NodeProcess, tmp_p
     assert failure(running.home) == failure(tmp_path / "other")
     with pytest.raises(DpipError, match="invalid arguments"):
         control.admin(running.home).post("set_route", name="demo")
-    with pytest.raises(NotRunning, match="no operation"):
+    with pytest.raises(NotRunning, match="nothing at"):
         control.admin(running.home).post("nothing")
 
 

@@ -137,8 +137,8 @@ def unread_settings(
                 yield from ((f"pip's setting {k}", values[k]) for k in filter(_is_deciding, values))
     documents = {}
     if tool == "uv":
-        found = uv_documents(folder.absolute(), environ).items()
-        documents = {path: each for path, each in found if path.parent != folder.absolute()}
+        of_uv = uv_documents(folder.absolute(), environ).items()
+        documents = {path: each for path, each in of_uv if path.parent != folder.absolute()}
     elif tool in {"poetry", "pdm"}:
         documents = {folder / f"{tool}.toml": read_toml(folder / f"{tool}.toml")}
     for path, document in documents.items():
