@@ -186,9 +186,9 @@ def pip_conf_is_not_for_uv(side: Side) -> str:
     return "lamp 0.5 by stranger"
 
 
-@scenario(role="extra", files="other-host", state="outage")
+@scenario(role="extra", files="other-host")
 def files_on_another_host(side: Side) -> str:
-    return ordinary_indexes_are_cached(side)
+    return combination(side)
 
 
 # Logins.

@@ -5,8 +5,7 @@ limit to the hosts of the index. Only tools that dpip runs trust it. So a stolen
 pretend to be an index only to these tools, for a few days, and only with access to the home.
 
 In a home with rules, the proxy must see all requests of package tools, also to hosts that no file
-names. Then each command has an authority for all hosts, whose key exists only in its memory. So
-has the first command with an extra index, because only its pages say where the files are.
+names. Then each command has an authority for all hosts, whose key exists only in its memory.
 """
 
 from __future__ import annotations

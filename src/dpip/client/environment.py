@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.client.certificates import DAY, HostCertificates, certificate_for, trusted
-from dpip.client.proxy import FileHosts, OtherHosts, ProxiedIndexes, Proxy
+from dpip.client.proxy import OtherHosts, ProxiedIndexes, Proxy
 from dpip.client.proxy_process import serving
 from dpip.client.tool_settings import tool_settings
 from dpip.errors import DiskFull, DpipError, HomeNotWritable, UsageError
@@ -68,7 +68,6 @@ def through_node(
     has_routes: bool = False,
     has_rules: bool = False,
     extra: Sequence[NamedIndex] = (),
-    find_extra: Callable[[], Sequence[NamedIndex]] | None = None,
     uncached: Collection[str] = (),
     exempt: Collection[str] | None = None,
     beside: Callable[[], None] | None = None,
@@ -77,14 +76,13 @@ def through_node(
 
     `indexes` are the origins for which the node answers; `directory` keeps the certificate. It
     also answers for the `extra` indexes, which it never asks for private names. The proxy only
-    notes in `report` the use of the URLs in `uncached`. If the hosts of some files are not known,
-    `find_extra` returns `extra` anew, with those that the node has seen since.
+    notes in `report` the use of the URLs in `uncached`.
     `has_rules`: the home has routes or other rules. Unless `exempt` is None, package tools reach
     all hosts through the node but those of these URLs. For `beside`, see `serving`.
     """
-    upstream = [origin(index) for index in indexes]
-    proxied = _by_origin(extra, upstream)
-    places = [*upstream, *proxied]
+    places = [origin(index) for index in indexes]
+    proxied = _by_origin(extra, places)
+    places += proxied
     hosts = {host for _, host, _ in places}
     if has_routes:
         # The proxy has the token for private packages.
@@ -98,16 +96,14 @@ def through_node(
     )
 
     def prepare(folder: Path) -> Proxy:
-        others = file_hosts = None
-        if exempt is None and find_extra is None:
-            certificate = certificate_for(hosts, folder, cache=directory)
-        else:
-            for_any_host = HostCertificates(folder)
-            certificate = for_any_host.write(hosts)
-            if exempt is not None:
-                others = OtherHosts(for_any_host, {*map(origin, exempt)})
-            if find_extra is not None:
-                file_hosts = FileHosts(for_any_host, lambda: _by_origin(find_extra(), upstream))
+        others = (
+            None if exempt is None else OtherHosts(HostCertificates(folder), {*map(origin, exempt)})
+        )
+        certificate = (
+            others.certificates.write(hosts)
+            if others
+            else certificate_for(hosts, folder, cache=directory)
+        )
         for name, own in bundles.items():
             (folder / f"{name}.pem").write_bytes(_trusted(name, own, certificate))
         return Proxy(
@@ -119,7 +115,6 @@ def through_node(
             report=report,
             has_rules=has_rules,
             other_hosts=others,
-            file_hosts=file_hosts,
             # pip repeats this setting on the command lines of its builds.
             checks_user=has_pip_proxy,
         )

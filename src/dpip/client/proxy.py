@@ -106,14 +106,6 @@ class OtherHosts(NamedTuple):
     exempt: Collection[Origin] = ()
 
 
-class FileHosts(NamedTuple):
-    """For indexes that the node sees for the first time: their pages say where the files are."""
-
-    certificates: HostCertificates
-    find: Callable[[], Mapping[Origin, ProxiedIndexes]]
-    """Returns the extra indexes by host, as far as the node knows them now. Raises DpipError."""
-
-
 class ProxiedIndexes(NamedTuple):
     """The extra indexes whose pages or files are on one host."""
 
@@ -142,17 +134,15 @@ class Proxy:
         report: ProxyReport | None = None,
         has_rules: bool = False,
         other_hosts: OtherHosts | None = None,
-        file_hosts: FileHosts | None = None,
         checks_user: bool = False,
     ) -> None:
         self.node = node
-        self.extra = dict(extra or {})
+        self.extra = extra or {}
         self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
         self.settings = settings
         self.report = report or ProxyReport()
         self._has_rules = self.report.has_rules = has_rules
         self._other_hosts = other_hosts
-        self._file_hosts = file_hosts
         self._checks_user = checks_user
         self._context = server_context(certificate)
         self._password = secrets.token_urlsafe(24)
@@ -264,22 +254,11 @@ class Proxy:
         """Return the context with which TLS for a host ends here; None for a tunnel."""
         if _is_git(request):
             return None
-        if self._file_hosts and (place in self.indexes or self._has_files(place)):
-            return self._file_hosts.certificates.context(place[1])
         if place in self.indexes:
             return self._context
         if self._other_hosts and self.guards(place) and self._is_tool(client, request):
             return self._other_hosts.certificates.context(place[1])
         return None
-
-    def _has_files(self, place: Origin) -> bool:
-        """Return whether a page has linked to a new host, and send that to the node from now on."""
-        if self._file_hosts and place not in self.extra:
-            with contextlib.suppress(DpipError):
-                if (found := self._file_hosts.find().get(place)) is not None:
-                    self.extra[place] = found
-                    self.indexes.add(place)
-        return place in self.indexes
 
     def _is_tool(self, client: socket.socket, request: ProxiedRequest) -> bool:
         """Return whether a CONNECT comes from a package tool."""

@@ -243,7 +243,6 @@ def environment_through_node(
     ]
     if direct := {index.url for index in named} - {index.url for index in extra}:
         _warn_unguarded(loaded, sorted(direct))
-    has_new = not all(found["file_origins"][index.url] for index in extra)
     if found["has_rules"]:
         _clean_uv_cache(command, loaded.home, link, has_routes=found["has_routes"])
     with (
@@ -258,7 +257,6 @@ def environment_through_node(
             has_routes=found["has_routes"],
             has_rules=found["has_rules"],
             extra=_with_file_hosts(extra, found["file_origins"]),
-            find_extra=partial(_find_file_hosts, extra, loaded.home, url) if has_new else None,
             uncached=[*direct, *find_links(command, Path.cwd(), own)],
             exempt=direct if is_guarded or found["has_routes"] else None,
             beside=partial(_look_ahead, command, node, known) if is_install else None,
@@ -301,15 +299,6 @@ def _with_file_hosts(
     """Add where indexes have their files. The proxy's certificate must name these hosts."""
     more = (replace(each, file_origin=at) for each in indexes for at in origins.get(each.url, ()))
     return [*indexes, *more]
-
-
-def _find_file_hosts(indexes: Sequence[NamedIndex], home: Path, url: str) -> list[NamedIndex]:
-    """Ask the node at `url` where indexes have their files, and add that."""
-    from dpip.client import control
-    from dpip.ipc.relay_protocol import plan_headers
-
-    found = control.indexes(home, url, plan_headers(index.url for index in indexes))
-    return _with_file_hosts(indexes, found["file_origins"])
 
 
 def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
