@@ -65,6 +65,7 @@ class Home:
 
     koi = _Entry("koi")
     """The identity of this node, and what it knows of the network."""
+    koi_identity = _Entry("koi/identity.json")
     koi_database = _Entry("koi/koi.sqlite3")
     peer_database = _Entry("koi/ledger.sqlite3")
     fleet = _Entry("fleet")
@@ -76,7 +77,7 @@ class Home:
     resolver_cache = _Entry("resolve")
     """Used to find the dependencies of what a mirror selects."""
     tools = _Entry("tools")
-    """The certificate of the proxy."""
+    """The certificates of the proxies of commands."""
     gitignore = _Entry(".gitignore")
     lan_hint = _Entry("lan-hint")
     """Exists once the user has been told of the setting `lan`."""

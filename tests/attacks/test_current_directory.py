@@ -62,7 +62,7 @@ def mark(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.process
 @pytest.mark.timeout(300)
 def test_commands_that_only_look_start_no_program_of_the_repository(mark: Path) -> None:
-    setup = "setup --url http://127.0.0.1:9"
+    setup = "setup --no-service"
     commands = ["doctor", f"{setup} --project", setup, "setup --undo", "resolve demo", "prefetch"]
     commands += ["prefetch --check", "status", "who-has demo"]
     with FixtureIndex() as index:
@@ -84,5 +84,7 @@ def test_pip_does_not_run_in_a_committed_environment(mark: Path) -> None:
         done = nodes.dpip(*command.split(), PATH=f".:{os.environ['PATH']}")
         assert not mark.exists(), f"{command}: {mark.read_text()}"
         assert "tracked by git" in done.stderr
+    helped = nodes.dpip("install", "--help")
+    assert (helped.returncode, "Usage:" in helped.stdout, mark.exists()) == (0, True, False)
     assert nodes.dpip("freeze", VIRTUAL_ENV=".venv").returncode == 0
     assert mark.exists(), "the user has activated it"

@@ -2,8 +2,8 @@
 
 Every `sh` block is run unchanged, and must print what a `text` block after it shows, where "…"
 stands for anything. A first line such as `# On the server` chooses the machine: a shell with an
-empty home directory. Only the first machine of a page is configured with an index. A second
-line can say that a machine "is switched off". In commands, `k51…` is the name printed last.
+empty home directory. Only the first machine of a page, and laptops, are configured with an index.
+A second line can say that a machine "is switched off". In commands, `k51…` is the latest name.
 
 All this runs in namespaces of its own. So the port, host name and paths of the page are real, the
 node sees its clients as other machines, and no process is left behind.
@@ -94,8 +94,11 @@ def main(page: Path, folder: Path) -> None:
         for commands, shown in STEP.findall(page.read_text("utf-8")):
             name = commands.splitlines()[0] if commands.startswith("# On ") else ""
             if name not in machines:
+                is_laptop = "laptop" in name
                 home = folder / f"machine-{len(machines)}"
-                machines[name] = Machine(home, None if machines else index.url, variables)
+                machines[name] = Machine(
+                    home, index.url if is_laptop or not machines else None, variables
+                )
                 if name.endswith("in a virtual environment"):
                     machines[name].run("python3 -m venv --without-pip .venv\n")
             for off in re.findall("# (.*) is switched off", commands):

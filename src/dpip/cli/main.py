@@ -40,10 +40,13 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "status": ("dpip.cli.commands.status", "Show the status of the node"),
     "open": ("dpip.cli.commands.open", "Open the node's web page in a browser"),
     "config": ("dpip.cli.commands.config", "Show and change settings"),
+    "invite": ("dpip.cli.commands.team", "Print an invitation to the team of this node"),
+    "join": ("dpip.cli.commands.team", "Use the cache, packages and rules of a team"),
+    "leave": ("dpip.cli.commands.team", "Leave the team, and undo what `join` has changed"),
     "mirror": ("dpip.cli.commands.mirror", "Mirror an index, or a part of it"),
     "private": ("dpip.cli.commands.private", "Manage uploaded packages and upload tokens"),
     "route": ("dpip.cli.commands.route", "Choose the index that a package comes from"),
-    "block": ("dpip.cli.commands.guard", "Stop serving a package, here and at trusting nodes"),
+    "block": ("dpip.cli.commands.guard", "Stop serving a package, here and in the team"),
     "unblock": ("dpip.cli.commands.guard", "Lift a block"),
     "allow": ("dpip.cli.commands.guard", "Exempt a release from the cooldown for a while"),
     "rules": ("dpip.cli.commands.guard", "List blocks and exceptions"),
@@ -71,6 +74,7 @@ _HELP: dict[str, tuple[str, ...]] = {
         *("install", "run", "resolve", "setup", "prefetch", "pack", "doctor"),
     ),
     "Node and peers": ("node", "status", "open", "service", "config", "peers"),
+    "Teams": ("invite", "join", "leave"),
     "Security": ("block", "unblock", "allow", "rules", "who-has", "explain", "osv"),
     "Mirrors": ("mirror",),
     "Private packages": ("private", "route"),
@@ -87,15 +91,15 @@ _EXAMPLES = {
 
 def entry() -> NoReturn:
     """Run the command line of this process and exit with its code."""
-    if sys.argv[1:2] == ["resolve"]:
-        # It makes many objects and little garbage.
+    if sys.argv[1:2] in (["resolve"], ["run"], ["install"], ["download"]):
+        # They make many objects and little garbage.
         gc.set_threshold(100_000)
         _exit_at_once(main(sys.argv[1:]))
     sys.exit(main(sys.argv[1:]))
 
 
 def _exit_at_once(code: int) -> NoReturn:
-    """Exit without the interpreter's clean-up, which takes a fifth of a cold resolve's time."""
+    """Exit without the interpreter's clean-up, which takes up to a fifth of a command's time."""
     for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()

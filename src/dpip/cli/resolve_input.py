@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 import msgspec
 
 from dpip import settings
-from dpip.client import control
 from dpip.client.node_indexes import NodeIndexes
 from dpip.client.target_environment import target_python
+from dpip.client.team import ensure_current
 from dpip.errors import DpipError, UsageError
 from dpip.guard.routing_table import is_guarded, routes_at
 from dpip.home import Home
@@ -30,7 +30,7 @@ from dpip.http.pip_config import (
 )
 from dpip.http.transport import Transport, get
 from dpip.http.urls import without_credentials
-from dpip.ipc.owner import readable_url
+from dpip.ipc.owner import Owner, readable_url
 from dpip.ipc.process import read_record
 from dpip.resolve.fetch.find_links import local_path
 from dpip.resolve.formats import pyproject, requirement, requirements_txt
@@ -98,7 +98,9 @@ def read(args: argparse.Namespace, where: DefaultIndex) -> CommandInputs:
         sys.stderr.writelines(f"warning: {line}\n" for line in dict.fromkeys(inputs.warnings))
     node = args.node if inputs.index_url or inputs.no_index else where.node
     named = _places(args, inputs, where, node)
-    places = named if args.node else _through_node(named, node)
+    places = (
+        named if args.node else _through_node(named, node, has_sources=_may_have_sources(inputs))
+    )
     return CommandInputs(inputs, places, node, named.indexes)
 
 
@@ -249,7 +251,7 @@ def _places(
         main = where.index_url
         extra += where.extra_index_urls
         find_links += where.find_links
-        has_others = extra or inputs.sources or any(g.requirement.url for g in inputs.requirements)
+        has_others = extra or _may_have_sources(inputs)
         routes = _home_routes() if node and has_others else where.routes
     connection = _without_proxy(where.connection, node)
     indexes = () if without else (*extra, *([main] if main else []))
@@ -271,32 +273,37 @@ def _places(
     )
 
 
-def _through_node(places: IndexConfig, node: str | None) -> IndexConfig:
+def _through_node(places: IndexConfig, node: str | None, *, has_sources: bool) -> IndexConfig:
     """Read other indexes through the home's node too, if it has rules, or offline its store.
 
-    `node` is that node if it is the last index. Raises UsageError, and the errors of starting it.
+    `node` is that node if it is the last index. `has_sources`: a package may have an index of its
+    own. Raises UsageError, and the errors of starting the node.
     """
     loaded = settings.load()
     others = places.indexes[:-1] if node else places.indexes
-    has_rules = bool(others) and _needs_node(loaded)
-    if not (has_rules or (others and places.offline and Home(loaded.home).catalog.is_file())):
+    has_others = has_sources or bool(others)
+    has_rules = has_others and _needs_node(loaded)
+    if not (has_rules or (has_others and places.offline and Home(loaded.home).catalog.is_file())):
         return msgspec.structs.replace(places, home_node=node or "")
     if not (url := node or _optional_node(loaded)):
         return places
-    on_node, indexes = NodeIndexes(loaded, url), list[str]()
-    for index in others:
-        if has_rules:
-            on_node.prepare(index, places.logins, offline=places.offline)
-        indexes.append(on_node.url_of(index))
-        # What was resolved online without the node is in the resolver's own cache.
-        indexes += [] if has_rules else [index]
+    logins = (*places.indexes, *places.logins)
+    on_node = NodeIndexes(loaded, url, logins, has_rules=has_rules, offline=places.offline)
+    indexes = [each for index in others for each in on_node.urls_of(index)]
     return msgspec.structs.replace(
         places,
         indexes=(*indexes, *places.indexes[len(others) :]),
+        logins=(on_node.as_owner, *logins),
+        through=on_node,
         home_node=url,
         revalidate=not places.offline,
         connection=_without_proxy(places.connection or ConnectionSettings(), url),
     )
+
+
+def _may_have_sources(inputs: Inputs) -> bool:
+    # A project that is not read yet may have sources, too.
+    return bool(inputs.sources) or any(each.requirement.url for each in inputs.requirements)
 
 
 def _without_proxy(connection: ConnectionSettings, node: str | None) -> ConnectionSettings:
@@ -386,7 +393,7 @@ def _optional_node(loaded: Settings) -> str | None:
         return None
     try:
         # A running one may have been started with the variables of another command.
-        url = control.ensure_running(loaded).url
+        url = ensure_current(loaded).url
     except DpipError as error:
         if is_needed:
             raise
@@ -408,7 +415,7 @@ def running_node() -> str | None:
         return None
     if loaded.private_readers == settings.THIS_MACHINE:
         return record.url
-    return readable_url(loaded, record.url)
+    return readable_url(loaded, record.url, Owner.token)
 
 
 def watched_files() -> list[str]:

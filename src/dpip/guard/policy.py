@@ -9,6 +9,7 @@ import threading
 import time
 from collections import Counter, deque
 from dataclasses import dataclass, field, replace
+from math import inf
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -17,6 +18,7 @@ from dpip.errors import DpipError
 from dpip.guard import alarms
 from dpip.guard.advisories import Advisories
 from dpip.guard.rules import (
+    TEAM_ISSUER,
     Action,
     Cooldown,
     ListedFile,
@@ -27,20 +29,24 @@ from dpip.guard.rules import (
     Ruling,
     issuer_name,
     moment,
+    printable,
     version_of,
 )
 from dpip.guard.store import RulingLog
+from dpip.guard.team_rules import TeamRules, decode_rules
 from dpip.peers.news.trust import key_hash
 from dpip.settings import parse_duration
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.provenance import Provenance
-from dpip.simple.routing import DEFAULT_SOURCE, NETWORK, PRIVATE
+from dpip.simple.routing import DEFAULT_SOURCE, NETWORK, PRIVATE, TEAM
 from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
+from dpip.store.teams import Teams
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from dpip.guard.osv import Advisory
     from dpip.settings import Settings
     from dpip.simple.repository import StoredPage
     from dpip.store.catalog.catalog import Catalog
@@ -52,6 +58,8 @@ FIRST_LOAD = 12.0
 CHECK_AGE = 0.5
 """Seconds for which the decision about a file is reused, unless a rule changes."""
 MAX_REMEMBERED = 20_000
+_NO_INDEX = frozenset({PRIVATE, NETWORK, TEAM})
+"""Sources that have no cooldown and raise no alarms here."""
 
 
 class GuardPolicy:
@@ -64,6 +72,8 @@ class GuardPolicy:
         self.log = RulingLog(state)
         self.advisories = Advisories(settings.home, settings.osv_feeds)
         self.cooldown = Cooldown(parse_duration(settings.cooldown), settings.cooldown_exceptions)
+        self._teams, self.team_serial = Teams(state), 0
+        self.team = TeamRules()
         self.rulings: list[Ruling] = []
         self.blocks: list[Ruling] = []
         self.by_name: dict[str, list[Ruling]] = {}
@@ -81,17 +91,41 @@ class GuardPolicy:
     @property
     def has_rules(self) -> bool:
         """Whether bypassing the node could install something that it withholds."""
-        return bool(self.cooldown.seconds or self._settings.osv_feeds or self.blocks)
+        return bool(self.longest_cooldown) or self.has_blocks
+
+    @property
+    def has_blocks(self) -> bool:
+        """Whether rulings, feeds or a team may block a release."""
+        return bool(self._settings.osv_feeds or self._settings.team or self.blocks)
+
+    @property
+    def longest_cooldown(self) -> float:
+        """The seconds of the owner's cooldown, or of the team's if that is longer."""
+        return max(self.cooldown.seconds, self.team.cooldown)
+
+    def cooldown_of(self, name: str, index: str) -> float:
+        """Return the cooldown of a project from an index. Own exceptions do not lift the team's."""
+        of_team = Cooldown(self.team.cooldown, self.team.cooldown_exceptions)
+        return max(self.cooldown.of(name, index), of_team.of(name, index))
+
+    def malicious(self, name: str) -> list[Advisory]:
+        """Return the records about malware in a public project, from feeds and from the team."""
+        own = self.advisories.about(name, malicious=True)
+        return [*(record for record, _ in own), *self.team.malicious.get(name, ())]
 
     def reload(self) -> None:
         """Apply new rulings, feeds and `locked` hashes. Thread-safe."""
         with self._reloading:
             self.advisories.reload()
             position = self.log.position()
-            state = (position, self.advisories.version, self.locked)
+            serial = kept.serial if (kept := self._teams.kept()) else 0
+            state = (position, self.advisories.version, self.locked, serial)
             if state == self._state:
                 return
-            self._use([r for r in self.log.latest() if key_hash(r.issuer) in self._issuers])
+            if serial != self.team_serial:
+                self.team, self.team_serial = decode_rules(self._teams.rules() or b"{}"), serial
+            own = [r for r in self.log.latest() if key_hash(r.issuer) in self._issuers]
+            self._use([*own, *map(_from_team, self.team.rulings)])
             for ruling in self.log.entries(self._position):
                 log.warning("%s", describe(ruling))
             self._position, self._state = position, state
@@ -115,6 +149,10 @@ class GuardPolicy:
         self.rulings, self.by_name = rulings, by_name
         self.blocks = [ruling for ruling in rulings if ruling.action is Action.BLOCK]
         self.by_hash = {each.subject.sha256: each for each in self.blocks if each.subject.sha256}
+
+
+def _from_team(ruling: Ruling) -> Ruling:
+    return msgspec.structs.replace(ruling, issuer=TEAM_ISSUER, why=printable(ruling.why))
 
 
 def describe(ruling: Ruling) -> str:
@@ -181,17 +219,17 @@ class Guard:
         """Return whether a ruling about a name is meant for the project that has it here."""
         # Attackers upload private names to the public index. What is said about those uploads
         # must not block the private packages.
-        return not ruling.issuer or ruling.private != is_public
+        return ruling.issuer in {"", TEAM_ISSUER} or ruling.private != is_public
 
     def rules(self, name: str) -> ProjectRules:
         """Return the rules of the policy for a project."""
         policy, source = self.policy, self.source_of(name)
         is_public, cooldown = source == DEFAULT_SOURCE, 0.0
-        if policy.cooldown.seconds and source not in {PRIVATE, NETWORK}:
-            cooldown = policy.cooldown.of(name, self._upstream() if is_public else source)
+        if policy.longest_cooldown and source not in _NO_INDEX:
+            cooldown = policy.cooldown_of(name, self._upstream() if is_public else source)
         rulings = [r for r in policy.by_name.get(name, ()) if self.applies(r, is_public=is_public)]
-        records = policy.advisories.about(name, malicious=True) if is_public else ()
-        return ProjectRules(name, rulings, policy.by_hash, [r for r, _ in records], None, cooldown)
+        records = policy.malicious(name) if is_public else []
+        return ProjectRules(name, rulings, policy.by_hash, records, None, cooldown)
 
     def block_rules(self, name: str) -> ProjectRules:
         """Return the rules for a project, with upstream's quarantine."""
@@ -211,6 +249,14 @@ class Guard:
             rules = replace(rules, arrivals=self.catalog.arrivals(rules.name))
         return rules.decide(files, now)
 
+    def of_unknown_age(self, name: str) -> list[str]:
+        """Return the names of the files on the stored page that a cooldown cannot judge."""
+        if not self.rules(name).cooldown:
+            return []
+        files = [f.filename for f in listed_files(self.catalog.page(name)) if f.uploaded is None]
+        arrivals = self.catalog.arrivals(name) if files else {}
+        return [filename for filename in files if filename not in arrivals]
+
     def decisions(self, name: str) -> list[Notice]:
         """Return the decisions about the stored page of a project."""
         rules = self.block_rules(name)
@@ -224,13 +270,15 @@ class Guard:
 
     def alarms(self, name: str, files: Sequence[ListedFile]) -> list[Notice]:
         """Return the alarms about a project whose page has these files."""
-        if self.source_of(name) in {PRIVATE, NETWORK}:
+        if self.source_of(name) in _NO_INDEX:
             return []
         now = self.now()
         arrivals = self.catalog.arrivals(name)
         gone = [each for each in self.catalog.tombstones(name) if each.reason in _VANISHED]
         found = [alarms.vanished(name, each.filename) for each in gone if self._is_from_index(name)]
         found += alarms.late_files(name, files, arrivals, arrivals.get(FIRST_STORED, now))
+        if self.of_unknown_age(name):
+            found.append(alarms.age_unknown(name))
         if any(file.provenance for file in files):
             found += alarms.provenance_changes(name, files, self._publishers(name))
         if self.is_public(name):
@@ -290,23 +338,25 @@ class Guard:
         """
         record, source = self.catalog.page_record(name), self.source_of(name)
         stored_from = source if record is None else record.source
-        return source not in {PRIVATE, NETWORK} and stored_from in {source, DEFAULT_SOURCE}
+        return source not in _NO_INDEX and stored_from in {source, DEFAULT_SOURCE}
 
     async def cooldown_of(self, filename: str) -> Notice | None:
-        """Return the notice of a file that is in cooldown."""
+        """Return the notice of a file that is in cooldown, or whose age is unknown."""
         name = project_from_filename(filename)
-        if not self.policy.cooldown.seconds or name is None:
+        if not self.policy.longest_cooldown or name is None:
             return None
         state = (self.policy.version, self.catalog.validator(name), self.now() // 60)
         known = self._young.get(name)
         if known is None or known[0] != state:
             found = await asyncio.to_thread(self.decisions, name)
+            unknown = await asyncio.to_thread(self.of_unknown_age, name)
             if len(self._young) >= MAX_REMEMBERED:
                 self._young.clear()
             young = {each.filename: each for each in found if each.kind is NoticeKind.COOLDOWN}
+            young |= {each: alarms.age_unknown(name, each) for each in unknown}
             known = self._young[name] = state, young
         notice = known[1].get(filename)
-        return notice if notice and (notice.until or 0) > self.now() else None
+        return notice if notice and (notice.until or inf) > self.now() else None
 
     def known_files(self, name: str) -> list[tuple[str, str, str]]:
         """Return (key, SHA-256 or key, file name) of all files that a project has or had."""

@@ -35,7 +35,6 @@ from dpip.http.pip_config import PipMissing, public_index
 from dpip.http.urls import index_root, location_of
 from dpip.ipc.relay_protocol import FOLLOWED_PROJECT, PASS_THROUGH, RELAY, RelayContext
 from dpip.node.access.access_control import CROSS_SITE
-from dpip.node.http.mounts import send_json
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.render import with_links
@@ -122,6 +121,9 @@ class UpstreamHosts:
         urls = [self._index.upstream.url]
         if self.public and (self.replaces(self.roots[-1]) or len(set(self.roots)) == 1):
             urls.append(self.public.url)
+        if self._index.team is not None:
+            urls.append(self._index.team.url)
+            origins = sorted({*origins, _origin(self._index.team.url)})
         return {"origins": origins, "urls": urls, "has_routes": has_routes}
 
     @property
@@ -259,7 +261,7 @@ class AsUpstream:
         location: str = scope["path"].removeprefix(PREFIX)
         try:
             if not location:
-                await send_json(send, 200, await self._hosts.describe())
+                await send_error(send, FileNotFound("there is nothing at /upstream/"))
             elif (component := self._hosts.project_in(location)) is not None:
                 name = component.removesuffix("/")
                 scope = self._unless_confirmed(scope, name)
@@ -349,7 +351,7 @@ class AsUpstream:
             urls |= canonical
         elif not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
-            base = f"{PREFIX}{self._hosts.public.files}/packages"
+            base = f"{_prefix(scope)}{self._hosts.public.files}/packages"
             return with_links(page, lambda _, served: base + served.removeprefix("../.."))
         elif not (through_proxy and writes_no_lock(scope)):
             raise NotOnThisIndex(
@@ -365,7 +367,7 @@ class AsUpstream:
                 return _followed_url(scope, served)
             if not url.startswith("http"):
                 return own + served.removeprefix("../..")
-            return url if keeps_links else PREFIX + location_of(url)
+            return url if keeps_links else _prefix(scope) + location_of(url)
 
         return with_links(page, link)
 
@@ -373,6 +375,14 @@ class AsUpstream:
 def _may_ask_host(scope: Scope) -> bool:
     """Return whether a proxy has sent a request, and can ask the host itself."""
     return bool(header(scope, _THROUGH_PROXY)) and HOST_IS_DOWN not in scope
+
+
+def _prefix(scope: Scope) -> str:
+    """Return PREFIX for links. On pages it is relative, since a reverse proxy may add a path."""
+    if not scope["path"].startswith(PREFIX):
+        return PREFIX
+    path: bytes = scope.get("raw_path") or scope["path"].encode()
+    return "../" * (path.count(b"/") - PREFIX.count("/"))
 
 
 def writes_no_lock(scope: Scope) -> bool:

@@ -24,7 +24,8 @@ from python_multipart.multipart import MultipartParser
 from dpip.errors import DpipError
 from dpip.simple.archive_metadata import Distribution, DistributionInvalid, read_distribution
 from dpip.simple.names import normalize
-from dpip.simple.server.asgi import send_whole
+from dpip.simple.routing import PRIVATE, Routes
+from dpip.simple.server.asgi import MethodNotAllowed, send_whole
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping
@@ -210,21 +211,24 @@ class FileExists(DpipError):
 
 @dataclass(frozen=True, slots=True)
 class TokenPermissions:
-    """Permissions of a token: projects for uploads (normalized names), or None for all."""
+    """Permissions of a token: normalized names and prefixes for uploads, or None for all."""
 
     owner: str
     projects: frozenset[str] | None = None
 
     def covers(self, project: str) -> bool:
         """Return whether the token is valid for a project."""
-        return self.projects is None or normalize(project) in self.projects
+        if self.projects is None:
+            return True
+        routes = Routes.from_patterns(dict.fromkeys(self.projects, PRIVATE))
+        return routes.source_of(normalize(project)) == PRIVATE
 
 
 @dataclass(frozen=True, slots=True)
 class Upload:
     """A validated upload. `path` is a temporary file that the receiver may move.
 
-    `is_named` is True if the token is for this project and not for all.
+    `is_named` is True if the token names this very project.
     """
 
     distribution: Distribution
@@ -293,7 +297,7 @@ def check(form: UploadForm, path: Path, grant: TokenPermissions) -> Upload:
     attestations = _attestations(form.first("attestations"))
     return Upload(
         distribution, path, form.size, form.sha256, grant.owner, attestations,
-        is_named=grant.projects is not None,
+        is_named=normalize(distribution.name) in (grant.projects or ()),
     )  # fmt: skip
 
 
@@ -310,6 +314,7 @@ def _attestations(text: str) -> str | None:
     return text
 
 
+_TEXT = (b"content-type", b"text/plain; charset=utf-8")
 STATUS: Mapping[type[DpipError], int] = {
     UploadForbidden: 403,
     FileExists: 400,
@@ -337,22 +342,23 @@ class UploadServer:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
         if scope["method"] != "POST":
-            await _answer(send, 405, "method-not-allowed", "use POST for uploads")
+            await _refuse(send, 405, MethodNotAllowed("use POST for uploads"))
             return
         headers = {key.decode("latin-1"): value for key, value in scope["headers"]}
         try:
             await self._receive(headers, _body(receive))
         except DpipError as error:
-            status = STATUS.get(type(error), 500)
-            await _answer(send, status, error.slug, error.message, error.hint)
+            await _refuse(send, STATUS.get(type(error), 500), error)
             return
-        await _answer(send, 200, "accepted", "accepted")
+        await send_whole(send, 200, [_TEXT], b"accepted (accepted)\n")
 
     async def _receive(self, headers: dict[str, bytes], body: AsyncIterator[bytes]) -> None:
         secret = token_from_header(headers.get("authorization", b"").decode("latin-1"))
         grant = self._tokens.grant(secret) if secret else None
         if grant is None:
             raise UploadForbidden("invalid token" if secret else "uploads require a token")
+        if grant.projects == frozenset():
+            raise UploadForbidden("this token is read-only")
         content_type = headers.get("content-type", b"").decode("latin-1")
         with tempfile.TemporaryDirectory(dir=self._scratch, prefix="upload-") as folder:
             path = Path(folder) / "content"
@@ -370,10 +376,11 @@ async def _body(receive: Receive) -> AsyncIterator[bytes]:
             return
 
 
-async def _answer(send: Send, status: int, slug: str, message: str, hint: str = "") -> None:
-    """Send a plain-text response. twine shows the body, and searches it for "already exists"."""
-    headers = [(b"content-type", b"text/plain; charset=utf-8")]
-    if status == 403:
-        headers.append((b"www-authenticate", b'Basic realm="dpip"'))
-    text = f"{message} ({slug})\n" + (f"hint: {hint}\n" if hint else "")
-    await send_whole(send, status, headers, text.encode())
+async def _refuse(send: Send, status: int, error: DpipError) -> None:
+    """Send an error as plain text. twine shows the status line, and with --verbose the body."""
+    headers = [_TEXT, *[(b"www-authenticate", b'Basic realm="dpip"')] * (status == 403)]
+    text = f"{error.message} ({error.slug})\n" + (f"hint: {error.hint}\n" if error.hint else "")
+    await send(
+        {"type": "http.response.start", "status": status, "headers": headers, "error": error}
+    )
+    await send({"type": "http.response.body", "body": text.encode()})

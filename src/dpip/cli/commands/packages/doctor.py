@@ -5,20 +5,25 @@ from __future__ import annotations
 import dataclasses
 import json
 import os
+import re
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.packages.setup import SetupRecord, require_port
 from dpip.client import control
 from dpip.client.doctor import find_bypasses, names_index
-from dpip.client.prefetch import count_missing
 from dpip.client.project_indexes import uv_documents
+from dpip.client.readiness import Readiness, summary
 from dpip.client.setup import pip_settings, plain_tools, project_environment
+from dpip.client.team import team_lines
+from dpip.client.tool_settings import names_proxy
 from dpip.errors import NotRunning, PortTaken
 from dpip.http.pip_config import PYTHON, environment_python
+from dpip.ipc.admin import Admin
+from dpip.ipc.process import read_record
 from dpip.resolve.project.files import ProjectFiles
 
 if TYPE_CHECKING:
@@ -27,6 +32,8 @@ if TYPE_CHECKING:
 
     from dpip.client.doctor import Finding
     from dpip.client.plain_tools import PlainTool
+
+_CONTROL = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -40,11 +47,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Print the findings; returns 1 if something bypasses the node."""
+    """Print the findings; returns 1 if something bypasses the node, or a node does not answer."""
     config = settings.load()
     is_active = os.environ.get("VIRTUAL_ENV")
     environment = None if is_active else project_environment(Path.cwd(), os.environ)
     python = environment.joinpath(*PYTHON) if environment else environment_python()
+    team = _team(config)
     node_url, upstream = _node(config)
     record = SetupRecord.of(config.home)
     used = record.node or node_url or config.url
@@ -52,34 +60,43 @@ def run(args: argparse.Namespace) -> int:
     findings = find_bypasses(
         pip_settings(environment, os.environ), os.environ, _lines(args.requirement), used,
         upstream=upstream, uv_files=[str(path) for path, each in uv.items() if names_index(each)],
+        uv_proxies=[str(path) for path, each in uv.items() if names_proxy(each)],
     )  # fmt: skip
     tools = list(plain_tools(Path.cwd(), os.environ, used))
     if record.port:
         tools = _unless_port_taken(tools, dataclasses.replace(config, port=record.port))
-    missing = count_missing(Path(), config.home)
+        if node_url is None:
+            tools = _not_reaching(tools, "it is set up, but the node does not answer")
+    offline = summary(Path(), config)
     set_up = {"pip", "uv"} if record.node else set()
     failed = any(finding.bypasses for finding in findings) or any(
         not tool.uses_node for tool in tools if tool.tool in set_up
     )
+    failed = failed or bool(team and team["problem"])
     if args.json:
         report = {
             "node": node_url,
+            "team": team,
             "python": str(python),
             "home": str(config.home),
             "default_index": list(settings.default_index()),
             "tools": [dataclasses.asdict(tool) for tool in tools],
             "findings": [dataclasses.asdict(finding) for finding in findings],
-            "missing_offline": missing,
+            "offline": offline,
         }
         sys.stdout.write(json.dumps(report) + "\n")
         return int(failed)
     start = "run `dpip node start`" if record.port else "it starts with the first install"
-    node = node_url or (record.node if not record.port else None) or f"not running ({start})"
+    node = node_url or f"not running ({start})"
     lines = [f"node:    {node}", f"python:  {python}", f"home:    {config.home}"]
+    if (running := read_record(config.home)) and (warning := control.outdated_warning(running)):
+        lines.append(f"warning: {warning}")
     shipped = ", ".join(settings.default_index())
     lines.append(f"default index: {shipped or 'none is shipped with this build'}")
-    lines += [*_plain(tools), *_through_dpip(findings), *_offline(missing)]
-    sys.stdout.writelines(f"{line}\n" for line in lines)
+    lines += team_lines(team) if team else ()
+    lines += [*_plain(tools), *_through_dpip(findings), *_offline(offline)]
+    # Files of a repository could otherwise rewrite the terminal.
+    sys.stdout.writelines(f"{_CONTROL.sub('?', line)}\n" for line in lines)
     return int(failed)
 
 
@@ -88,12 +105,22 @@ def _unless_port_taken(tools: list[PlainTool], config: settings.Settings) -> lis
     try:
         require_port(config)
     except PortTaken as error:
-        reason = f"{error.message}: {error.hint}"
-        return [
-            dataclasses.replace(tool, uses_node=False, reason=reason) if tool.uses_node else tool
-            for tool in tools
-        ]
+        return _not_reaching(tools, f"{error.message}: {error.hint}")
     return tools
+
+
+def _not_reaching(tools: list[PlainTool], reason: str) -> list[PlainTool]:
+    return [
+        dataclasses.replace(tool, uses_node=False, reason=reason) if tool.uses_node else tool
+        for tool in tools
+    ]
+
+
+def _team(config: settings.Settings) -> Any:
+    """Return the state of the team, after asking its node; None if the home has no team."""
+    if not config.team:
+        return None
+    return Admin(config.home, control.ensure_running(config)).get("team")
 
 
 def _plain(tools: Iterable[PlainTool]) -> Iterator[str]:
@@ -113,15 +140,15 @@ def _through_dpip(findings: Sequence[Finding]) -> Iterator[str]:
         yield "nothing bypasses the node"
 
 
-def _offline(missing: dict[str, int]) -> Iterator[str]:
+def _offline(statuses: dict[str, Readiness]) -> Iterator[str]:
     """Yield which projects in this folder install offline."""
-    lacking = {project: count for project, count in missing.items() if count}
-    if missing:
-        ready = len(missing) - len(lacking)
-        yield f"{ready} of {len(missing)} projects in this folder install offline"
-    for project, count in lacking.items():
-        packages = "1 package is" if count == 1 else f"{count} packages are"
-        yield f"    {project}: {packages} missing, see `dpip prefetch --check`"
+    others = {project: each for project, each in statuses.items() if each is not Readiness.READY}
+    if statuses:
+        folders = {Path(project).parent for project in statuses}
+        ready = folders - {Path(project).parent for project in others}
+        yield f"{len(ready)} of {len(folders)} projects in this folder install offline"
+    for project, status in others.items():
+        yield f"    {project}: {status}, see `dpip prefetch --check`"
 
 
 def _node(config: settings.Settings) -> tuple[str | None, str]:

@@ -1,0 +1,247 @@
+"""What a member takes from its team's node, and which rules hold on it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from tests.guard.records import aged, command, record
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.team.office import BAD, GOOD, Office, in_office
+
+from dpip.guard.rules import Action, Subject
+from dpip.simple.routing import TEAM, Routes, add_team_routes
+
+TOOL, IMPOSTOR = wheel("acme-tool", "1.0"), wheel("acme-tool", "99.0")
+
+
+def company_index(office: Office) -> FixtureIndex:
+    """Route `acme-*` to an index with a password; a stranger has such a name on the public one."""
+    company = office.enter_context(FixtureIndex())
+    company.switches.credentials = ("reader", "hunter2")
+    company.add("acme-tool", TOOL)
+    office.index.add("acme-tool", IMPOSTOR)
+    office.route("acme-*", company.url)
+    return company
+
+
+@in_office()
+async def test_the_team_downloads_a_page_and_a_file_once(office: Office) -> None:
+    for name in ("alice", "bob", "carol"):
+        member = await office.member(name)
+        assert await member.versions("demo") == ["1.0", "1.1"]
+        assert await member.download(GOOD) == (200, GOOD.content)
+        stored = member.node.stored.catalog.response("demo")
+        assert stored is not None
+        assert stored.body == office.index.page("demo")[1]
+    requests = [seen for seen in office.index.requests if "If-None-Match" not in seen.headers]
+    assert [seen.path for seen in requests if not seen.path.endswith(".metadata")] == [
+        "/simple/demo/",
+        f"/packages/{GOOD.filename}",
+    ]
+
+
+@in_office()
+async def test_a_member_installs_from_the_team_while_the_index_is_down(office: Office) -> None:
+    alice = await office.member()
+    await alice.versions("demo")
+    await alice.download(GOOD)
+    office.index.switches.status = 503
+    office.server.index.sources.pages["upstream"].expire_all()
+    bob = await office.member("bob")
+    assert "1.0" in await bob.versions("demo")
+    assert await bob.download(GOOD) == (200, GOOD.content)
+
+
+@in_office()
+async def test_a_member_with_another_index_keeps_it(office: Office) -> None:
+    other = office.enter_context(FixtureIndex())
+    other.add("demo", wheel("demo", "7.0"))
+    assert await (await office.member(index_url=other.url)).versions("demo") == ["7.0"]
+
+
+@in_office()
+async def test_away_the_rules_hold_and_only_public_packages_come_from_the_index(
+    office: Office,
+) -> None:
+    company_index(office)
+    await office.rule(Action.BLOCK, "demo==1.1")
+    alice = await office.member()
+    assert await alice.problem() is None
+    office.go_away()
+    assert await alice.problem() == "team-unreachable"
+
+    assert await alice.versions("demo") == ["1.0"]
+    assert await alice.download(GOOD) == (200, GOOD.content)
+    status, body = await alice.download(BAD)
+    assert (status, b"blocked by the team's node: steals tokens" in body) == (403, True)
+    status, body = await alice.get("/simple/acme-tool/")
+    assert (status, json.loads(body)["error"]) == (504, "team-unreachable")
+    assert office.index.count("/simple/acme") == 0
+    page = (await alice.get("/"))[1].decode()
+    assert f"{office.url}</a>: its rules of " in page
+
+
+@in_office()
+async def test_a_routed_name_comes_through_the_team_without_its_password(office: Office) -> None:
+    company_index(office)
+    alice = await office.member()
+    office.route("acme-tool", "upstream", alice.node)
+    assert await alice.versions("acme-tool") == ["1.0"]
+    assert await alice.download(TOOL) == (200, TOOL.content)
+    assert (await alice.get("/simple/acme-other/"))[0] == 404
+    assert office.index.count("/simple/acme") == 0
+    assert b"hunter2" not in (office.folder / "alice" / "state.db").read_bytes()
+
+
+@in_office()
+async def test_the_node_of_the_team_may_be_below_a_path(office: Office) -> None:
+    async def proxy(scope: Any, receive: Any, send: Any) -> None:
+        assert scope["path"].startswith("/python/")
+        inside = {"path": scope["path"].removeprefix("/python"), "raw_path": scope["raw_path"][7:]}
+        await office.server.application({**scope, **inside}, receive, send)
+
+    company_index(office)
+    office.front = proxy
+    invitation = replace(await office.invite(), url=f"{office.url}/python")
+    alice = await office.member(team=invitation.text)
+    assert await alice.versions("acme-tool") == ["1.0"]
+    assert await alice.download(TOOL) == (200, TOOL.content)
+
+
+@in_office()
+async def test_a_block_is_lifted_by_the_team_only(office: Office) -> None:
+    alice = await office.member()
+    await office.rule(Action.BLOCK, BAD.sha256)
+    await office.rule(Action.UNBLOCK, BAD.sha256, alice.node)
+    assert await alice.versions("demo") == ["1.0"]
+    await office.rule(Action.UNBLOCK, BAD.sha256)
+    assert await alice.problem() is None
+    assert await alice.versions("demo") == ["1.0", "1.1"]
+
+
+@in_office()
+async def test_a_member_that_was_asleep_asks_before_it_serves(office: Office) -> None:
+    alice = await office.member()
+    assert await alice.versions("demo") == ["1.0", "1.1"]
+    assert await alice.download(BAD) == (200, BAD.content)
+    await office.rule(Action.BLOCK, "demo==1.1")
+
+    # The lid is closed during a question, whose connection is dead afterwards.
+    is_asking = asyncio.Event()
+
+    async def silent(*_: object) -> None:
+        is_asking.set()
+        await asyncio.Event().wait()
+
+    office.front = silent
+    before = asyncio.create_task(alice.problem())
+    await is_asking.wait()
+    office.front = office.server.application
+    alice.sleep()
+    assert (await alice.download(BAD))[0] == 403
+    await before
+
+
+@in_office()
+async def test_who_has_covers_members_and_names_those_that_are_away(office: Office) -> None:
+    alice, bob = await office.member(), await office.member("bob")
+    await alice.versions("demo")
+    await alice.download(BAD)
+    members = office.server.guarding.members
+    [of_alice] = members._seen
+    await bob.problem()
+    [of_bob] = members._seen.keys() - {of_alice}
+    members._seen[of_bob] -= 3600
+
+    asking = asyncio.create_task(office.server.guarding.who_has(Subject("demo", "1.1"), None))
+    while not asking.done():
+        assert await alice.problem() is None
+    found = asking.result()
+    places = {(copy["url"], copy["where"]) for copy in found["copies"] if copy["kind"] == "stored"}
+    assert places == {("", BAD.filename), (f"member {of_alice}", BAD.filename)}
+    assert list(found["unanswered"]) == [f"member {of_bob}"]
+
+
+@in_office(cooldown="7 days")
+async def test_an_unknown_age_is_said(office: Office) -> None:
+    office.index.add("dated", aged(wheel("dated", "1.0"), 30))
+    alice = await office.member()
+    await alice.versions("dated")
+    office.index.switches.upload_times = False
+    await alice.versions("demo")
+    assert await alice.download(GOOD) == (200, GOOD.content)
+    guarding = alice.node.guarding
+    assert [notice.kind for _, _, notice in guarding.guard.warnings] == ["age-unknown"]
+    alarms = (await guarding.status())["alarms"]
+    assert [(alarm.kind, alarm.project) for alarm in alarms] == [("age-unknown", "demo")]
+    for name, reason in {"demo": "age unknown", "dated": "it is older than the cooldown"}.items():
+        assert guarding.watch.explain(Subject(name))["files"][0]["reason"].startswith(reason)
+
+
+@in_office(cooldown="7 days", cooldown_exceptions=("exempt",))
+async def test_the_cooldown_of_the_team_holds_with_its_exceptions(office: Office) -> None:
+    for name in ("young", "exempt", "allowed"):
+        office.index.add(name, aged(wheel(name, "1.0"), 30), aged(wheel(name, "2.0"), 3))
+    await office.rule(Action.ALLOW, "allowed==2.0")
+    alice = await office.member(cooldown="1 day", cooldown_exceptions=("young",))
+    assert await alice.versions("young") == ["1.0"]
+    assert await alice.versions("exempt") == ["1.0", "2.0"]
+    assert await alice.versions("allowed") == ["1.0", "2.0"]
+
+
+@in_office(osv_feeds=("feed.json",))
+async def test_new_malware_raises_an_alarm_and_is_blocked_away_too(office: Office) -> None:
+    office.server.guarding.policy.feeds_tried.set()
+    alice, home = await office.member(), office.server.settings.home
+    await alice.versions("demo")
+    for archive in (GOOD, BAD):
+        await alice.download(archive)
+    for node in (office.server, alice.node):
+        assert (await node.guarding.status())["alarms"] == []
+
+    (home / "feed.json").write_text(json.dumps(record("MAL-2026-1", "demo", "1.1")))
+    (home / "config.toml").write_text('osv_feeds = ["feed.json"]')
+    await asyncio.to_thread(command, home, "osv", "update")
+    await office.server.guarding.reload()
+    assert await alice.problem() is None
+    for node in (office.server, alice.node):
+        [alarm] = (await node.guarding.status())["alarms"]
+        assert (alarm.kind, alarm.version) == ("malware-served", "1.1")
+        assert alarm.message.endswith("already downloaded by 127.0.0.1")
+    office.go_away()
+    assert await alice.versions("demo") == ["1.0"]
+    assert b"blocked by MAL-2026-1" in (await alice.download(BAD))[1]
+
+
+@in_office()
+async def test_without_any_rules_a_member_serves_nothing(office: Office) -> None:
+    office.go_away()
+    status, body = await (await office.member()).get("/simple/demo/")
+    assert (status, b"rules of the team are not known yet" in body) == (504, True)
+    assert office.index.requests == []
+
+
+@pytest.mark.parametrize(
+    ("own", "name", "source"),
+    [
+        ({"acme-tool": "upstream"}, "acme-tool", TEAM),
+        ({"acme-tool-*": "https://other/"}, "acme-tool-x", TEAM),
+        ({"acme-*": "upstream"}, "acme-x", TEAM),
+        ({"lib": "upstream"}, "lib", TEAM),
+        ({"*": "https://other/"}, "acme-x", TEAM),
+        ({"*": "https://other/"}, "flask", "https://other/"),
+        ({"lib-*": "https://other/"}, "lib", TEAM),
+        ({"lib-*": "https://other/"}, "lib-x", "https://other/"),
+        ({}, "acme-public", "upstream"),
+        ({"acme-public": "https://other/"}, "acme-public", "https://other/"),
+    ],
+)
+def test_own_routes_do_not_take_names_from_the_team(
+    own: dict[str, str], name: str, source: str
+) -> None:
+    team = {"acme-*": TEAM, "lib": TEAM, "acme-public": "upstream"}
+    assert Routes.from_patterns(add_team_routes(own, team)).source_of(name) == source
