@@ -115,7 +115,11 @@ def test_pip_builds_without_the_index(index: FixtureIndex, tmp_path: Path) -> No
     project = requirements(tmp_path / "project", "demo\nsource\n")
     with node(tmp_path / "home", "--index-url", index.url) as running:
         # Before that, the node itself has read the source distribution for its metadata.
-        found = prefetch(tmp_path / "home", project)
+        found = prefetch(tmp_path / "home", project, code=1)
+        assert found["projects"][0]["missing"] == []
+        assert found["projects"][0]["unknown"] == [
+            "the build of source-1.0.tar.gz may fetch more, through the backend source_build"
+        ]
         assert "source_backend-1.0-py3-none-any.whl" in found["files"]
         port = offline(running, index)
     venv.create(project / ".venv", symlinks=os.name != "nt")

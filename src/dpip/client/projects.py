@@ -419,7 +419,7 @@ def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) 
         texts = {
             name: files.text(folder / name) for name in BUILD_FILES if (folder / name).exists()
         }
-        found = build_needs(texts, os.path.relpath(folder))
+        found = build_needs(texts, folder.resolve().name)
     except DpipError as error:
         needs.problems.append(error.message)
         return
