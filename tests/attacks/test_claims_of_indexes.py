@@ -6,8 +6,6 @@ import gzip
 import http.client
 import json
 import re
-import subprocess
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -26,7 +24,7 @@ from dpip.http.pip_config import public_index
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, plan_headers
 from dpip.ipfs.cid import CID, RAW
-from dpip.store.content_store import opened
+from dpip.store.content_store import maintain, opened
 
 pytestmark = pytest.mark.process
 LAMP, FORGED = wheel("lamp", "1.0"), wheel("lamp", "1.0", requires=["evil"])
@@ -141,16 +139,8 @@ def test_readers_get_no_part_of_a_file_of_the_owner(world: World) -> None:
     assert world.relay(world.company.origin + FILE) == (200, LAMP.content)
     guess = CID.of(LAMP.metadata, RAW)
     assert world.get(f"/ipfs/{guess}?format=raw", {})[0] == 404
-    maintain = [
-        sys.executable,
-        "-m",
-        "dpip.node.maintenance.worker",
-        str(world.node.home),
-        "0",
-        "0",
-    ]
-    subprocess.run(maintain, check=True, timeout=60)
     with opened(world.node.home) as archives:
+        maintain(archives, hot_size=0)
         assert archives.store.has(guess)
     assert world.get(f"/ipfs/{guess}?format=raw", {})[0] == 404
 

@@ -105,7 +105,11 @@ def test_a_proxy_in_the_file_of_a_tool_is_refused_or_reported(
     install += ["-i", f"https://{STORE}/simple/", "lamp"]
     reason = f"uv bypasses the node, because {tmp_path / 'uv.toml'} sets a proxy"
     refused = dpip(*install)
-    assert (refused.returncode, reason in refused.stderr, network.requests) == (2, True, [])
+    assert (refused.returncode, reason in refused.stderr) == (2, True)
+    # The node is shared, and may still be working for an earlier test.
+    assert not [
+        each for each, _ in network.requests if STORE in each.origin and "lamp" in each.path
+    ]
     assert f"bypass: {tmp_path / 'uv.toml'}: a proxy" in dpip("doctor").stdout
     done = dpip(*install, DPIP_HOME=str(tmp_path / "dpip-home"), DPIP_PORT="0")
     assert done.returncode == 0, done.stderr

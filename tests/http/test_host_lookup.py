@@ -76,6 +76,16 @@ def ask_at_once_async(url: str) -> list[int]:
     return asyncio.run(main())
 
 
+def test_a_request_after_closing_opens_no_session(index: FixtureIndex) -> None:
+    async def main() -> None:
+        transport = AsyncTransport(index.url, ConnectionSettings())
+        await transport.aclose()
+        with pytest.raises(Unreachable, match="stopping"):
+            await transport.request(index.url, {})
+
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("ask", [ask_at_once, ask_at_once_async])
 # Nothing listens on the first address of the second case.
 @pytest.mark.parametrize("addresses", [["127.0.0.1"], ["127.0.0.2", "127.0.0.1"]])

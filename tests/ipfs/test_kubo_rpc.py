@@ -63,11 +63,8 @@ def test_incomplete_car_is_rejected(kubo: scratch.Kubo, rpc: Kubo) -> None:
         rpc.dag_import(lambda: [header_and_root])
 
 
-def test_pin_update_and_mfs_copy(rpc: Kubo) -> None:
+def test_mfs_copy(rpc: Kubo) -> None:
     old, new = rpc.block_put(b"old"), rpc.block_put(b"new")
-    rpc.pin_add(old, "head")
-    rpc.pin_update(old, new)
-    assert (rpc.is_pinned(old), rpc.is_pinned(new)) == (False, True)
     rpc.files_mkdir("/dpip")
     for cid in (old, new, new):
         rpc.files_replace(cid, "/dpip/index")

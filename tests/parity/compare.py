@@ -31,7 +31,7 @@ class Outcome:
     stderr: str = ""
     requests: tuple[str, ...] = ()
     allowed: str = ""
-    """Why the law allows a difference: "outage", "offline", "rule" or "forged"."""
+    """Why a difference is allowed: "outage", "offline", "rule" or "forged"."""
 
     @property
     def summary(self) -> str:

@@ -208,7 +208,8 @@ def page(url: str) -> bytes:
     try:
         with urllib.request.urlopen(url, timeout=30) as response:
             return bytes(response.read())
-    except urllib.error.HTTPError:
+    except urllib.error.HTTPError as error:
+        error.close()
         return b""
 
 

@@ -22,7 +22,7 @@ from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
 
 PROJECT = """
 [project]

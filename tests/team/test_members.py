@@ -37,7 +37,8 @@ async def test_the_team_downloads_a_page_and_a_file_once(office: Office) -> None
         stored = member.node.stored.catalog.response("demo")
         assert stored is not None
         assert stored.body == office.index.page("demo")[1]
-    requests = [seen for seen in office.index.requests if "If-None-Match" not in seen.headers]
+    # After two seconds, the team's node asks whether the page has changed.
+    requests = [seen for seen in office.index.requests if "if-none-match" not in seen.headers]
     assert [seen.path for seen in requests if not seen.path.endswith(".metadata")] == [
         "/simple/demo/",
         f"/packages/{GOOD.filename}",

@@ -60,6 +60,7 @@ class AsyncPool:
     def __init__(self) -> None:
         self.hosts = HostLookup()
         self._session: aiohttp.ClientSession | None = None
+        self._is_closed = False
         self._file_slots: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     def file_slot(self, url: str) -> asyncio.Semaphore:
@@ -68,7 +69,10 @@ class AsyncPool:
 
     @property
     def session(self) -> aiohttp.ClientSession:
-        """The session, opened at its first use."""
+        """The session, opened at its first use. Raises Unreachable after `aclose`."""
+        if self._is_closed:
+            # A request that is repeated would open a session that nobody closes.
+            raise Unreachable("dpip is stopping", permanent=True)
         if self._session is None:
             hosts: Any = self.hosts
             self._session = aiohttp.ClientSession(
@@ -86,7 +90,12 @@ class AsyncPool:
         return self._session
 
     async def aclose(self) -> None:
-        """Close all connections."""
+        """Close all connections, and refuse later requests."""
+        self._is_closed = True
+        await self.disconnect()
+
+    async def disconnect(self) -> None:
+        """Close all connections. Later requests open new ones."""
         session, self._session = self._session, None
         if session is not None:
             await session.close()

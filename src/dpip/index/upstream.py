@@ -21,7 +21,7 @@ from urllib.parse import unquote, urlsplit
 
 from dpip.cache_directory import state
 from dpip.errors import DpipError
-from dpip.http.async_transport import AsyncTransport, accepts_connections
+from dpip.http.async_transport import AsyncPool, AsyncTransport, accepts_connections
 from dpip.http.connection_settings import Identity
 from dpip.http.credentials import RenewedLogin
 from dpip.http.pip_config import configuration, upstream_of
@@ -91,6 +91,7 @@ class ConfiguredUpstream:
         self._settings = settings
         self._is_private = is_private
         self._recovered = recovered
+        self._pool = AsyncPool()
         self._asked: asyncio.Task[Upstream] | None = None
         self._connection: ConnectionSettings | None = None
         self._configured: tuple[str, list[str]] = "", []
@@ -132,7 +133,8 @@ class ConfiguredUpstream:
         if self._asked is not None:
             self._asked.cancel()
             with contextlib.suppress(asyncio.CancelledError, DpipError):
-                await (await self._asked).aclose()
+                await self._asked
+        await self._pool.aclose()
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page, or that it is not modified."""
@@ -361,7 +363,11 @@ class ConfiguredUpstream:
         self._configured = found.index_url, states
         self._login = RenewedLogin(found.index_url, self._current_url)
         transport = AsyncTransport(
-            self.url, found.connection, timeout=self._settings.upstream_timeout, login=self._login
+            self.url,
+            found.connection,
+            timeout=self._settings.upstream_timeout,
+            pool=self._pool,
+            login=self._login,
         )
         upstream = Upstream(
             self.url, transport=transport, max_page_size=self._settings.max_page_size

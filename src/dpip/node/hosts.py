@@ -281,7 +281,7 @@ class Hosts:
         self._hosts[key] = host
         if len(self._hosts) > MAX_HOSTS:
             oldest = self._hosts.pop(next(iter(self._hosts)))
-            self._closing.add(task := asyncio.create_task(oldest.pool.aclose()))
+            self._closing.add(task := asyncio.create_task(oldest.pool.disconnect()))
             task.add_done_callback(self._closing.discard)
         return host
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.errors import DpipError
-from dpip.http.async_transport import AsyncTransport
+from dpip.http.async_transport import AsyncPool, AsyncTransport
 from dpip.http.credentials import FixedLogin
 from dpip.http.pip_config import connection_settings
 from dpip.simple.client.transport import ask, body
@@ -73,6 +73,7 @@ class TeamClient:
     def __init__(self, invitation: Invitation, settings: Settings) -> None:
         self.invitation = invitation
         self._settings = settings
+        self._pool = AsyncPool()
         self._transport: AsyncTransport | None = None
         self._files: Upstream | None = None
         self._proven_at = 0.0
@@ -111,7 +112,7 @@ class TeamClient:
                 )
             if self._has_dead_connections:
                 self._has_dead_connections = False
-                await self.aclose()
+                await self._pool.disconnect()
             if not self.is_connected:
                 await self._exchange(protocol.AskKey(), {}, MAX_HELLO)
             login = {"Authorization": f"Bearer {self.invitation.token}"}
@@ -142,9 +143,8 @@ class TeamClient:
         return TeamUnreachable(f"the team's node {self.invitation.url} does not answer in time")
 
     async def aclose(self) -> None:
-        """Close all connections. Later questions open new ones."""
-        if self._transport is not None:
-            await self._transport.aclose()
+        """Close all connections."""
+        await self._pool.aclose()
 
     async def _exchange(
         self, question: protocol.Question, headers: dict[str, str], limit: int
@@ -194,12 +194,14 @@ class TeamClient:
         connection, url = await asyncio.to_thread(connection_settings), self.invitation.url
         if self._transport is None:
             anonymous = FixedLogin(url, None)
-            self._transport = AsyncTransport(url, connection, timeout=TIMEOUT, login=anonymous)
+            self._transport = AsyncTransport(
+                url, connection, timeout=TIMEOUT, pool=self._pool, login=anonymous
+            )
             with_token = AsyncTransport(
                 url,
                 connection,
                 timeout=self._settings.upstream_timeout,
-                pool=self._transport.pool,
+                pool=self._pool,
                 login=FixedLogin(url, f"Bearer {self.invitation.token}"),
             )
             self._files = Upstream(url, transport=with_token)

@@ -63,6 +63,7 @@ class HttpTransport:
         self.policy = policy
         self._look_up = look_up or system_look_up
         self._session: Any = None
+        self._closed_in: asyncio.AbstractEventLoop | None = None
         self._reading = 0
 
     async def send(
@@ -72,6 +73,9 @@ class HttpTransport:
         import aiohttp  # noqa: PLC0415 (see the top of this module)
 
         self.policy.check_url(url)
+        if self._closed_in is asyncio.get_running_loop():
+            # Tasks run until their loop ends, and nobody would close a session that they open.
+            raise UnreachablePeer(f"{url}: this node is stopping")
         session = self._opened()
         try:
             async with session.request(
@@ -124,6 +128,7 @@ class HttpTransport:
 
     async def close(self) -> None:
         """Close all connections."""
+        self._closed_in = asyncio.get_running_loop()
         if self._session is not None:
             session, self._session = self._session, None
             await session.close()

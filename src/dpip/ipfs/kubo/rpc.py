@@ -140,11 +140,6 @@ class Kubo:
         params = [("arg", str(cid)), ("offline", _flag(offline)), *_named(name)]
         self._http.call("pin/add", params, timeout=TRANSFER_TIMEOUT)
 
-    def pin_update(self, old: CID, new: CID) -> None:
-        """Replace a recursive pin, which is fast if the two DAGs share most blocks."""
-        params = [("arg", str(old)), ("arg", str(new)), ("unpin", "true")]
-        self._http.call("pin/update", params, timeout=TRANSFER_TIMEOUT)
-
     def pin_rm(self, cid: CID) -> None:
         """Remove a recursive pin. Raises NotFound if there is none."""
         self._http.call("pin/rm", [("arg", str(cid)), ("recursive", "true")])
