@@ -102,6 +102,9 @@ def test_the_http_client_of_a_node_does_not_look_a_name_up_again(
             assert answer.body.splitlines()[0] == b"POST /koi-net HTTP/1.1"
             assert f"Host: peer.example:{port}".encode() in answer.body
             await transport.close()
+            with pytest.raises(UnreachablePeer, match="stopping"):
+                await transport.send(f"http://peer.example:{port}/koi-net", b"{}", {}, 5)
+            transport = HttpTransport(HERE, names.look_up_async)
             with pytest.raises(UnreachablePeer, match="own network"):
                 await transport.send(f"http://peer.example:{port}/koi-net", b"{}", {}, 5)
             assert names.asked == ["peer.example"] * 2

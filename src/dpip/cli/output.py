@@ -58,3 +58,8 @@ def print_result(answer: Any, *lines: str, as_json: bool) -> None:
     """Print a result: `answer` as JSON, or `lines` as text."""
     text = json.dumps(answer) if as_json else "\n".join(lines)
     sys.stdout.write(text + "\n" if text else "")
+
+
+def printable(text: str) -> str:
+    """Replace control characters: files of strangers must not control the terminal."""
+    return "".join(letter if letter.isprintable() else "?" for letter in text)

@@ -32,7 +32,7 @@ MAX_FOLDERS = 2000
 """Number of folders in which a summary looks for projects."""
 
 
-class Readiness(enum.StrEnum):
+class OfflineStatus(enum.StrEnum):
     """The three answers, from best to worst."""
 
     READY = "ready"
@@ -41,7 +41,7 @@ class Readiness(enum.StrEnum):
 
 
 @dataclass(slots=True)
-class Answer:
+class OfflineAnswer:
     """What is known to be missing for an install, and what may be."""
 
     missing: list[str] = field(default_factory=list)
@@ -50,22 +50,22 @@ class Answer:
     """The command that has succeeded without the network."""
 
     @property
-    def status(self) -> Readiness:
+    def status(self) -> OfflineStatus:
         """The answer in one word."""
         if self.missing:
-            return Readiness.MISSING
-        return Readiness.UNKNOWN if self.unknown else Readiness.READY
+            return OfflineStatus.MISSING
+        return OfflineStatus.UNKNOWN if self.unknown else OfflineStatus.READY
 
 
-def worst(answers: Iterable[Answer]) -> Readiness:
+def worst(answers: Iterable[OfflineAnswer]) -> OfflineStatus:
     """Return the status of several installs together."""
-    return max((each.status for each in answers), key=list(Readiness).index)
+    return max((each.status for each in answers), key=list(OfflineStatus).index)
 
 
-def check(tasks: Sequence[InstallTask], settings: Settings) -> list[Answer]:
+def check(tasks: Sequence[InstallTask], settings: Settings) -> list[OfflineAnswer]:
     """Return the answer for each task, without using the network."""
     if not Home(settings.home).has_state():
-        return [Answer(["nothing is stored yet"]) for _ in tasks]
+        return [OfflineAnswer(["nothing is stored yet"]) for _ in tasks]
     with Databases(settings.home) as databases:
         trials = [_trial(task, databases.catalog.get_mark(_key(task))) for task in tasks]
     with prefetch.offline_packages(tasks, settings) as stored:
@@ -73,10 +73,10 @@ def check(tasks: Sequence[InstallTask], settings: Settings) -> list[Answer]:
         return [_answer(*each, stored) for each in zip(plans, trials, strict=True)]
 
 
-def _answer(plan: Plan, trial: Trial | None, stored: StoredPackages) -> Answer:
+def _answer(plan: Plan, trial: Trial | None, stored: StoredPackages) -> OfflineAnswer:
     files = sorted(plan.files, key=lambda file: file.filename)
     lacking = filter(None, (stored.for_file(file).why_not(file) for file in files))
-    answer = Answer([*plan.problems, *lacking], plan.doubts)
+    answer = OfflineAnswer([*plan.problems, *lacking], plan.doubts)
     if trial is None:
         return answer
     if trial.failure:
@@ -84,17 +84,17 @@ def _answer(plan: Plan, trial: Trial | None, stored: StoredPackages) -> Answer:
     elif lost := [why for name in trial.files if (why := stored.why_not_named(name))]:
         answer.missing = list(dict.fromkeys([*answer.missing, *lost]))
     else:
-        return Answer(proved_by=trial.command)
+        return OfflineAnswer(proved_by=trial.command)
     return answer
 
 
-def after_trial(answer: Answer, trial: Trial) -> Answer:
+def after_trial(answer: OfflineAnswer, trial: Trial) -> OfflineAnswer:
     """Return an answer of `check` for a trial that has just ended."""
     if not trial.failure:
         return answer
     if trial.command:
-        return Answer([trial.failure, *answer.missing])
-    return Answer(answer.missing, [trial.failure, *answer.unknown[1:]])
+        return OfflineAnswer([trial.failure, *answer.missing])
+    return OfflineAnswer(answer.missing, [trial.failure, *answer.unknown[1:]])
 
 
 def remember(task: InstallTask, trial: Trial, home: Path) -> None:
@@ -118,7 +118,7 @@ def _trial(task: InstallTask, mark: str | None) -> Trial | None:
     return trial if digest == task.needs.digest else None
 
 
-def summary(folder: Path, settings: Settings) -> dict[str, Readiness]:
+def summary(folder: Path, settings: Settings) -> dict[str, OfflineStatus]:
     """Return the status of each file that names packages below a folder.
 
     Empty if that cannot be found out: in too many folders, or in a home that cannot be opened.
@@ -128,7 +128,7 @@ def summary(folder: Path, settings: Settings) -> dict[str, Readiness]:
         answers = check(tasks, settings)
     except DpipError:
         return {}
-    found: dict[str, list[Answer]] = {}
+    found: dict[str, list[OfflineAnswer]] = {}
     for task, answer in zip(tasks, answers, strict=True):
         found.setdefault(str(task.project), []).append(answer)
     return {name: worst(each) for name, each in found.items()}

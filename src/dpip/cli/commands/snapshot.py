@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import output
-from dpip.cli.output import Progress
+from dpip.cli.output import Progress, printable
 from dpip.client import changes, control, prefetch, projects
 from dpip.errors import DpipError, UsageError
 from dpip.ipfs.cid import CID
@@ -124,7 +124,7 @@ def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[F
     ):
         fetched = prefetch.prefetch(tasks, client, with_extra=config.cache_extra_indexes)
     problems = dict.fromkeys(
-        "".join(letter if letter.isprintable() else "?" for letter in f"{task.project}: {each}")
+        printable(f"{task.project}: {each}")
         for task, found in zip(tasks, fetched.problems, strict=True)
         for each in found
     )

@@ -11,6 +11,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from dpip.cli.commands.ipfs.output import home_settings, print_value, resolve_path
+from dpip.cli.output import printable
 from dpip.ipfs.archive import members
 from dpip.ipfs.cid import DAG_PB, RAW
 from dpip.ipfs.unixfs import dag
@@ -64,9 +65,8 @@ def ls(args: argparse.Namespace, store: Blockstore, place: Place) -> None:
     """Print a directory of an archive in the columns of `ls`. Its entries have no CID."""
     for entry in members.list_directory(store, *place):
         name = entry.name + "/" * entry.is_directory
-        printable = "".join(letter if letter.isprintable() else "?" for letter in name)
         value = {"Name": name, "Hash": "", "Size": entry.size}
-        print_value(args, value, f"- {entry.size} {printable}")
+        print_value(args, value, f"- {entry.size} {printable(name)}")
 
 
 def cat(store: Blockstore, place: Place, start: int, stop: int | None) -> None:

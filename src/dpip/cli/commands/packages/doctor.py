@@ -16,7 +16,7 @@ from dpip.cli.commands.packages.setup import SetupRecord, require_port
 from dpip.client import control
 from dpip.client.doctor import find_bypasses, names_index
 from dpip.client.project_indexes import uv_documents
-from dpip.client.readiness import Readiness, summary
+from dpip.client.readiness import OfflineStatus, summary
 from dpip.client.setup import pip_settings, plain_tools, project_environment
 from dpip.client.team import team_lines
 from dpip.client.tool_settings import names_proxy
@@ -140,9 +140,11 @@ def _through_dpip(findings: Sequence[Finding]) -> Iterator[str]:
         yield "nothing bypasses the node"
 
 
-def _offline(statuses: dict[str, Readiness]) -> Iterator[str]:
+def _offline(statuses: dict[str, OfflineStatus]) -> Iterator[str]:
     """Yield which projects in this folder install offline."""
-    others = {project: each for project, each in statuses.items() if each is not Readiness.READY}
+    others = {
+        project: each for project, each in statuses.items() if each is not OfflineStatus.READY
+    }
     if statuses:
         folders = {Path(project).parent for project in statuses}
         ready = folders - {Path(project).parent for project in others}

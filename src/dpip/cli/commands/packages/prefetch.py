@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json, add_targets
 from dpip.cli.commands.packages.pip import environment_through_node
-from dpip.cli.output import Progress, print_result
+from dpip.cli.output import Progress, print_result, printable
 from dpip.client import control, prefetch, projects, readiness
 from dpip.client.project_pythons import ENVIRONMENT, Pythons
-from dpip.client.readiness import Answer, Readiness
+from dpip.client.readiness import OfflineAnswer, OfflineStatus
 from dpip.client.trial_install import Trial, try_install
 from dpip.errors import UsageError
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from dpip.client.proxy_report import ProxyReport
     from dpip.settings import Settings
 
-    Answers = list[tuple[InstallTask, Answer]]
+    Answers = list[tuple[InstallTask, OfflineAnswer]]
 
 
 MAX_LINES = 5
@@ -82,7 +82,7 @@ def run(args: argparse.Namespace) -> int:
     fetched = prefetch.PrefetchResult() if args.check else _fetch(tasks, loaded, args)
     if args.dry_run:
         pairs = zip(fetched.problems, tasks, strict=True)
-        answers = [Answer(problems, task.needs.doubts) for problems, task in pairs]
+        answers = [OfflineAnswer(problems, task.needs.doubts) for problems, task in pairs]
     else:
         answers = _answers(tasks, fetched, _build(tasks, loaded, args), loaded)
     by_file: dict[Path, Answers] = {}
@@ -99,7 +99,7 @@ def run(args: argparse.Namespace) -> int:
         "projects": listed,
     }
     lines = [
-        _printable(f"{path}: {line}")
+        printable(f"{path}: {line}")
         for path, each in by_file.items()
         for line in _lines(each, with_ready=not args.dry_run)
     ]
@@ -109,18 +109,20 @@ def run(args: argparse.Namespace) -> int:
         lines.append(f"{verb}: {len(fetched.files)} files, {size / 1e6:.1f} MB{more}")
     statuses = [each["status"] for each in listed]
     if not args.dry_run:
-        lines.append(f"{statuses.count(Readiness.READY)} of {len(listed)} projects install offline")
-    if (unknown := statuses.count(Readiness.UNKNOWN)) and not args.build:
+        lines.append(
+            f"{statuses.count(OfflineStatus.READY)} of {len(listed)} projects install offline"
+        )
+    if (unknown := statuses.count(OfflineStatus.UNKNOWN)) and not args.build:
         lines.append(
             f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
         )
     print_result(result, *lines, as_json=args.json)
-    return int(statuses.count(Readiness.READY) < len(listed))
+    return int(statuses.count(OfflineStatus.READY) < len(listed))
 
 
 def _answers(
     tasks: list[InstallTask], fetched: PrefetchResult, trials: dict[int, Trial], loaded: Settings
-) -> list[Answer]:
+) -> list[OfflineAnswer]:
     answers = readiness.check(tasks, loaded)
     for answer, reasons in zip(answers, fetched.problems, strict=False):
         # The reason why a file could not be fetched says more than its absence.
@@ -134,7 +136,7 @@ def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
     """Return the answer for the files in a folder. `pythons` are those for which all are ready."""
     each = [answer for _, answer in answers]
     pythons = dict.fromkeys(task.python for task, _ in answers)
-    failing = {task.python for task, answer in answers if answer.status is not Readiness.READY}
+    failing = {task.python for task, answer in answers if answer.status is not OfflineStatus.READY}
     return {
         "folder": str(folder),
         "files": list(dict.fromkeys(task.project.path.name for task, _ in answers)),
@@ -148,7 +150,7 @@ def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
 
 def _lines(answers: Answers, *, with_ready: bool) -> Iterator[str]:
     """Yield the answer for one file. Pythons with the same answer share their lines."""
-    pythons: dict[tuple[Readiness, tuple[str, ...]], list[str]] = {}
+    pythons: dict[tuple[OfflineStatus, tuple[str, ...]], list[str]] = {}
     for python in dict.fromkeys(task.python for task, _ in answers):
         each = [answer for task, answer in answers if task.python == python]
         reasons = [line for answer in each for line in (*answer.missing, *answer.unknown)]
@@ -176,7 +178,7 @@ def _build(
         if task.project.path.name != ENVIRONMENT:
             if not args.quiet:
                 doing = f"installing a copy of {task.project} with Python {task.python}"
-                sys.stderr.write(f"dpip: {_printable(doing)}\n")
+                sys.stderr.write(f"dpip: {printable(doing)}\n")
             trials[number] = try_install(task, machine.program(task.python), _through_node)
             readiness.remember(task, trials[number], loaded.home)
     return trials
@@ -192,11 +194,6 @@ def _shortened(lines: list[str]) -> list[str]:
     if len(lines) <= MAX_LINES:
         return lines
     return [*lines[:MAX_LINES], f"and {len(lines) - MAX_LINES} more (--json prints all)"]
-
-
-def _printable(text: str) -> str:
-    """Replace control characters: lock files of strangers must not control the terminal."""
-    return "".join(letter if letter.isprintable() else "?" for letter in text)
 
 
 def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace) -> PrefetchResult:
