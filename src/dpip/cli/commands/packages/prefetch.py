@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.cli.arguments import add_home, add_json, add_targets
 from dpip.cli.commands.packages.pip import environment_through_node
-from dpip.cli.output import Progress, print_result
+from dpip.cli.output import Progress, print_result, printable
 from dpip.client import control, prefetch, projects, readiness
 from dpip.client.project_pythons import ENVIRONMENT, Pythons
 from dpip.client.readiness import OfflineAnswer, OfflineStatus
@@ -99,7 +99,7 @@ def run(args: argparse.Namespace) -> int:
         "projects": listed,
     }
     lines = [
-        _printable(f"{path}: {line}")
+        printable(f"{path}: {line}")
         for path, each in by_file.items()
         for line in _lines(each, with_ready=not args.dry_run)
     ]
@@ -178,7 +178,7 @@ def _build(
         if task.project.path.name != ENVIRONMENT:
             if not args.quiet:
                 doing = f"installing a copy of {task.project} with Python {task.python}"
-                sys.stderr.write(f"dpip: {_printable(doing)}\n")
+                sys.stderr.write(f"dpip: {printable(doing)}\n")
             trials[number] = try_install(task, machine.program(task.python), _through_node)
             readiness.remember(task, trials[number], loaded.home)
     return trials
@@ -194,11 +194,6 @@ def _shortened(lines: list[str]) -> list[str]:
     if len(lines) <= MAX_LINES:
         return lines
     return [*lines[:MAX_LINES], f"and {len(lines) - MAX_LINES} more (--json prints all)"]
-
-
-def _printable(text: str) -> str:
-    """Replace control characters: lock files of strangers must not control the terminal."""
-    return "".join(letter if letter.isprintable() else "?" for letter in text)
 
 
 def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace) -> PrefetchResult:
