@@ -29,7 +29,7 @@ from dpip.ipfs.unixfs import dag, files
 from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015
 from dpip.ipfs.unixfs.tree import Importer
 from dpip.ipfs.unixfs.tree import write as write_tree
-from dpip.node.endpoints.from_snapshots import has_stand_in
+from dpip.node.endpoints.from_snapshots import stand_in_files
 from dpip.published.indexes import Subscription
 from dpip.published.snapshot import (
     FILE_LIST,
@@ -216,22 +216,20 @@ def test_only_a_snapshot_stands_in_for_another_index(use: Use, tmp_path: Path) -
     for name in ("other.car", "b.car"):
         use(tmp_path / name)
 
-    async def stands_in(name: str, filename: str | None, routes: dict[str, str]) -> bool:
+    async def stands_in(name: str, routes: dict[str, str]) -> object:
         with opened(settings.load().home) as archives:
             store = ArchiveBlockstore(archives)
-            indexes = [PublishedIndex("", store, root.__str__) for root in (plain, snapshot)]
+            indexes = [PublishedIndex(str(cid), store, cid.__str__) for cid in (plain, snapshot)]
             index: Any = SimpleNamespace(
                 routes=lambda: Routes.from_patterns(routes),
                 following=SimpleNamespace(indexes=indexes),
             )
             async with aclosing(indexes[0]), aclosing(indexes[1]):
-                return await has_stand_in(index, name, filename)
+                return await stand_in_files(index, name)
 
-    assert asyncio.run(stands_in("oil", None, {}))
-    assert asyncio.run(stands_in("oil", OIL.filename, {}))
-    assert not asyncio.run(stands_in("oil", "oil-2.0.tar.gz", {}))
-    assert not asyncio.run(stands_in("oil", None, {"oil": "https://company.example/simple/"}))
-    assert not asyncio.run(stands_in("lamp", None, {}))
+    assert asyncio.run(stands_in("oil", {})) == {(OIL.filename, OIL.sha256)}
+    assert not asyncio.run(stands_in("oil", {"oil": "https://company.example/simple/"}))
+    assert not asyncio.run(stands_in("lamp", {}))
 
 
 def test_private_packages_stay_private(use: Use, tmp_path: Path) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from contextlib import closing
+from contextlib import aclosing, closing
 from pathlib import Path
 
 import pytest
@@ -13,8 +13,12 @@ from tests.team.office import BAD, GOOD, Office, in_office
 from dpip.cli.main import main
 from dpip.errors import UsageError
 from dpip.guard.rules import Action, Subject
+from dpip.settings import Settings
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes, add_team_routes
 from dpip.store.databases import Databases
 from dpip.store.teams import Teams
+from dpip.team.client import TeamClient
+from dpip.team.protocol import AskRules, RulesAnswer, index_id
 
 
 def test_a_token_may_upload_a_prefix_or_nothing(tmp_path: Path) -> None:
@@ -91,3 +95,22 @@ def test_a_home_from_before_teams_is_upgraded(tmp_path: Path) -> None:
     with Databases(tmp_path) as databases:
         assert databases.routes().source_of("acme-a") == "private"
         assert Teams(databases.state).kept() is None
+
+
+@in_office()
+async def test_members_are_not_told_the_url_of_upstream(office: Office) -> None:
+    """It may have a token in its path."""
+    client = TeamClient(await office.invite(), Settings(home=office.folder))
+    async with aclosing(client):
+        answer = await client.ask(AskRules())
+    assert isinstance(answer, RulesAnswer)
+    assert office.index.url not in repr(answer)
+    assert answer.index == index_id(office.index.url)
+
+
+def test_an_exception_of_the_team_makes_no_own_name_public() -> None:
+    team = dict.fromkeys(("mine-tool", "mine-lib-*", "acme-open"), DEFAULT_SOURCE)
+    own = {"mine-*": "private", "acme-*": "private"}
+    routes = Routes.from_patterns(add_team_routes(own, team | {"acme-*": TEAM}))
+    names = ("mine-tool", "mine-lib-a", "acme-open", "acme-tool")
+    assert list(map(routes.source_of, names)) == ["private", "private", DEFAULT_SOURCE, TEAM]

@@ -23,6 +23,7 @@ from dpip.index.pages.freshness import FreshnessPolicy
 from dpip.index.pages.pages import Pages
 from dpip.index.pages.sources import FilesByProject, PageSources
 from dpip.index.upstream import ConfiguredUpstream
+from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.mirror.filtered_upstream import FilteredUpstream
 from dpip.published.followed import open_followed_indexes
 from dpip.resolve.closure.protocol import Origin
@@ -90,9 +91,18 @@ class Index:
         )
         self.team = team
         self.upstream.copy_of = team.copy_of if team else None
+        self.private_files = PrivateFiles(
+            stored.catalog, stored.contents, self.is_private, stored.owner_files
+        )
+        self.private_files.add(stored.private.all_hashes())
         self._open_following = partial(
             open_followed_indexes,
-            blocks=stored.leaves,
+            # An index can link to any CID, and what it links to is served to everybody.
+            blocks=RestrictedBlockstore(
+                stored.contents,
+                archive=self.private_files.is_private,
+                block=self.private_files.is_whole_private_file,
+            ),
             urls=peer_urls,
             dial=dial,
         )
@@ -101,10 +111,6 @@ class Index:
         """They stay open, because downloads may still use them."""
         self._closed_since = self.following.closed_since()
         self.filtered = FilteredUpstream(self.upstream, settings.home, stored.catalog)
-        self.private_files = PrivateFiles(
-            stored.catalog, stored.contents, self.is_private, stored.owner_files
-        )
-        self.private_files.add(stored.private.all_hashes())
         self._network_check: asyncio.Task[None] | None = None
         self._clients: dict[str, ConfiguredUpstream] = {}
         self._extra: dict[str, Pages] = {}

@@ -219,7 +219,18 @@ def add_team_routes(own: Mapping[str, str], team: Mapping[str, str]) -> dict[str
             return routes.source_of(pattern) == TEAM
         return replace(routes, names={}).source_of(_normalized(pattern)) == TEAM
 
-    return {**team, **{pattern: own[pattern] for pattern in own if not is_taken(pattern)}}
+    kept = {pattern: own[pattern] for pattern in own if not is_taken(pattern)}
+    own_routes = Routes.from_patterns(kept)
+
+    def source(pattern: str) -> str:
+        # The team's exceptions are from its own names only: they make none of the owner's public.
+        if team[pattern] == TEAM or pattern == _ANY:
+            return team[pattern]
+        if not pattern.endswith(_ANY):
+            return own_routes.source_of(pattern)
+        return replace(own_routes, names={}).source_of(_normalized(pattern))
+
+    return {pattern: source(pattern) for pattern in team} | kept
 
 
 def add_peer_routes(table: Mapping[str, str], private_names: Iterable[str]) -> dict[str, str]:

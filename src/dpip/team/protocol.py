@@ -66,7 +66,7 @@ class Nothing(msgspec.Struct, tag=True):
 
 
 class RulesAnswer(msgspec.Struct, tag=True):
-    """`TeamRules` as JSON. A higher `serial` is newer. `index` is the node's upstream."""
+    """`TeamRules` as JSON. A higher `serial` is newer. `index` is `index_id` of upstream."""
 
     serial: int
     rules: bytes
@@ -110,6 +110,11 @@ class _Signed(msgspec.Struct):
     answer: bytes
     public_key: str
     signature: str
+
+
+def index_id(url: str) -> str:
+    """Return by what a member can compare an index with its own. The URL may have a token."""
+    return sha256(url.encode()).hexdigest()
 
 
 def sign(request: bytes, answer: Answer, key: PrivateKey) -> bytes:

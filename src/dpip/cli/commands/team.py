@@ -34,7 +34,7 @@ from dpip.store.databases import Databases
 from dpip.store.teams import Teams
 from dpip.team.client import TeamClient, TeamError
 from dpip.team.membership import keep_rules
-from dpip.team.protocol import AskRules, RulesAnswer
+from dpip.team.protocol import AskRules, RulesAnswer, index_id
 
 if TYPE_CHECKING:
     import argparse
@@ -122,7 +122,7 @@ def _join(args: argparse.Namespace) -> Result:
     wants_setup = not (args.no_setup or (record.port and "user" in record.files.values()))
     if wants_setup:
         setup.set_up(loaded, record, dry_run=True)
-    has_same_index = index_root(upstream_of(loaded).index_url) == answer.index
+    has_same_index = index_id(index_root(upstream_of(loaded).index_url) or "") == answer.index
     with Databases(loaded.home) as databases:
         rules = keep_rules(Teams(databases.state), invitation, answer)
     config.apply(loaded.home, "team", config.change(loaded.home, "team", invitation.text))

@@ -163,6 +163,11 @@ class PrivateFiles:
         is_candidate = key in self._keys or self._everything
         return key in self.owner_files or (is_candidate and not self._is_public(key))
 
+    def is_whole_private_file(self, cid: CID) -> bool:
+        """Return whether a block is all of a private file, so that lock files have its hash."""
+        key = cid.multihash.removeprefix(_SHA256).hex()
+        return (key in self._keys or key in self.owner_files) and self.is_private(key)
+
     def is_owner_block(self, cid: CID) -> bool:
         """Return whether a block belongs only to files that only the owner may read."""
         return bool(self.owner_files) and (cid in self.owner_parts or self._is_owner_root(cid))

@@ -36,8 +36,9 @@ from dpip.http.urls import index_root, location_of
 from dpip.ipc.relay_protocol import FOLLOWED_PROJECT, PASS_THROUGH, RELAY, RelayContext
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.simple.filenames import project_from_filename
+from dpip.simple.model import version_in
 from dpip.simple.names import normalize
-from dpip.simple.render import with_links
+from dpip.simple.render import with_content, with_links
 from dpip.simple.repository import FileNotFound, ProjectNotFound, StoredPage
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.asgi import header, send_error
@@ -46,7 +47,7 @@ from dpip.simple.server.legacy_json import LegacyJsonApplication
 from dpip.simple.server.page_responses import PageResponses
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Container
 
     from dpip.http.pip_config import PublicIndex
     from dpip.node.http.mounts import Application
@@ -58,8 +59,8 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
 PREFIX = "/upstream/"
-HOST_IS_DOWN = "dpip.host_is_down"
-"""Key in the scope of a request that a snapshot answers for its host."""
+STAND_IN = "dpip.stand_in"
+"""Key in the scope of a request that snapshots answer for its host, with `stand_in_files`."""
 _THROUGH_PROXY = RELAY.encode()
 _PAGE = re.compile(r"(?:.*/)?simple/([^/]*/?)")
 _JSON = re.compile(r"(?:.*/)?(pypi/[^/]+(?:/[^/]+)?/json)")
@@ -317,6 +318,8 @@ class AsUpstream:
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
         found = self._catalog.files_named(name, filename, listed=self._is_private(name))
+        if STAND_IN in scope:
+            found = [one for one in found if (one.filename, one.sha256) in scope[STAND_IN]]
         if FOLLOWED_FILES in location:
             return next((one for one in found if f"{FOLLOWED_FILES}{one.key}/" in location), None)
         same = [record for record in found if unquote(location_of(record.url)) == location]
@@ -339,6 +342,8 @@ class AsUpstream:
         agent = header(scope, b"user-agent") or ""
         urls: dict[str, str] = {}
         followed: set[str] = set()
+        if STAND_IN in scope:
+            page = _with_only(page, scope[STAND_IN])
         if not self._is_private(page.name):
             location = scope["path"].removeprefix(PREFIX)
             urls = self._catalog.file_urls(page.name)
@@ -372,9 +377,19 @@ class AsUpstream:
         return with_links(page, link)
 
 
+def _with_only(page: StoredPage, files: Container[tuple[str, str | None]]) -> StoredPage:
+    """Return a page with the files that have one of these pairs of name and SHA-256."""
+    content = msgspec.json.decode(page.json)
+    rows = [
+        row for row in content["files"] if (row["filename"], row["hashes"].get("sha256")) in files
+    ]
+    versions = dict.fromkeys(filter(None, (version_in(row["filename"]) for row in rows)))
+    return with_content(page, content | {"files": rows, "versions": list(versions)})
+
+
 def _may_ask_host(scope: Scope) -> bool:
     """Return whether a proxy has sent a request, and can ask the host itself."""
-    return bool(header(scope, _THROUGH_PROXY)) and HOST_IS_DOWN not in scope
+    return bool(header(scope, _THROUGH_PROXY)) and STAND_IN not in scope
 
 
 def _prefix(scope: Scope) -> str:

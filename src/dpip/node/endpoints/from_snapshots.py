@@ -2,7 +2,8 @@
 
 A lock file names the index of the machine on which it was made, and behind an air gap that index
 does not exist. Whoever uses a snapshot has chosen exactly its files, so they may be served for any
-index. Other followed indexes may not: they can have a stranger's project with a company's name.
+index. Those of upstream and of other followed indexes may not, although they are on the same page
+here: they can be a stranger's releases of a project with a company's name.
 """
 
 from __future__ import annotations
@@ -21,22 +22,20 @@ if TYPE_CHECKING:
     from dpip.simple.model import Project
 
 
-async def has_stand_in(index: Index, name: str, filename: str | None) -> bool:
-    """Return whether a snapshot has a project, or that file of it.
+async def stand_in_files(index: Index, name: str) -> set[tuple[str, str | None]]:
+    """Return name and SHA-256 of the files that snapshots have of a project.
 
     The private packages of a snapshot are among the uploads, so these count, too.
     """
     source = index.routes().source_of(name)
+    pages: list[Project | None] = []
     if source == PRIVATE:
         with contextlib.suppress(DpipError):
-            return _lists(decode_project((await index.pages.page(name)).json), filename)
+            pages.append(decode_project((await index.pages.page(name)).json))
     for followed in index.following.indexes if source == DEFAULT_SOURCE else ():
         with contextlib.suppress(DpipError):
-            await followed.read_range(f"{SCHEME}{followed.root()}/{FILE_LIST}", 0, 0)
-            if _lists((await followed.fetch(name)).project, filename):
-                return True
-    return False
-
-
-def _lists(page: Project | None, filename: str | None) -> bool:
-    return page is not None and any(filename in {None, file.filename} for file in page.files)
+            # The publisher of an index with a name could add the list, and any project.
+            if followed.label == str(root := followed.root()):
+                await followed.read_range(f"{SCHEME}{root}/{FILE_LIST}", 0, 0)
+                pages.append((await followed.fetch(name)).project)
+    return {(file.filename, file.sha256) for page in pages if page for file in page.files}

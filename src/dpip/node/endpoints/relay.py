@@ -39,16 +39,16 @@ from dpip.index.pages.storing import store_page
 from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.node.endpoints.as_upstream import (
     FOLLOWED_FILES,
-    HOST_IS_DOWN,
     PREFIX,
     SAMPLE,
+    STAND_IN,
     NotForPackages,
     origins_of_files,
     project_in_json_api,
     writes_no_lock,
 )
 from dpip.node.endpoints.file_claims import FileDecision, PageClaim, WantedFile, decide
-from dpip.node.endpoints.from_snapshots import has_stand_in
+from dpip.node.endpoints.from_snapshots import stand_in_files
 from dpip.node.endpoints.relayed_pages import (
     naming_routed,
     naming_withheld,
@@ -221,11 +221,12 @@ class Relay:
             name = page.name if page else name
             if not (name and self._index.following.indexes):
                 raise
-            if not await has_stand_in(self._index, name, None if page else filename):
+            files = await stand_in_files(self._index, name)
+            if not any(page or listed == filename for listed, _ in files):
                 raise
             if not (self._hosts.is_down(request) or await self._hosts.is_unreachable(request)):
                 raise
-            await self._own({**request.scope, "path": path, HOST_IS_DOWN: True}, receive, send)
+            await self._own({**request.scope, "path": path, STAND_IN: files}, receive, send)
 
     async def _answer(self, request: ToolRequest, receive: Receive, send: Send) -> None:
         location = request.scope["path"].removeprefix(PREFIX)

@@ -170,4 +170,4 @@ class TeamApplication(Router):
         )
         encoded = encode_rules(rules)
         serial = Teams(self._stored.state).own_serial(sha256(encoded).hexdigest(), time.time())
-        return RulesAnswer(serial, encoded, self._index.upstream.root)
+        return RulesAnswer(serial, encoded, protocol.index_id(self._index.upstream.root))
