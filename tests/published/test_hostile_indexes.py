@@ -27,12 +27,14 @@ from dpip.store.content_store import opened
 OURS, THEIRS = wheel("acme", "1.0"), wheel("acme", "99.0")
 
 
-async def imported(office: Office, public: list[Archive], private: list[Archive]) -> CID:
+async def imported(
+    office: Office, public: list[Archive], private: list[Archive], code: int = 0
+) -> CID:
     """Import a snapshot into the home `laptop`."""
     file, home = office.folder / "a.car", office.folder / "laptop"
     root = export(file, public, private).root
     words = ["index", "use", str(file), "--include-private", "--home", str(home)]
-    assert await asyncio.to_thread(main, words) == 0
+    assert await asyncio.to_thread(main, words) == code
     return root
 
 
@@ -94,3 +96,12 @@ async def test_a_followed_index_cannot_link_to_a_private_file(office: Office) ->
     for file, secret in zip(listed, (small, large), strict=True):
         with contextlib.suppress(aiohttp.ClientError):  # the download may have begun
             assert (await stranger.get(file["url"].removeprefix("../..")))[1] != secret.content
+
+
+@in_office()
+async def test_a_snapshot_does_not_take_over_a_name_of_the_team(office: Office) -> None:
+    office.route("acme", "private")
+    member = await office.member("laptop")
+    assert await member.problem() is None
+    await imported(office, [], [THEIRS], code=2)
+    assert member.node.stored.private.projects() == []

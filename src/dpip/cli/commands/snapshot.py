@@ -17,7 +17,7 @@ from dpip.published import kubo
 from dpip.published.indexes import Subscription
 from dpip.published.snapshot import SnapshotFile, blocks_of, make_snapshot, write_car
 from dpip.published.snapshot_import import store_archive, store_index, verified
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM
 from dpip.store.content_store import opened, with_file_errors
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
@@ -224,6 +224,12 @@ def _check_private(
         raise PrivateInSnapshot(
             f"{path} has private packages: {_names(each.file for each in private)}",
             hint="add --include-private; these names will then never come from another index",
+        )
+    routes = databases.routes()
+    if of_team := [each.file for each in private if routes.source_of(each.file.project) == TEAM]:
+        raise UsageError(
+            f"{path} has packages that come only from the team's node: {_names(of_team)}",
+            hint="import it into a home that is not a member of the team",
         )
     for each in private:
         databases.private.check_file(each.file.project, each.file.filename, each.file.sha256)
