@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 import pytest
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
+from tests.peers.processes import filenames
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.cli.main import main
@@ -312,7 +313,9 @@ def test_file_of_the_owner_is_published_only_once_upstream_has_sent_it(cell: Cel
         # Expire upstream's 404 from a moment ago.
         with Databases(cell.home) as databases:
             databases.catalog.put_page_record(PageRecord("extra", 1.0, absent=True)).result()
-        assert "extra==1.0" in run("resolve", "--no-cache", "extra").out
+        run("node", "start")
+        assert filenames(control.running(cell.home).url, "extra") == [WHEELS["extra"].filename]
+        assert not [r for r in upstream.requests if "extra" in r.path and ".whl" in r.path]
         assert published(cell) == ["upstream", "followed"], "a page can list any hash"
         cell.enter_state()
         run("mirror", "init", "--allow", "extra")

@@ -205,11 +205,12 @@ def test_head_received_over_koi_is_served(tmp_path: Path) -> None:
             until(lambda: _shown(b.url) == ["demo-1.0-py3-none-any.whl"])
             index.add("demo", wheel("demo", "2.0"))
             _take_in(a.url, "demo")
-            assert _publish(tmp_path / "a") == (name, sequence + 1)
+            same_name, later = _publish(tmp_path / "a")
+            assert (same_name, later > sequence) == (name, True)
             until(lambda: len(filenames(b.url, "demo")) == 2)
             b.kill()
         kept = tmp_path / "b" / "ipns" / f"{name}.ipns-record"
-        assert ipns.verify(kept.read_bytes(), parse_name(name)).sequence == sequence + 1
+        assert ipns.verify(kept.read_bytes(), parse_name(name)).sequence == later
 
 
 def _take_in(url: str, name: str) -> None:

@@ -6,10 +6,17 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.errors import DpipError
 from dpip.http.pip_config import public_index
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
+
+
+class UvCacheNotCleaned(DpipError):
+    """uv's cache has packages that the rules forbid, and uv cannot remove them."""
+
+    slug = "uv-cache-not-cleaned"
 
 
 class UvCache:
@@ -40,10 +47,18 @@ class UvCache:
         return {(path.parent.name, path.name.partition("-")[0]) for path in (*unpacked, *sdists)}
 
     def remove(self, names: Collection[str]) -> None:
-        """Remove all entries of some projects."""
+        """Remove all entries of some projects. Raises UvCacheNotCleaned."""
+        # Without --force, uv waits for all other uv processes. Old versions have no such option.
+        for options in (["--force"], []) if names else ():
+            command = [*self._command, "clean", "--quiet", *options, "--", *names]
+            if subprocess.run(command, capture_output=True, check=False).returncode == 0:
+                return
         if names:
-            command = [*self._command, "clean", "--quiet", "--force", "--", *names]
-            subprocess.run(command, check=False)
+            listed = " ".join(sorted(names))
+            raise UvCacheNotCleaned(
+                f"uv could use its cached copy of {listed}, which your rules forbid",
+                hint=f"run `uv cache clean {listed}`",
+            )
 
     def _glob(self, *patterns: str) -> list[Path]:
         return (

@@ -20,11 +20,11 @@ from dpip.home import Home, prepare
 from dpip.index.files.downloads import Downloader
 from dpip.index.files.files import Files
 from dpip.index.files.provenance import ProvenanceStore
+from dpip.index.files.restricted_files import PrivateFiles
 from dpip.index.files.sources import BucketSource, OriginSource
 from dpip.index.files.traffic import Traffic
 from dpip.index.upstream import ConfiguredUpstream
 from dpip.ipc.admin import Admin, NodeUnreachable
-from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.mirror.dependency_closure import closure_finder
 from dpip.mirror.published_index import publish_mirror
 from dpip.mirror.required import MirrorInputs, read_inputs
@@ -254,7 +254,7 @@ async def _sync_here(
     async with contextlib.AsyncExitStack() as until_done:
         archives = open_archives(settings.home)
         until_done.push_async_callback(upstream.aclose)
-        following = _with_followed(settings, upstream, catalog)
+        following = _with_followed(settings, upstream, databases)
         pages, origin = await until_done.enter_async_context(following)
 
         def is_own(name: str) -> bool:
@@ -323,14 +323,22 @@ def _sync_in_node(
 
 @contextlib.asynccontextmanager
 async def _with_followed(
-    settings: Settings, upstream: ConfiguredUpstream, catalog: Catalog
+    settings: Settings, upstream: ConfiguredUpstream, databases: Databases
 ) -> AsyncIterator[tuple[PageFetcher, FileFetcher]]:
     """Yield upstream with the followed indexes in front of it, as the node has them."""
     if not settings.index:
         yield upstream, upstream
         return
+    catalog, routes = databases.catalog, databases.routes()
+
+    def is_private(name: str) -> bool:
+        return routes.source_of(name) != DEFAULT_SOURCE
+
     with content_store.opened(settings.home) as contents:
-        following = open_followed_indexes(settings, ArchiveBlockstore(contents))
+        private = PrivateFiles(catalog, contents, is_private, OwnerFiles(settings.home))
+        private.add(databases.private.all_hashes())
+        private.add_routes(routes)
+        following = open_followed_indexes(settings, private.blocks_for_indexes(contents))
         try:
             # Pages that were stored before this time do not count.
             following.closed_since()

@@ -323,7 +323,7 @@ def _team_application(core: _CoreParts) -> Application:
 def _build_downloads(core: _CoreParts) -> _DownloadParts:
     """Build the downloader, which stores files from the bucket, peers, the team or upstream."""
     settings, stored, index = core.settings, core.stored, core.index
-    guarding, recipes = core.guarding, Recipes(stored.leaves)
+    guarding, recipes = core.guarding, Recipes(stored.leaves, core.access.public_blocks.has)
     shared = PeerAccess(stored, index, guarding.guard.check, core.access.allowed_nodes)
     peers = PeerExchange(
         core.peers,

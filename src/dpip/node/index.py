@@ -23,7 +23,6 @@ from dpip.index.pages.freshness import FreshnessPolicy
 from dpip.index.pages.pages import Pages
 from dpip.index.pages.sources import FilesByProject, PageSources
 from dpip.index.upstream import ConfiguredUpstream
-from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.mirror.filtered_upstream import FilteredUpstream
 from dpip.published.followed import open_followed_indexes
 from dpip.resolve.closure.protocol import Origin
@@ -97,12 +96,7 @@ class Index:
         self.private_files.add(stored.private.all_hashes())
         self._open_following = partial(
             open_followed_indexes,
-            # An index can link to any CID, and what it links to is served to everybody.
-            blocks=RestrictedBlockstore(
-                stored.contents,
-                archive=self.private_files.is_private,
-                block=self.private_files.is_whole_private_file,
-            ),
+            blocks=self.private_files.blocks_for_indexes(stored.contents),
             urls=peer_urls,
             dial=dial,
         )

@@ -24,6 +24,8 @@ PATH = "/team/"
 MAX_REQUEST = 2**18
 MAX_COPIES = 200
 """Copies in a `CopiesReport`, so that it fits into a request."""
+MAX_UNPACKED = 2**28
+"""Bytes of an answer after decompression."""
 _PURPOSE = b"dpip-team\n"
 
 
@@ -135,7 +137,8 @@ def verify(request: bytes, response: bytes, key_hash: str) -> Answer | None:
     except (msgspec.DecodeError, ValueError, RecursionError):
         return None
     try:
-        answer: Answer = msgspec.msgpack.decode(zlib.decompress(signed.answer), type=Answer)
+        unpacked = zlib.decompressobj().decompress(signed.answer, MAX_UNPACKED)
+        answer: Answer = msgspec.msgpack.decode(unpacked, type=Answer)
     except (msgspec.DecodeError, zlib.error):
         return CannotAnswer("it has another version of dpip")
     return answer

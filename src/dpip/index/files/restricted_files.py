@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from dpip.index.protocols import fetcher_for
 from dpip.ipfs.cid import DAG_PB, RAW
 from dpip.ipfs.disk.archive_store import is_sha256
+from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidBlock, NotFound
 from dpip.ipfs.unixfs.dag import children, get
 from dpip.simple.repository import UpstreamInvalid
@@ -163,7 +164,11 @@ class PrivateFiles:
         is_candidate = key in self._keys or self._everything
         return key in self.owner_files or (is_candidate and not self._is_public(key))
 
-    def is_whole_private_file(self, cid: CID) -> bool:
+    def blocks_for_indexes(self, archives: Archives) -> RestrictedBlockstore:
+        """Return the store for followed indexes. They can link to any CID, and so publish it."""
+        return RestrictedBlockstore(archives, archive=self.is_private, block=self._is_whole_file)
+
+    def _is_whole_file(self, cid: CID) -> bool:
         """Return whether a block is all of a private file, so that lock files have its hash."""
         key = cid.multihash.removeprefix(_SHA256).hex()
         return (key in self._keys or key in self.owner_files) and self.is_private(key)

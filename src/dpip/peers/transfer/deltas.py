@@ -51,10 +51,14 @@ _LENGTH = struct.Struct(">I")
 
 
 class Recipes:
-    """The recipes in `blocks`: their blocks for peers, and files that are rebuilt from them."""
+    """The recipes in `blocks`: their blocks for peers, and files that are rebuilt from them.
 
-    def __init__(self, blocks: Blockstore) -> None:
+    `has_public` returns whether a block is stored, and everybody may know that.
+    """
+
+    def __init__(self, blocks: Blockstore, has_public: Callable[[CID], bool] | None = None) -> None:
         self.blocks = blocks
+        self.has_public = has_public or blocks.has
         # Not the default thread pool, which a sync of many files would fill.
         self._threads = ThreadPoolExecutor(REBUILDS_AT_ONCE, thread_name_prefix="recipes")
         self._parts = lru_cache(maxsize=8)(self._find_parts)
@@ -113,12 +117,21 @@ class Recipes:
 
 
 class Delta:
-    """Gets the missing blocks of a file of `size` bytes. `request` asks a peer for `pack`."""
+    """Gets the missing blocks of a file of `size` bytes. `request` asks a peer for `pack`.
+
+    The peer learns which blocks of its recipe are not requested. So those for which `has` is false
+    are requested even if they are stored.
+    """
 
     def __init__(
-        self, blocks: Blockstore, size: int, request: Callable[[Sequence[CID]], Awaitable[bytes]]
+        self,
+        blocks: Blockstore,
+        size: int,
+        request: Callable[[Sequence[CID]], Awaitable[bytes]],
+        has: Callable[[CID], bool],
     ) -> None:
         self._blocks = blocks
+        self._has = has
         self._size = size
         self._request = request
         self._stored = 0
@@ -149,7 +162,7 @@ class Delta:
         return False
 
     def _missing(self, cids: Sequence[CID]) -> list[CID]:
-        return [cid for cid in cids if inline(cid) is None and not self._blocks.has(cid)]
+        return [cid for cid in cids if inline(cid) is None and not self._has(cid)]
 
     def _descend(self, nodes: list[CID], seen: set[bytes], leaves: dict[CID, int]) -> list[CID]:
         """Return the nodes below `nodes`, and add the missing leaves with their sizes."""

@@ -207,7 +207,8 @@ class Follower:
             return False
         self._deltas_tried.add(peer)
         request = partial(self._client.blocks, peer, self._content.id)
-        delta = deltas.Delta(recipes.blocks, size, request)
+        has = recipes.blocks.has if self._content.id.is_private else recipes.has_public
+        delta = deltas.Delta(recipes.blocks, size, request, has)
         try:
             recipe = CID.parse(source.recipe)
             if not await self._fetch_delta(source, delta, recipe):
