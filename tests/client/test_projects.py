@@ -313,6 +313,15 @@ version = "1.0"
 """
 APP = '[project]\nname = "app"\ndependencies = ["web"]\n'
 LOCKED = {"uv.lock": UV_LOCK, "pyproject.toml": APP}
+WITH_EXTRA = {"pyproject.toml": APP.replace("web", "web[Fast_IO]")}
+UV_LOCK_WITH_EXTRA = UV_LOCK.replace(
+    "}]\n", '}]\nmetadata.requires-dist = [{ name = "web", extras = ["fast-io"] }]\n'
+)
+PDM_LOCK = '[[package]]\nname = "web"\nversion = "1.0"\n'
+
+
+def limited(kind: str, requirement: str) -> dict[str, str]:
+    return LOCKED | {"pyproject.toml": f'{APP}[tool.uv]\n{kind}-dependencies = ["{requirement}"]'}
 
 
 @pytest.mark.parametrize(
@@ -324,6 +333,15 @@ LOCKED = {"uv.lock": UV_LOCK, "pyproject.toml": APP}
         ({"requirements.txt": "web"}, "PIP_CONSTRAINT", "the variable PIP_CONSTRAINT is not read"),
         ({"requirements.txt": "-f https://links.example\nweb"}, "", "links.example is not read"),
         (LOCKED | {"pyproject.toml": APP.replace("web", "web>1")}, "", "the lock file lacks web>1"),
+        (LOCKED | WITH_EXTRA, "", "the lock file lacks web[fast-io]"),
+        (WITH_EXTRA | {"uv.lock": UV_LOCK_WITH_EXTRA}, "", ""),
+        (WITH_EXTRA | {"pdm.lock": PDM_LOCK}, "", "the lock file lacks web[fast-io]"),
+        (WITH_EXTRA | {"pdm.lock": f'{PDM_LOCK}extras = ["Fast_IO"]'}, "", ""),
+        (limited("constraint", "web<1"), "", "the lock file lacks web<1"),
+        (limited("override", "web>1"), "", "the lock file lacks web>1"),
+        (limited("constraint", "web<2"), "", ""),
+        (limited("constraint", "unused<1"), "", ""),
+        (limited("constraint", "web<1; python_version < '3'"), "", ""),
         (LOCKED | {"uv.toml": "new-key = true"}, "", "new-key is ignored"),
         (LOCKED | {".python-version": "3.98"}, "", "Python 3.98 is not installed"),
         ({"pyproject.toml": "[project]\ndynamic = ['dependencies']"}, "", "in [project]"),

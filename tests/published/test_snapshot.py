@@ -146,7 +146,7 @@ def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None
     assert "--since" in error
     assert state() == before
     use(tmp_path / "a.car")
-    use(tmp_path / "b.car")
+    assert use(tmp_path / "b.car") == f"{second}\n"
     assert main.main(["index", "drop", str(first)]) == 0
     assert read(second, f"lamp/{NEW_LAMP.filename}") == NEW_LAMP.content
 

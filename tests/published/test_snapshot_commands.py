@@ -177,6 +177,17 @@ def test_the_cid_is_that_of_the_files_whatever_the_index(
         assert publish(tmp_path / "two", *both) == one
 
 
+def test_a_snapshot_that_may_be_incomplete_says_why(index: FixtureIndex, tmp_path: Path) -> None:
+    (wanted := tmp_path / "requirements.txt").write_text("demo\n")
+    words, home = ("index", "publish", "-r", str(wanted)), tmp_path / "home"
+    with node(home, "--index-url", index.url):
+        certain = dpip(*words, DPIP_HOME=str(home))
+        doubted = dpip(*words, DPIP_HOME=str(home), PIP_CONSTRAINT="limits.txt")
+    assert (doubted.returncode, doubted.stdout) == (0, certain.stdout)
+    assert "requirements.txt: the variable PIP_CONSTRAINT is not read" in doubted.stderr
+    assert "may need more" not in certain.stderr
+
+
 def test_a_snapshot_installs_from_the_node_that_made_it(
     index: FixtureIndex, tmp_path: Path
 ) -> None:

@@ -178,7 +178,10 @@ marker = "sys_platform == 'win32'"
 """
     lock = read_locks.read("pdm.lock", text, LINUX)
     assert lock == Lock(
-        (LockedPackage("web", "3.0", (HASH,)),), (), (LockedPackage("winonly", "1"),)
+        (LockedPackage("web", "3.0", (HASH,)),),
+        (),
+        (LockedPackage("winonly", "1"),),
+        extras=frozenset({("web", "fast")}),
     )
 
 

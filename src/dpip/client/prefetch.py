@@ -630,7 +630,7 @@ def _reason(response: Response) -> str:
 
 @dataclass(slots=True)
 class PrefetchResult:
-    """What `prefetch` did. `problems` has a list for each task."""
+    """What `prefetch` did. `problems` and `doubts` have a list for each task."""
 
     files: list[CandidateFile] = field(default_factory=list)
     """Downloaded, or with `dry_run` still to be downloaded."""
@@ -639,6 +639,7 @@ class PrefetchResult:
     needed: list[FileRecord] = field(default_factory=list)
     """All files that the projects need, except those that could not be downloaded."""
     problems: list[list[str]] = field(default_factory=list)
+    doubts: list[list[str]] = field(default_factory=list)
 
 
 def prefetch(
@@ -682,6 +683,7 @@ def prefetch(
     for plan in plans:
         lacking = _by_name(plan.files & failed.keys())
         result.problems.append(plan.problems + [f"{f.filename}: {failed[f]}" for f in lacking])
+        result.doubts.append(plan.doubts)
     return result
 
 

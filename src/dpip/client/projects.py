@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence, Set
 
     from dpip.resolve.markers.environment import Target
+    from dpip.resolve.search.facts import Requirement
 
 MAX_FOLDERS = 200_000
 MAX_DIGESTED = 50
@@ -362,14 +363,33 @@ def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> 
             _add_build(folder, files, target, needs)
     # Unlike the others, these tools lock again if the project has changed.
     if path.name in {"uv.lock", "pdm.lock"}:
+        needs.doubts += _limits_not_met(target, needs)
         for folder in folders:
             # The dependencies of a dynamic project were known when it was locked.
             with suppress(UsageError):
-                needs.doubts += _not_locked(ProjectFolder(folder, files), folders, target, needs)
+                project = ProjectFolder(folder, files)
+                needs.doubts += _not_locked(project, folders, lock.extras, target, needs)
+
+
+def _limits_not_met(target: Target, needs: Needs) -> Iterator[str]:
+    """Yield a doubt for each constraint or override of uv that a locked package does not meet."""
+    names, settings = {each.name for each in needs.locked}, needs.uv_settings
+    for limit in (each.requirement for each in (*settings.constraints, *settings.overrides)):
+        if limit.name in names and target.matches(limit.marker) and not _is_locked(limit, needs):
+            yield f"the lock file lacks {limit.name}{limit.specifier}"
+
+
+def _is_locked(wanted: Requirement, needs: Needs) -> bool:
+    versions = (each.version for each in needs.locked if each.name == wanted.name)
+    return any(SpecifierSet(wanted.specifier).contains(v, prereleases=True) for v in versions)
 
 
 def _not_locked(
-    project: ProjectFolder, local: Iterable[Path], target: Target, needs: Needs
+    project: ProjectFolder,
+    local: Iterable[Path],
+    extras: Set[tuple[str, str]],
+    target: Target,
+    needs: Needs,
 ) -> Iterator[str]:
     """Yield a doubt for each requirement of a project that its lock file does not meet."""
     parts = list(dependencies_of(project)[1].values())
@@ -383,9 +403,10 @@ def _not_locked(
     for wanted in (each.requirement for part in parts for each in part):
         if wanted.url or wanted.name in skipped or not target.matches(wanted.marker):
             continue
-        versions = (each.version for each in needs.locked if each.name == wanted.name)
-        if not any(SpecifierSet(wanted.specifier).contains(v, prereleases=True) for v in versions):
+        if not _is_locked(wanted, needs):
             yield f"the lock file lacks {wanted.name}{wanted.specifier}"
+        elif lacking := [extra for extra in wanted.extras if (wanted.name, extra) not in extras]:
+            yield f"the lock file lacks {wanted.name}[{','.join(lacking)}]"
 
 
 def _unread(inputs: Inputs) -> list[str]:

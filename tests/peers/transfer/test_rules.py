@@ -121,3 +121,9 @@ def test_lan_is_mentioned_once_on_a_terminal(
     mention_lan()
     (line,) = capsys.readouterr().err.splitlines()
     assert "dpip config set lan on" in line
+
+
+def test_a_file_from_the_node_of_a_team_counts_as_one_from_a_peer() -> None:
+    traffic = Traffic()
+    traffic.count_download({"team": 700}, MissReason.ABSENT, 0)
+    assert [traffic.total[key] for key in ("peer_files", "peers", "peer_received")] == [1, 700, 700]

@@ -206,7 +206,8 @@ def _is_loopback(host: str) -> bool:
 
 
 def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list[str]]:
-    index = snapshot.import_file(config, args) if snapshot.is_file(args.index) else args.index
+    is_file = snapshot.is_file(args.index)
+    index = snapshot.import_file(config, args) if is_file else args.index
     wanted = with_key(config, Subscription.parse(index))
     wanted = replace(wanted, only=wanted.only or args.only, keep=wanted.keep or args.keep)
     if wanted.domain and not wanted.name:
@@ -216,9 +217,10 @@ def _use(config: settings.Settings, args: argparse.Namespace) -> tuple[Any, list
     if str(wanted) not in config.index:
         wanted.marker(config.home).unlink(missing_ok=True)
     others = [str(s) for s in map(Subscription.parse, config.index) if not s.is_same(wanted)]
-    saved = _save(config, [str(wanted), *others] if args.first else [*others, str(wanted)])
+    saved, lines = _save(config, [str(wanted), *others] if args.first else [*others, str(wanted)])
     _serve(config, args.serve, wanted.label)
-    return saved
+    # The user compares the CID of a file with the one that its maker got.
+    return saved, [index] if is_file else lines
 
 
 def _keep(config: settings.Settings, wanted: Subscription, *, quiet: bool) -> None:

@@ -123,15 +123,21 @@ def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[F
         ) as client,
     ):
         fetched = prefetch.prefetch(tasks, client, with_extra=config.cache_extra_indexes)
-    problems = dict.fromkeys(
+    if problems := _listed(tasks, fetched.problems):
+        raise IncompleteSnapshot(f"the snapshot would be incomplete:{problems}")
+    if doubts := _listed(tasks, fetched.doubts):
+        sys.stderr.write(f"warning: an install may need more than the snapshot has:{doubts}\n")
+    return fetched.needed
+
+
+def _listed(tasks: list[InstallTask], reasons: list[list[str]]) -> str:
+    """Return the reasons of all tasks, each on a new, indented line."""
+    lines = dict.fromkeys(
         "".join(letter if letter.isprintable() else "?" for letter in f"{task.project}: {each}")
-        for task, found in zip(tasks, fetched.problems, strict=True)
+        for task, found in zip(tasks, reasons, strict=True)
         for each in found
     )
-    if problems:
-        listed = "\n  ".join(_shortened([*problems]))
-        raise IncompleteSnapshot(f"the snapshot would be incomplete:\n  {listed}")
-    return fetched.needed
+    return "".join(f"\n  {line}" for line in _shortened([*lines]))
 
 
 def _stored_files(

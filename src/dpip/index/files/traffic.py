@@ -85,6 +85,9 @@ class Traffic:
         cached, from_peers = sizes.get("bucket", 0), sizes.get("peer", 0) + sizes.get("team", 0)
         rest = sum(sizes.values()) - cached - from_peers
         self.add(now, cache=cached, peers=from_peers, upstream=rest, **{reason.name: rest})
+        if from_team := sizes.get("team", 0):
+            # The exchange counts what other peers send.
+            self.add(now, peer_files=int(not sizes.get("peer")), peer_received=from_team)
 
     def count_response(self, key: str, size: int, now: float) -> None:
         """Count a whole file that is sent to a client."""

@@ -64,6 +64,8 @@ class Lock(msgspec.Struct, frozen=True):
     """Those of the `folders` of which only the dependencies are installed."""
     source_archives: tuple[str, ...] = ()
     """Names of packages that are built from an archive on this machine."""
+    extras: frozenset[tuple[str, str]] = frozenset()
+    """Of uv.lock and pdm.lock: the (package, extra) pairs that were asked for, normalized."""
 
 
 def read(filename: str, text: str, target: Target | None) -> Lock | None:
@@ -151,6 +153,22 @@ class _UvDependency(msgspec.Struct):
 _UvGroups = dict[str, list[_UvDependency]]
 
 
+class _UvRequirement(msgspec.Struct):
+    name: str
+    extras: list[str] = []
+
+
+class _UvMetadata(msgspec.Struct, rename="kebab"):
+    """The requirements of a local project as they were when it was locked."""
+
+    requires_dist: list[_UvRequirement] = []
+    requires_dev: dict[str, list[_UvRequirement]] = {}
+
+    def extras(self) -> Iterator[tuple[str, str]]:
+        for group in (self.requires_dist, *self.requires_dev.values()):
+            yield from ((each.name, extra) for each in group for extra in each.extras)
+
+
 class _UvPackage(msgspec.Struct, rename="kebab"):
     name: str
     version: str = ""
@@ -160,6 +178,7 @@ class _UvPackage(msgspec.Struct, rename="kebab"):
     dev_dependencies: _UvGroups = {}
     sdist: _File | None = None
     wheels: list[_File] = []
+    metadata: _UvMetadata = msgspec.field(default_factory=_UvMetadata)
 
 
 class _UvManifest(msgspec.Struct, rename="kebab"):
@@ -211,6 +230,7 @@ def _read_uv(parsed: Any, target: Target | None) -> Lock:
             _uv_package(each) for each in lock.package if (each.name, each.version) not in needed
         ),
         tuple(each.source.virtual for each in local if each.source.virtual is not None),
+        extras=frozenset(pair for each in local for pair in each.metadata.extras()),
     )
 
 
@@ -243,6 +263,8 @@ class _Package(msgspec.Struct):
     index: str = ""
     source: dict[str, str] = {}
     dependencies: Any = None
+    extras: list[str] | dict[str, Any] = []
+    """Of pdm: the list of those that were asked for. Poetry has a table of all that exist."""
     vcs: dict[str, Any] = {}
     archive: dict[str, Any] = {}
     directory: dict[str, Any] = {}
@@ -299,7 +321,14 @@ def _read_marked(parsed: Any, target: Target | None) -> Lock:
     packages = _unique(each.locked() for each in needed if each.folder() is None)
     # Nothing is added to a pylock.toml, which has `packages` instead.
     everything = _unique(each.locked() for each in lock.package if each.folder() is None)
-    return Lock(packages, folders, tuple(filterfalse(set(packages).__contains__, everything)))
+    extras = frozenset(
+        (normalize(each.name), normalize(extra))
+        for each in needed
+        if isinstance(each.extras, list)
+        for extra in each.extras
+    )
+    others = tuple(filterfalse(set(packages).__contains__, everything))
+    return Lock(packages, folders, others, extras=extras)
 
 
 def _excluded_by_dependents(packages: list[_Package], target: Target | None) -> set[str]:
