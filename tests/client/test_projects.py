@@ -320,6 +320,12 @@ UV_LOCK_WITH_EXTRA = UV_LOCK.replace(
 PDM_LOCK = '[[package]]\nname = "web"\nversion = "1.0"\n'
 
 
+def moved(locked_index: str, settings: str) -> dict[str, str]:
+    index = '[[tool.uv.index]]\nname = "ours"\nurl = "https://ours.example/simple"\n'
+    lock = f'{UV_LOCK}source.registry = "https://{locked_index}.example/simple"\n'
+    return {"uv.lock": lock, "pyproject.toml": APP + index + settings}
+
+
 def limited(kind: str, requirement: str) -> dict[str, str]:
     return LOCKED | {"pyproject.toml": f'{APP}[tool.uv]\n{kind}-dependencies = ["{requirement}"]'}
 
@@ -337,6 +343,11 @@ def limited(kind: str, requirement: str) -> dict[str, str]:
         (WITH_EXTRA | {"uv.lock": UV_LOCK_WITH_EXTRA}, "", ""),
         (WITH_EXTRA | {"pdm.lock": PDM_LOCK}, "", "the lock file lacks web[fast-io]"),
         (WITH_EXTRA | {"pdm.lock": f'{PDM_LOCK}extras = ["Fast_IO"]'}, "", ""),
+        (moved("old", "[tool.uv.sources]\nweb.index = 'ours'"), "", "than the project names"),
+        (moved("old", "[tool.uv.sources]\nweb.git = 'https://git.example/w'"), "", "project names"),
+        (moved("old", "default = true"), "", "than the project names"),
+        (moved("ours", "[tool.uv.sources]\nweb.index = 'ours'"), "", ""),
+        (moved("ours", "default = true"), "", ""),
         (limited("constraint", "web<1"), "", "the lock file lacks web<1"),
         (limited("override", "web>1"), "", "the lock file lacks web>1"),
         (limited("constraint", "web<2"), "", ""),

@@ -39,9 +39,11 @@ from dpip.resolve.markers import environment
 from dpip.resolve.markers.environment import ALIASES, current_target
 from dpip.resolve.names import normalize
 from dpip.resolve.project.files import ProjectFiles, repository_of
+from dpip.resolve.project.indexes import declared_indexes
 from dpip.resolve.project.reader import PROJECT_FILES, dependencies_of, is_project, to_request
 from dpip.resolve.project.settings import apply_settings
 from dpip.resolve.project.setuptools_files import DynamicProject
+from dpip.resolve.project.sources import sources_of_project
 from dpip.resolve.project.workspace import ProjectFolder
 from dpip.resolve.search.request import ResolveRequest, UserRequirement
 from dpip.resolve.without_builds import read_everything
@@ -369,6 +371,26 @@ def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> 
             with suppress(UsageError):
                 project = ProjectFolder(folder, files)
                 needs.doubts += _not_locked(project, folders, lock.extras, target, needs)
+                if path.name == "uv.lock":
+                    needs.doubts += _from_other_sources(project, needs)
+
+
+def _from_other_sources(project: ProjectFolder, needs: Needs) -> Iterator[str]:
+    """Yield a doubt for each package that uv.lock has from elsewhere than the project now says."""
+    sources = sources_of_project(project, os.environ, pyproject.group_names(project.document))
+    declared = [each for each in declared_indexes(project.root.document) if each.tool == "uv"]
+    has_own_default = any(each.is_default for each in declared)
+    for package in needs.locked:
+        own = [each for each in sources if each.name == package.name]
+        # With a marker, a source holds for some environments only.
+        if any(not each.marker for each in own):
+            urls = [each.index for each in own]
+        elif has_own_default:
+            urls = [each.url for each in declared]
+        else:
+            continue
+        if package.index and index_root(package.index) not in map(index_root, urls):
+            yield f"the lock file has {package.name} from another source than the project names"
 
 
 def _limits_not_met(target: Target, needs: Needs) -> Iterator[str]:
