@@ -14,6 +14,7 @@ from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 from dpip.cli import command_cache as warm
 from dpip.cli import main
 from dpip.http import pip_config
+from dpip.invitation import Invitation
 from dpip.settings import SECRETS
 
 pytestmark = pytest.mark.process
@@ -205,7 +206,7 @@ def test_secrets_are_not_cached(
         assert not path.is_file() or b"s3cret" not in path.read_bytes()
 
 
-@pytest.mark.parametrize("setting", sorted(SECRETS))
+@pytest.mark.parametrize("setting", sorted(SECRETS - {"team"}))
 def test_secret_settings_are_not_cached(
     index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str
 ) -> None:
@@ -215,6 +216,14 @@ def test_secret_settings_are_not_cached(
         assert not asks(index, "app", "--index-url", index.url)
     for path in (tmp_path / "cache").rglob("*"):
         assert not path.is_file() or b"s3cret" not in path.read_bytes()
+
+
+def test_nothing_is_cached_with_an_invitation_in_a_variable(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    assert warm._key(["app"]) is not None
+    monkeypatch.setenv("DPIP_TEAM", Invitation("https://team.example", "0" * 64, "s3cret").text)
+    assert warm._key(["app"]) is None
 
 
 def test_a_long_result_is_written_completely_to_a_pipe(index: FixtureIndex) -> None:

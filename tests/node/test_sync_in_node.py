@@ -101,7 +101,7 @@ def test_a_sync_ends_with_its_command() -> None:
 
     ended: list[bool] = []
     messages = [{"type": "http.request"}, {"type": "http.disconnect"}]
-    scope = {"method": "POST", "path": "/admin/sync", "query_string": b""}
+    scope = {"type": "http", "method": "POST", "path": "/admin/sync", "query_string": b""}
     asyncio.run(AdminApplication({}, {"sync": endless})(scope, receive, send))
     assert ended
 

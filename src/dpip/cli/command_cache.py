@@ -37,7 +37,7 @@ _NAMED = frozenset(
     | {"CONDA_DEFAULT_ENV"}
 )
 _SECRETS = frozenset({"DPIP_FLEET_SECRET", "DPIP_KUBO_AUTHORIZATION"})
-"""The variables of `settings.SECRETS`, which is too slow to import. They change no result."""
+"""The variables of `settings.SECRETS` that change no result. That module is too slow to import."""
 
 
 def print_cached(argv: "Sequence[str]") -> bool:
