@@ -48,17 +48,18 @@ class UvCache:
 
     def remove(self, names: Collection[str]) -> None:
         """Remove all entries of some projects. Raises UvCacheNotCleaned."""
+        if not names:
+            return
         # Without --force, uv waits for all other uv processes. Old versions have no such option.
-        for options in (["--force"], []) if names else ():
+        for options in (["--force"], []):
             command = [*self._command, "clean", "--quiet", *options, "--", *names]
             if subprocess.run(command, capture_output=True, check=False).returncode == 0:
                 return
-        if names:
-            listed = " ".join(sorted(names))
-            raise UvCacheNotCleaned(
-                f"uv could use its cached copy of {listed}, which your rules forbid",
-                hint=f"run `uv cache clean {listed}`",
-            )
+        listed = " ".join(sorted(names))
+        raise UvCacheNotCleaned(
+            f"uv could use its cached copy of {listed}, which your rules forbid",
+            hint=f"run `uv cache clean {listed}`",
+        )
 
     def _glob(self, *patterns: str) -> list[Path]:
         return (

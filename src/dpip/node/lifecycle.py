@@ -14,7 +14,7 @@ from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL, StoreMaintenanc
 from dpip.node.monitoring.status import CHECK_INTERVAL
 from dpip.published import ipfs_content
 from dpip.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
-from dpip.published.keeping import KEEP_INTERVAL, Keeping
+from dpip.published.keep_tasks import KEEP_INTERVAL, Keeping
 from dpip.published.kubo import SYNC_INTERVAL
 from dpip.published.republish import RENEWAL_INTERVAL, renew
 from dpip.simple.routing import DEFAULT_SOURCE
