@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import runpy
 import shutil
 import signal
 import struct
@@ -149,6 +150,8 @@ def forwarding_library(name: str, function: str, target: str) -> bytes:
 def main(arguments: list[str]) -> int:
     """Run Python with these arguments, or prepare for that; return the exit code."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    # Programs under Wine cannot make a namespace, so the tests get theirs from here.
+    runpy.run_path(str(ROOT / "koinode/tests/loopback_only.py"))["enter_namespace"]()
     with wine_server():
         if arguments == ["--prepare"]:
             return prepare()

@@ -1,21 +1,22 @@
 """What every test gets: no way out of this machine, a private home, named peers.
 
-Five rules are enforced here. Tests that start processes are marked `process`, so that all others
-answer in seconds. Sockets reach loopback only (an audit hook, and a dead proxy
-for child processes). Nothing reads the developer's own configuration. A peer program that
-is missing skips its tests *by name* and is listed at the end, unless DPIP_REQUIRE_PEERS is
-set: then it fails. No property fails because a machine is busy.
+- Tests and their child processes reach only loopback (`koinode/tests/loopback_only.py`). The few
+  that need the real index are marked `outside`, and run only with `-m outside`, without the others.
+- Tests that start processes are marked `process`, so that all others answer in seconds.
+- Nothing reads the developer's own configuration.
+- A peer program that is missing skips its tests *by name* and is listed at the end. With
+  DPIP_REQUIRE_PEERS they fail instead.
+- No property fails because a machine is busy.
 """
 
 from __future__ import annotations
 
-import ipaddress
 import os
 import signal
 import sys
 from typing import TYPE_CHECKING, Any
 
-import hypothesis
+import loopback_only
 import pytest
 from hypothesis import HealthCheck, settings
 from tests import programs
@@ -35,46 +36,39 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # Container images often set it. Every process that a test starts would compile all of dpip again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
-DEAD_PROXY = "http://127.0.0.1:9"
-# For the whole run: urllib remembers the dead proxy, and fixtures of a module ask nodes, too.
-os.environ |= dict.fromkeys(("NO_PROXY", "no_proxy"), "127.0.0.1,localhost,::1")
-hypothesis.settings.register_profile("patient", deadline=None)
-hypothesis.settings.load_profile("patient")
-_outside_allowed = False
 _may_start_processes = True
 
 
-def _is_loopback(host: Any) -> bool:
-    if not isinstance(host, str | bytes) or host in {"", "localhost", b"localhost"}:
-        return True
-    text = host.decode() if isinstance(host, bytes) else host
-    try:
-        return ipaddress.ip_address(text.split("%")[0]).is_loopback or text in {"0.0.0.0", "::"}
-    except ValueError:
-        return text.endswith(".localhost")
-
-
-def _audit(event: str, args: tuple[Any, ...]) -> None:
+def _refuse_unmarked_processes(event: str, args: tuple[Any, ...]) -> None:
     if event == "subprocess.Popen" and not _may_start_processes:
         # Windows has only the command line.
         program = args[0] or args[1].split()[0]
         if program != "git":
             raise PermissionError(f"mark tests that start processes: {program!r}")
-    if _outside_allowed:
+
+
+sys.addaudithook(_refuse_unmarked_processes)
+
+
+def _is_outside_run(config: pytest.Config) -> bool:
+    return bool(config.getoption("markexpr") == "outside")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Close the way out, before pytest starts its workers."""
+    if _is_outside_run(config) or loopback_only.confine():
         return
-    if event == "socket.connect" and isinstance(args[1], tuple) and not _is_loopback(args[1][0]):
-        raise PermissionError(f"tests may only reach loopback, not {args[1]!r}")
-    if event == "socket.getaddrinfo" and not _is_loopback(args[0]):
-        raise PermissionError(f"tests may only look up loopback, not {args[0]!r}")
-
-
-sys.addaudithook(_audit)
+    if programs.required():
+        raise pytest.UsageError(loopback_only.WITHOUT_NAMESPACE)
+    if not hasattr(config, "workerinput"):
+        sys.stderr.write(f"note: {loopback_only.WITHOUT_NAMESPACE}\n")
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Open the way out for the tests that are marked for it, and for no others."""
-    global _outside_allowed, _may_start_processes
-    _outside_allowed = item.get_closest_marker("outside") is not None
+    """Apply the marks of a test."""
+    global _may_start_processes
+    if item.get_closest_marker("outside") and not _is_outside_run(item.config):
+        pytest.skip("needs the real index: run it with `-m outside`")
     _may_start_processes = any(map(item.get_closest_marker, ("process", "slow", "outside")))
 
 
@@ -92,8 +86,6 @@ def private_environment(
     monkeypatch.setenv("PIP_CONFIG_FILE", os.devnull)
     monkeypatch.setenv("PIP_CACHE_DIR", str(tmp_path / "pip-cache"))
     monkeypatch.setenv("PIP_DISABLE_PIP_VERSION_CHECK", "1")
-    for name in ("HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"):
-        monkeypatch.setenv(name, DEAD_PROXY)
 
 
 @pytest.fixture(autouse=True)

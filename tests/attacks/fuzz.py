@@ -20,6 +20,7 @@ from pathlib import Path
 
 import msgspec
 from tests.ipfs import fuzz
+from tests.isolation import leave_the_network
 from tests.simple.fixture_index import sdist, wheel
 from tests.simple.test_fuzz import reader as archive_reader
 from tests.simple.test_upload import encode, parse
@@ -77,6 +78,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=20)
     minutes = parser.parse_args().minutes
+    leave_the_network()
     # The reader of forms logs what it refuses.
     logging.disable(logging.WARNING)
     seed = random.randrange(10**12)

@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 import pytest
+from tests.isolation import leave_the_network
 from tests.parity import cases
 from tests.parity.cases import DIMENSIONS, Case
 from tests.parity.compare import Outcome, differences
@@ -24,7 +25,7 @@ from tests.parity.network import Certificates, Network
 from tests.parity.reports import REPORTS
 from tests.parity.scenarios import SCENARIOS, combination
 from tests.parity.servers import Servers
-from tests.parity.sides import NoNode, Side
+from tests.parity.sides import Side
 
 GOOD = ("same", "known", "skipped")
 STEPS = SCENARIOS | REPORTS
@@ -56,9 +57,6 @@ class Runner:
     def check(self, case: Case) -> tuple[str, str]:
         """Return the verdict on a case, and what there is to say about it."""
         try:
-            # On a busy machine a node may not start in time.
-            with contextlib.suppress(NoNode):
-                return self._check(case)
             return self._check(case)
         except pytest.skip.Exception as missing:
             return "skipped", str(missing)
@@ -128,6 +126,7 @@ def main() -> int:
     if options.list:
         print(*chosen, sep="\n")
         return 0
+    leave_the_network()
     # The cases that have begun still stop their nodes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     return run(chosen, options)

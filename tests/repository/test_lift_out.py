@@ -25,8 +25,9 @@ def lift(into: Path) -> None:
     copy(ROOT / "src/dpip/ipfs", into / NAME)
     copy(ROOT / "src/dpip/system", into / f"{NAME}_system")
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
-    for name in ("ports.py", "programs.py", "systems.py", "conftest.py"):
+    for name in ("ports.py", "programs.py", "systems.py", "waiting.py", "conftest.py"):
         shutil.copy(ROOT / "tests" / name, into / "tests" / name)
+    shutil.copy(ROOT / "koinode/tests/loopback_only.py", into)
     for path in into.rglob("*.py"):
         text = re.sub(r"\bdpip\.system\b", f"{NAME}_system", path.read_text("utf-8"))
         path.write_text(re.sub(r"\bdpip([./])ipfs\b", NAME, text), "utf-8")

@@ -1,0 +1,40 @@
+"""The one way in which tests wait: for a condition, never for time to pass."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import TYPE_CHECKING, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+T = TypeVar("T")
+
+PATIENCE = 110.0
+"""Seconds after which a test fails. They are enough for a round in which nodes catch up on news."""
+
+
+def until(condition: Callable[[], T | None], seconds: float = PATIENCE) -> T:
+    """Call `condition` until it returns a true value, and return that."""
+    pauses = _pauses(seconds)
+    while not (found := condition()):
+        time.sleep(next(pauses))
+    return found
+
+
+async def until_async(condition: Callable[[], T | None], seconds: float = PATIENCE) -> T:
+    """The same in a coroutine, whose event loop goes on meanwhile."""
+    pauses = _pauses(seconds)
+    while not (found := condition()):  # noqa: ASYNC110 - there is no event for it
+        await asyncio.sleep(next(pauses))
+    return found
+
+
+def _pauses(seconds: float) -> Iterator[float]:
+    """Yield pauses that grow: most conditions hold at once, and some are costly to check."""
+    deadline, pause = time.monotonic() + seconds, 0.002
+    while time.monotonic() < deadline:
+        yield pause
+        pause = min(1.5 * pause, 0.1)
+    raise AssertionError(f"the condition did not hold within {seconds:.0f} seconds")
