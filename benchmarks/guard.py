@@ -20,9 +20,10 @@ from typing import TYPE_CHECKING
 
 from benchmarks.report import Row, alternate, print_rows
 from tests.guard.records import aged, ask, command, path_of, record
-from tests.node.nodes import NodeProcess, node
-from tests.peers.processes import rid, until
+from tests.node.nodes import NodeProcess, node_process
+from tests.peers.processes import rid
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -73,8 +74,10 @@ def pages(folder: Path) -> Iterator[Row]:
             files = [Archive(each, each.encode()) for each in names]
             index.add(name, *files[:-2], *(aged(each, 1) for each in files[-2:]))
         flags, osv = ("--index-url", index.url), str(folder / "feed")
-        ruled = node(folder / "with", *flags, DPIP_COOLDOWN="7 days", DPIP_OSV_FEEDS=osv)
-        both = [stack.enter_context(each) for each in (ruled, node(folder / "without", *flags))]
+        ruled = node_process(folder / "with", *flags, DPIP_COOLDOWN="7 days", DPIP_OSV_FEEDS=osv)
+        both = [
+            stack.enter_context(each) for each in (ruled, node_process(folder / "without", *flags))
+        ]
         for what, repeat in (("first request for a page", 1), ("page in memory", 40)):
             ours, plain = (partial(_serve, each, count(), repeat) for each in both)
             yield Row(what, *alternate(ours, plain), "µs", "no rules", "≤ 1.2")
@@ -103,9 +106,11 @@ def spread(folder: Path) -> Iterator[Row]:
         return ask(url, cache_control="only-if-cached")[0] == 403
 
     with ExitStack() as stack:
-        first = stack.enter_context(node(folder / "0", "--offline"))
+        first = stack.enter_context(node_process(folder / "0", "--offline"))
         flags, key = ("--offline", "--first-contact", first.url), rid(first.url)
-        others = (node(folder / str(n), *flags, DPIP_TRUSTED_NODES=key) for n in range(1, NODES))
+        others = (
+            node_process(folder / str(n), *flags, DPIP_TRUSTED_NODES=key) for n in range(1, NODES)
+        )
         nodes, seconds = [first, *map(stack.enter_context, others)], []
         for version in range(7):
             time.sleep(3)

@@ -23,10 +23,11 @@ from typing import TYPE_CHECKING
 
 from benchmarks.releases import SPANS, Release, fetch
 from benchmarks.report import Row, print_rows
-from tests.node.nodes import node
+from tests.node.nodes import node_process
 from tests.peers.processes import fetch as get
-from tests.peers.processes import filenames, network, rid, until
+from tests.peers.processes import filenames, network, rid
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.store.content_store import opened
 from koinode import RID, Bundle, EventType, RIDType
@@ -67,15 +68,18 @@ def upgrade(old: Release, new: Release) -> float:
     with tempfile.TemporaryDirectory() as folder, FixtureIndex() as index:
         one, two = Path(folder, "one"), Path(folder, "two")
         index.add(old.project, *archives)
-        with node(one, "--index-url", index.url) as a, node(two, "--index-url", index.url) as b:
+        with (
+            node_process(one, "--index-url", index.url) as a,
+            node_process(two, "--index-url", index.url) as b,
+        ):
             for archive in archives:
                 download(a.url, old.project, archive)
                 take_apart(one, archive)
             download(b.url, old.project, archives[0])
             take_apart(two, archives[0])
         with (
-            node(one, "--offline") as a,
-            node(two, "--offline", "--first-contact", a.url) as b,
+            node_process(one, "--offline") as a,
+            node_process(two, "--offline", "--first-contact", a.url) as b,
         ):
             until(lambda: json.loads(get(f"{b.url}/healthz"))["peers"])
             download(b.url, old.project, archives[1])
@@ -113,17 +117,19 @@ def installs() -> Iterator[Row]:
             name = f"small-{number}"
             index.add(name, wheel(name.replace("-", "_"), "1.0", size=100_000))
         root = Path(folder)
-        with node(root / "a", "--index-url", index.url) as a:
+        with node_process(root / "a", "--index-url", index.url) as a:
             install(a.url, root / "warm")
             for milliseconds in (0, 20, 100):
                 index.switches.delay = 0
                 flags = ("--index-url", index.url, "--first-contact", a.url)
-                with node(root / f"b{milliseconds}", *flags, DPIP_TRUSTED_NODES=rid(a.url)) as near:
+                with node_process(
+                    root / f"b{milliseconds}", *flags, DPIP_TRUSTED_NODES=rid(a.url)
+                ) as near:
                     until(lambda url=near.url: known(url) >= PROJECTS)  # type: ignore[misc]
                     index.switches.delay = milliseconds / 1000
                     ours = install(near.url, root / f"ours{milliseconds}")
                     given = json.loads(get(f"{near.url}/healthz"))["files_from_peers"]
-                with node(root / f"c{milliseconds}", "--index-url", index.url) as far:
+                with node_process(root / f"c{milliseconds}", "--index-url", index.url) as far:
                     theirs = install(far.url, root / f"theirs{milliseconds}")
                 what = f"{PROJECTS} projects installed, {given} from a peer"
                 yield Row(what, ours, theirs, "s", f"upstream at {milliseconds} ms")

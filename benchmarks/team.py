@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from tests.guard.records import command
-from tests.node.nodes import node
+from tests.node.nodes import node_process
 from tests.simple.fixture_index import FixtureIndex
 
 from dpip.http.pip_config import connection_settings
@@ -98,7 +98,7 @@ class Team:
         for number, invitation in enumerate(self.invitations(count)):
             home = self.server.home.with_name(str(number))
             self.stack.enter_context(
-                node(home, "--index-url", index_url, DPIP_TEAM=invitation.text)
+                node_process(home, "--index-url", index_url, DPIP_TEAM=invitation.text)
             )
             self.members.append(Teams(self.stack.enter_context(Databases(home)).state))
 
@@ -156,7 +156,9 @@ async def measure(kind: str, count: int, args: argparse.Namespace) -> tuple[Sequ
     async with contextlib.AsyncExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         index = stack.enter_context(FixtureIndex())
-        team = Team(stack.enter_context(node(folder / "server", "--index-url", index.url)), stack)
+        team = Team(
+            stack.enter_context(node_process(folder / "server", "--index-url", index.url)), stack
+        )
         names = (f"package{number}==1.0" for number in itertools.count())
 
         def block(count: int) -> None:

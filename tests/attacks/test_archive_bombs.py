@@ -21,7 +21,7 @@ import msgspec
 import pytest
 from tests.attacks.uploading import post, upload
 from tests.node.constants import with_constants
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import NodeProcess, dpip, node_process
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist
 
 from dpip.resolution.closure import protocol
@@ -223,7 +223,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         # Maintenance of the bombs of earlier tests would count as growth in whichever runs then.
         later = {"dpip.node.maintenance.schedule.QUIET_TIME": 3600.0}
         environ = with_constants(tmp_path_factory.getbasetemp(), later)
-        with node(home, "--index-url", index.url, **environ) as process:
+        with node_process(home, "--index-url", index.url, **environ) as process:
             yield process
 
 

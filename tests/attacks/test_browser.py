@@ -14,7 +14,7 @@ from urllib.parse import unquote
 import pytest
 from tests import programs
 from tests.attacks.test_web_pages import node_with_private_package, question
-from tests.node.nodes import NodeProcess
+from tests.node.nodes import AnyNode
 
 from dpip.resolution.closure import protocol
 from dpip.system.files import user_id
@@ -93,7 +93,7 @@ fetch("{url}").then(answer => answer.text()).catch(error => "blocked: " + error)
 
 
 def test_a_form_on_another_site_makes_no_node_build(
-    running: NodeProcess, evil: EvilSite, tmp_path: Path
+    running: AnyNode, evil: EvilSite, tmp_path: Path
 ) -> None:
     asked = question("trap").decode()
     name = asked.removesuffix("}").replace('"', "&quot;") + ",&quot;x&quot;:&quot;"
@@ -110,7 +110,7 @@ def test_a_form_on_another_site_makes_no_node_build(
 
 
 def test_script_from_the_gateway_cannot_read_private_names(
-    running: NodeProcess, evil: EvilSite, tmp_path: Path
+    running: AnyNode, evil: EvilSite, tmp_path: Path
 ) -> None:
     # A CID holds 127 bytes at the most: enough to load the rest from elsewhere.
     script = f"<!doctype html><script src={evil.url}/steal.js></script>".encode()

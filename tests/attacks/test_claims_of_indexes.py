@@ -14,9 +14,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import NodeProcess, dpip, node
-from tests.peers.processes import until
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.client import control
 from dpip.http.credentials import basic
@@ -44,7 +44,7 @@ class LinkingIndex(FixtureIndex):
 
 @dataclass
 class World:
-    node: NodeProcess
+    node: AnyNode
     upstream: LinkingIndex
     company: FixtureIndex
 

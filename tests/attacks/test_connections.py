@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import NodeProcess, node
+from tests.node.nodes import AnyNode, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 if sys.platform != "win32":
@@ -45,7 +45,7 @@ def _many_files() -> Iterator[None]:
 @pytest.fixture(params=["soft", "hard"])
 def limited(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[NodeProcess]:
+) -> Iterator[AnyNode]:
     """Run a node that starts with a limit of 1,024 open files."""
     flag = "-S -n" if request.param == "soft" else "-n"
     python = tmp_path / "python"
@@ -59,7 +59,7 @@ def limited(
             yield running
 
 
-def fetch(running: NodeProcess, path: str, source: str) -> int:
+def fetch(running: AnyNode, path: str, source: str) -> int:
     parts = urlsplit(running.url)
     assert parts.hostname is not None
     client = http.client.HTTPConnection(
@@ -73,7 +73,7 @@ def fetch(running: NodeProcess, path: str, source: str) -> int:
 
 
 @pytest.mark.parametrize("sent", WAITS.values(), ids=list(WAITS))
-def test_idle_connections_do_not_block_other_clients(limited: NodeProcess, sent: bytes) -> None:
+def test_idle_connections_do_not_block_other_clients(limited: AnyNode, sent: bytes) -> None:
     address = urlsplit(limited.url).hostname, urlsplit(limited.url).port
     with contextlib.ExitStack() as held:
         for _ in range(HELD):

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
@@ -84,13 +84,13 @@ def upstream(tmp_path: Path) -> Iterator[FixtureIndex]:
 
 
 @pytest.fixture
-def running(tmp_path: Path, upstream: FixtureIndex) -> Iterator[NodeProcess]:
+def running(tmp_path: Path, upstream: FixtureIndex) -> Iterator[AnyNode]:
     with node(tmp_path / "dpip-home", "--index-url", upstream.url) as process:
         yield process
 
 
 @pytest.fixture
-def private(running: NodeProcess, tmp_path: Path) -> NodeProcess:
+def private(running: AnyNode, tmp_path: Path) -> AnyNode:
     """Return the node with private packages that need builds, one within another."""
     secret = token(running)
     for archive in (
@@ -113,7 +113,7 @@ def asked_for(index: FixtureIndex, part: str) -> list[str]:
 
 
 def test_builds_take_their_requirements_from_the_node(
-    private: NodeProcess, upstream: FixtureIndex, tmp_path: Path
+    private: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
     [project] = closure(private, "acme-simple")
     assert project["versions"] == ["1.0"]
@@ -127,7 +127,7 @@ def test_builds_take_their_requirements_from_the_node(
 
 
 def test_without_a_node_a_private_name_is_asked_for_nowhere(
-    private: NodeProcess, upstream: FixtureIndex, tmp_path: Path
+    private: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
     assert dpip("rules", "route", "set", "corp-*", "private").returncode == 0
     upstream.add("corp-tool", wheel("corp-tool", "99.0"))
@@ -154,7 +154,7 @@ def test_without_a_node_a_private_name_is_asked_for_nowhere(
 
 @pytest.mark.parametrize("named_in", ["option", "requirements.txt", "pyproject.toml"])
 def test_routes_hold_for_a_resolve_that_names_the_public_index(
-    running: NodeProcess, upstream: FixtureIndex, tmp_path: Path, named_in: str
+    running: AnyNode, upstream: FixtureIndex, tmp_path: Path, named_in: str
 ) -> None:
     upstream.add("corp-tool", wheel("corp-tool", "99.0"))
     assert dpip("rules", "route", "set", "corp-*", "private").returncode == 0
@@ -173,7 +173,7 @@ def test_routes_hold_for_a_resolve_that_names_the_public_index(
 
 
 def test_a_resolve_says_that_the_node_does_not_use_its_proxy(
-    running: NodeProcess, upstream: FixtureIndex, tmp_path: Path
+    running: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
     assert dpip("rules", "route", "set", "corp-*", "private").returncode == 0
     words = ("acme-nested", "-i", upstream.url, "--proxy", "http://127.0.0.1:9")
@@ -182,7 +182,7 @@ def test_a_resolve_says_that_the_node_does_not_use_its_proxy(
 
 
 def test_files_of_one_name_have_their_own_requirements(
-    running: NodeProcess, upstream: FixtureIndex, tmp_path: Path
+    running: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
     upstream.add("twin", wheel("twin", "1.0", requires=["stray"]))
     upstream.add("stray", wheel("stray", "1.0"))
@@ -199,7 +199,7 @@ def test_files_of_one_name_have_their_own_requirements(
 
 
 def test_an_upload_does_not_take_over_a_public_project(
-    running: NodeProcess, upstream: FixtureIndex, tmp_path: Path
+    running: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
     for name in ("beta", "gamma"):
         upstream.add(name, wheel(name, "1.0"))
@@ -221,7 +221,7 @@ def test_an_upload_does_not_take_over_a_public_project(
     assert asked_for(upstream, "new") == []
 
 
-def test_uploaded_release_is_resolved_at_once(running: NodeProcess, tmp_path: Path) -> None:
+def test_uploaded_release_is_resolved_at_once(running: AnyNode, tmp_path: Path) -> None:
     secret = token(running)
     for minor in range(3):
         assert upload(running, secret, wheel("acme", f"1.{minor}"))[0] == 200
@@ -235,7 +235,7 @@ def versions(lock: str) -> list[str]:
     return sorted(line.split()[0] for line in lock.splitlines() if "==" in line)
 
 
-def closure(running: NodeProcess, requirement: str) -> list[dict[str, Any]]:
+def closure(running: AnyNode, requirement: str) -> list[dict[str, Any]]:
     """Ask a node for a closure, as a form on a web page can; return the projects in it."""
     environment = closures.closure_request(ResolveRequest((), current_target())).environment
     body = {"requirements": [requirement], "environment": msgspec.to_builtins(environment)}

@@ -14,9 +14,9 @@ import pytest
 from tests import programs
 from tests.attacks.test_browser import BROWSER
 from tests.attacks.test_web_pages import ask
-from tests.node.nodes import NodeProcess, dpip, node
-from tests.peers.processes import until
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.waiting import until
 
 from dpip.system.files import user_id
 
@@ -39,9 +39,7 @@ def company() -> Iterator[FixtureIndex]:
 
 
 @pytest.fixture(scope="module")
-def running(
-    tmp_path_factory: pytest.TempPathFactory, company: FixtureIndex
-) -> Iterator[NodeProcess]:
+def running(tmp_path_factory: pytest.TempPathFactory, company: FixtureIndex) -> Iterator[AnyNode]:
     with (
         FixtureIndex() as public,
         node(tmp_path_factory.mktemp("detours") / "home", "--index-url", public.url) as found,
@@ -50,21 +48,19 @@ def running(
         yield found
 
 
-def route(running: NodeProcess, company: FixtureIndex) -> None:
+def route(running: AnyNode, company: FixtureIndex) -> None:
     routed = dpip("rules", "route", "set", "acme-*", company.url, DPIP_HOME=str(running.home))
     assert routed.returncode == 0
     until(lambda: ask(running.url, "/simple/acme-tool/").status == 200)
 
 
-def test_host_name_that_starts_with_the_nodes_address_is_refused(running: NodeProcess) -> None:
+def test_host_name_that_starts_with_the_nodes_address_is_refused(running: AnyNode) -> None:
     for host in ("127.0.0.1%2A.evil.example", "127.0.0.1%20.evil.example:80", "0.0.0.0%2A.evil"):
         found = ask(running.url, "/simple/", Host=host)
         assert (found.status, b"acme" in found.body) == (400, False)
 
 
-def test_browser_is_refused_under_a_lookalike_host_name(
-    running: NodeProcess, tmp_path: Path
-) -> None:
+def test_browser_is_refused_under_a_lookalike_host_name(running: AnyNode, tmp_path: Path) -> None:
     """Whoever owns evil.example may point all names below it at this machine."""
     port = running.url.rpartition(":")[2]
     url = f"http://127.0.0.1*.evil.example:{port}/simple/"
@@ -74,7 +70,7 @@ def test_browser_is_refused_under_a_lookalike_host_name(
     assert "acme" not in shown
 
 
-def test_a_path_is_decoded_once(running: NodeProcess) -> None:
+def test_a_path_is_decoded_once(running: AnyNode) -> None:
     path = f"{PRIVATE.sha256}/{PRIVATE.filename}"
     twice = f"%25{ord(path[0]):x}{path[1:]}"
     assert ask(running.url, f"/integrity/{path}").body == PROVENANCE
@@ -84,7 +80,7 @@ def test_a_path_is_decoded_once(running: NodeProcess) -> None:
 
 
 @pytest.mark.skipif(user_id() != 0, reason="only root can act as another user")
-def test_another_user_cannot_open_the_link_of_the_owner(running: NodeProcess) -> None:
+def test_another_user_cannot_open_the_link_of_the_owner(running: AnyNode) -> None:
     """It stands in the command line of the owner's browser, for everybody to read."""
     link = dpip("node", "open", "--print", DPIP_HOME=str(running.home)).stdout.strip()
     path = link.removeprefix(running.url)
@@ -148,19 +144,19 @@ def test_a_proxy_is_not_redirected_into_our_network(tmp_path: Path) -> None:
         assert public.count("/packages/") == 0
 
 
-def outside(home: Path, proxy: FixtureIndex) -> AbstractContextManager[NodeProcess]:
+def outside(home: Path, proxy: FixtureIndex) -> AbstractContextManager[AnyNode]:
     """Run a node that reaches its index by a proxy, and this machine without."""
     return node(home, "--index-url", OUTSIDE, http_proxy=proxy.origin, no_proxy="127.0.0.1")
 
 
-def assert_refused(running: NodeProcess) -> None:
+def assert_refused(running: AnyNode) -> None:
     [file] = json.loads(ask(running.url, "/simple/demo/").body)["files"]
     for suffix in ("", ".metadata"):
         found = ask(running.url, file["url"].removeprefix("../..") + suffix)
         assert (found.status, b"forbidden-address" in found.body) == (403, True)
 
 
-def status(running: NodeProcess, *lines: str) -> int:
+def status(running: AnyNode, *lines: str) -> int:
     """Send the head of a request as it is; return the status of the answer."""
     with socket.create_connection(("127.0.0.1", int(running.url.rpartition(":")[2]))) as client:
         client.sendall("\r\n".join([*lines, "", ""]).encode())
@@ -168,12 +164,12 @@ def status(running: NodeProcess, *lines: str) -> int:
             return int(answer.readline().split()[1])
 
 
-def test_host_in_the_request_target_is_checked(running: NodeProcess) -> None:
+def test_host_in_the_request_target_is_checked(running: AnyNode) -> None:
     """HTTP/1.0 needs no Host header, and a proxy may send it the whole URL."""
     assert status(running, "GET http://evil.example/simple/demo/ HTTP/1.0") == 421
 
 
-def test_clients_of_a_proxy_are_untrusted(running: NodeProcess) -> None:
+def test_clients_of_a_proxy_are_untrusted(running: AnyNode) -> None:
     """Nginx with nothing but `proxy_pass`, and proxies that say little of a client."""
     host, path = f"Host: {running.url.removeprefix('http://')}", "/simple/acme-tool/"
     assert status(running, f"GET {path} HTTP/1.1", host) == 200

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 import pytest
 import raw
 from tests.node.nodes import node
-from tests.peers.processes import rid, until
+from tests.peers.processes import rid
+from tests.waiting import until
 
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey

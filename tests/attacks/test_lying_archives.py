@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from tests.attacks.uploading import upload
 from tests.ipfs.archive.crafted import HONEST, LYING, Files
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, noise
 
 from dpip.cli import main
@@ -56,27 +56,27 @@ def index() -> Iterator[FixtureIndex]:
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory, index: FixtureIndex) -> Iterator[NodeProcess]:
+def running(tmp_path_factory: pytest.TempPathFactory, index: FixtureIndex) -> Iterator[AnyNode]:
     home = tmp_path_factory.mktemp("home")
     with node(home, "--index-url", index.url) as process:
         yield process
 
 
 @pytest.fixture(scope="module")
-def publishing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[NodeProcess, str]]:
+def publishing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[AnyNode, str]]:
     """A node without upstream, and a token for it."""
     with node(tmp_path_factory.mktemp("publishing"), "--offline") as process:
         yield process, dpip("private", "token", "add", "ci", DPIP_HOME=str(process.home)).stdout
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_upload_of_an_ambiguous_archive(kind: str, publishing: tuple[NodeProcess, str]) -> None:
+def test_upload_of_an_ambiguous_archive(kind: str, publishing: tuple[AnyNode, str]) -> None:
     running, token = publishing
     accepted = kind in HONEST and kind != STREAMED
     assert upload(running, token.strip(), wheel(kind)) == (200 if accepted else 400)
 
 
-def get(running: NodeProcess, archive: Archive, suffix: str = "") -> tuple[int, bytes]:
+def get(running: AnyNode, archive: Archive, suffix: str = "") -> tuple[int, bytes]:
     url = f"{running.url}/files/{archive.sha256}/{archive.filename}{suffix}"
     try:
         with urllib.request.urlopen(url, timeout=30) as answer:
@@ -87,7 +87,7 @@ def get(running: NodeProcess, archive: Archive, suffix: str = "") -> tuple[int, 
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_ambiguous_wheel_is_served_without_metadata(kind: str, running: NodeProcess) -> None:
+def test_ambiguous_wheel_is_served_without_metadata(kind: str, running: AnyNode) -> None:
     made = wheel(kind)
     page = f"{running.simple}{name_of(kind)}/"
     with urllib.request.urlopen(page, timeout=30) as answer:

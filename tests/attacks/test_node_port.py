@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.guard.records import ask
-from tests.node.nodes import NodeProcess, node
+from tests.node.nodes import AnyNode, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import wheel
 
@@ -36,14 +36,14 @@ UPSTREAM = "http://127.0.0.1:9/token-in-the-path/simple/"
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyNode]:
     home, flags = tmp_path_factory.mktemp("port"), ("--index-url", UPSTREAM, "--offline")
     with node(home, *flags, DPIP_PRIVATE_READERS="192.0.2.0/24") as found:
         yield found
 
 
 @contextlib.contextmanager
-def impostor(real: NodeProcess) -> Iterator[tuple[str, list[bytes]]]:
+def impostor(real: AnyNode) -> Iterator[tuple[str, list[bytes]]]:
     """Yield the URL of a listener that forwards everything to the real node, and what it gets."""
     received: list[bytes] = []
 
@@ -98,7 +98,7 @@ def by_transport(home: Path, url: str) -> bool:
 
 @pytest.mark.parametrize("client", [by_proxy, by_upload, by_admin, by_control, by_transport])
 def test_a_listener_that_is_not_the_node_gets_no_secret(
-    running: NodeProcess, client: Callable[[Path, str], bool]
+    running: AnyNode, client: Callable[[Path, str], bool]
 ) -> None:
     assert client(running.home, running.url)
     with impostor(running) as (url, received), contextlib.suppress(DpipError):
@@ -107,7 +107,7 @@ def test_a_listener_that_is_not_the_node_gets_no_secret(
     assert not [each for each in received if b"authorization" in each.lower() or b"lamp" in each]
 
 
-def test_the_token_of_plain_tools_only_reads_private_packages(running: NodeProcess) -> None:
+def test_the_token_of_plain_tools_only_reads_private_packages(running: AnyNode) -> None:
     assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
     owner, login = Owner(running.home), f"{running.url}{extra_path(f'{INDEX}/')}/login"
     reader = f"Bearer {owner.reader_token()}"
@@ -117,14 +117,14 @@ def test_the_token_of_plain_tools_only_reads_private_packages(running: NodeProce
     assert ask(login, authorization=f"Bearer {owner.token()}")[0] == 200
 
 
-def test_the_cookie_of_the_web_page_is_not_the_owners_token(running: NodeProcess) -> None:
+def test_the_cookie_of_the_web_page_is_not_the_owners_token(running: AnyNode) -> None:
     owner = Owner(running.home)
     cookie = f"dpip-{urlsplit(running.url).port}={owner.redeem(owner.ticket())}"
     assert b"token-in-the-path" in ask(f"{running.url}/healthz", cookie=cookie)[1]
     assert ask(f"{running.url}{extra_path(f'{INDEX}/')}/login", cookie=cookie)[0] == 404
 
 
-def test_only_the_owner_learns_the_url_of_upstream(running: NodeProcess) -> None:
+def test_only_the_owner_learns_the_url_of_upstream(running: AnyNode) -> None:
     assert control.indexes(running.home, running.url)["urls"][0] == UPSTREAM
     for login in ({}, {"authorization": f"Bearer {Owner(running.home).reader_token()}"}):
         assert b"token-in-the-path" not in ask(f"{running.url}/upstream/", **login)[1]

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 from tests.attacks.test_web_pages import ask
-from tests.node.nodes import NodeProcess, dpip, node
-from tests.peers.processes import until
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.ipc.owner import LINK_TIME, Owner
 
@@ -22,7 +22,7 @@ PRIVATE = wheel("acme-tool", "1.0")
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyNode]:
     home = tmp_path_factory.mktemp("owner") / "home"
     with (
         FixtureIndex() as company,
@@ -35,11 +35,11 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         yield found
 
 
-def as_owner(running: NodeProcess, *words: str) -> subprocess.CompletedProcess[str]:
+def as_owner(running: AnyNode, *words: str) -> subprocess.CompletedProcess[str]:
     return dpip(*words, DPIP_HOME=str(running.home), DPIP_PRIVATE_READERS="10.9.9.0/24")
 
 
-def test_the_owners_commands_read_private_packages(running: NodeProcess, tmp_path: Path) -> None:
+def test_the_owners_commands_read_private_packages(running: AnyNode, tmp_path: Path) -> None:
     until(lambda: as_owner(running, "resolve", "acme-tool").stdout.startswith("acme-tool==1.0"))
     done = as_owner(running, "download", "-d", str(tmp_path), "acme-tool")
     assert done.returncode == 0, done.stderr
@@ -48,12 +48,12 @@ def test_the_owners_commands_read_private_packages(running: NodeProcess, tmp_pat
     assert as_owner(running, "run", "--", *pip).returncode == 0
 
 
-def test_only_the_owner_can_read_the_secret(running: NodeProcess) -> None:
+def test_only_the_owner_can_read_the_secret(running: AnyNode) -> None:
     as_owner(running, "node", "open", "--print")
     assert stat.S_IMODE((running.home / "owner.key").stat().st_mode) == 0o600
 
 
-def test_nodes_of_others_get_no_secret(running: NodeProcess) -> None:
+def test_nodes_of_others_get_no_secret(running: AnyNode) -> None:
     """Only the home's own node is asked with the token for reading."""
     token = Owner(running.home).token()
     with FixtureIndex() as other:
@@ -68,7 +68,7 @@ def test_nodes_of_others_get_no_secret(running: NodeProcess) -> None:
             other.requests.clear()
 
 
-def test_a_link_opens_the_page_once(running: NodeProcess) -> None:
+def test_a_link_opens_the_page_once(running: AnyNode) -> None:
     link = as_owner(running, "node", "open", "--print").stdout.strip()
     path = link.removeprefix(running.url)
     opened = ask(running.url, path)

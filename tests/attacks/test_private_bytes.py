@@ -15,10 +15,10 @@ from typing import Any
 import msgspec
 import pytest
 from tests.node.constants import with_constants
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.node.uploading import token, upload
-from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.traverse import walk
@@ -44,7 +44,7 @@ class Claim(Archive):
         return self.claimed
 
 
-def ask(running: NodeProcess, path: str, body: bytes | None = None) -> tuple[int, bytes]:
+def ask(running: AnyNode, path: str, body: bytes | None = None) -> tuple[int, bytes]:
     try:
         with urllib.request.urlopen(f"{running.url}{path}", body, timeout=60) as answer:
             return answer.status, answer.read()
@@ -53,7 +53,7 @@ def ask(running: NodeProcess, path: str, body: bytes | None = None) -> tuple[int
             return error.code, error.read()
 
 
-def resolved(running: NodeProcess, name: str) -> str:
+def resolved(running: AnyNode, name: str) -> str:
     """Return what a node answers to the question for the closure of a project."""
     environment = protocol.closure_request(ResolveRequest((), current_target())).environment
     question = {"requirements": [name], "environment": msgspec.to_builtins(environment)}

@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import NodeProcess, node
+from tests.node.nodes import AnyNode, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 pytestmark = pytest.mark.process
@@ -22,14 +22,14 @@ LAST = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyNode]:
     home: Path = tmp_path_factory.mktemp("home")
     with FixtureIndex() as index, node(home, "--index-url", index.url) as a:
         index.add("demo", wheel("demo", "1.0"))
         yield a
 
 
-def connect(running: NodeProcess) -> socket.socket:
+def connect(running: AnyNode) -> socket.socket:
     parts = urlsplit(running.url)
     return socket.create_connection((parts.hostname, parts.port), 10)
 
@@ -45,7 +45,7 @@ def read(connection: socket.socket, wanted: bytes = b"") -> bytes:
     return answer
 
 
-def test_a_body_is_not_answered_as_a_request(running: NodeProcess) -> None:
+def test_a_body_is_not_answered_as_a_request(running: AnyNode) -> None:
     with connect(running) as first:
         for _ in range(3):
             first.sendall(PAGE)
@@ -62,7 +62,7 @@ def test_a_body_is_not_answered_as_a_request(running: NodeProcess) -> None:
 
 
 def test_a_request_that_comes_with_a_part_of_the_next_is_answered_right(
-    running: NodeProcess,
+    running: AnyNode,
 ) -> None:
     for cut in range(1, len(PAGE), 9):
         for _ in range(2):

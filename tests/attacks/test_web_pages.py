@@ -14,10 +14,10 @@ from typing import Any
 
 import msgspec
 import pytest
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.node.test_ipfs_content import RECORD
-from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
@@ -96,7 +96,7 @@ def sdist_that_writes(name: str, mark: Path) -> Archive:
 
 def node_with_private_package(
     tmp_path_factory: pytest.TempPathFactory,
-) -> Iterator[NodeProcess]:
+) -> Iterator[AnyNode]:
     """Run a node with a public project, and a private one from an index of the company."""
     folder = tmp_path_factory.mktemp("web")
     with (
@@ -134,15 +134,13 @@ def question(name: str) -> bytes:
     ],
     ids=str,
 )
-def test_no_resolve_request_makes_a_node_build(
-    running: NodeProcess, headers: dict[str, str]
-) -> None:
+def test_no_resolve_request_makes_a_node_build(running: AnyNode, headers: dict[str, str]) -> None:
     found = ask(running.url, protocol.PATH, method="POST", body=question("trap"), **headers)
     assert found.status == (200 if not headers else 421 if "Host" in headers else 403)
     assert not (running.home.parent / "trap").exists()
 
 
-def test_the_owner_still_gets_an_answer_for_what_has_to_be_built(running: NodeProcess) -> None:
+def test_the_owner_still_gets_an_answer_for_what_has_to_be_built(running: AnyNode) -> None:
     found = dpip("resolve", "tool", "--node", running.url, "--index-url", running.simple)
     assert "tool==1.0" in found.stdout, found.stderr
     assert (running.home.parent / "tool").exists(), "the client builds, and not the node"
@@ -156,7 +154,7 @@ PATHS = ["/simple/acme-tool/", f"/files/{PRIVATE.sha256}/{PRIVATE.filename}"]
     ["evil.example", "127.0.0.1.evil.example", "localhost.evil.example:{port}", "10.1.2.3", "evil"],
 )
 @pytest.mark.parametrize("path", [*PATHS, "/simple/", "/metrics", "/healthz", "/", "/ipfs/x"])
-def test_a_foreign_host_gets_nothing(running: NodeProcess, host: str, path: str) -> None:
+def test_a_foreign_host_gets_nothing(running: AnyNode, host: str, path: str) -> None:
     port = running.url.rpartition(":")[2]
     found = ask(running.url, path, Host=host.format(port=port))
     assert found.status == 421
@@ -164,7 +162,7 @@ def test_a_foreign_host_gets_nothing(running: NodeProcess, host: str, path: str)
 
 
 @pytest.mark.parametrize("host", ["localhost", "127.0.0.1:{port}", "[::1]:{port}", "LOCALHOST:80"])
-def test_our_own_names_are_answered(running: NodeProcess, host: str) -> None:
+def test_our_own_names_are_answered(running: AnyNode, host: str) -> None:
     port = running.url.rpartition(":")[2]
     for path in PATHS:
         assert ask(running.url, path, Host=host.format(port=port)).status == 200
@@ -194,20 +192,20 @@ def test_names_that_the_owner_has_set_are_answered(tmp_path: Path) -> None:
     ],
     ids=str,
 )
-def test_cross_site_requests_are_anonymous(running: NodeProcess, headers: dict[str, Any]) -> None:
+def test_cross_site_requests_are_anonymous(running: AnyNode, headers: dict[str, Any]) -> None:
     for path in PATHS:
         assert ask(running.url, path, **headers).status == 404
     assert b"acme" not in ask(running.url, "/simple/", **headers).body
     assert ask(running.url, "/simple/demo/", **headers).status == 200
 
 
-def test_requests_from_the_nodes_pages_are_not_cross_site(running: NodeProcess) -> None:
+def test_requests_from_the_nodes_pages_are_not_cross_site(running: AnyNode) -> None:
     for path in PATHS:
         own = ask(running.url, path, Origin=running.url, Sec_Fetch_Site="same-origin")
         assert own.status == 200
 
 
-def test_another_site_changes_nothing(running: NodeProcess) -> None:
+def test_another_site_changes_nothing(running: AnyNode) -> None:
     """A valid IPNS record, which a program on this machine may bring."""
     key = PrivateKey.from_seed(b"a web page".ljust(32))
     record = ipns.create(key, "/ipfs/bafkqaaa", sequence=1, expires=time.time_ns() + 10**12).raw
@@ -220,7 +218,7 @@ def test_another_site_changes_nothing(running: NodeProcess) -> None:
     assert ask(running.url, path, Accept=RECORD).body == record
 
 
-def test_content_cannot_act_in_the_origin_of_the_node(running: NodeProcess, tmp_path: Path) -> None:
+def test_content_cannot_act_in_the_origin_of_the_node(running: AnyNode, tmp_path: Path) -> None:
     script = b'<script>fetch("/simple/")</script>'
     inline = base64.b32encode(bytes([1, 0x55, 0, len(script)]) + script).decode().lower()
     for name in ("index.html", "picture.svg"):
@@ -243,7 +241,7 @@ def test_content_cannot_act_in_the_origin_of_the_node(running: NodeProcess, tmp_
             assert "allow-same-origin" not in policy
 
 
-def test_no_other_site_may_read_a_private_file_by_its_cid(running: NodeProcess) -> None:
+def test_no_other_site_may_read_a_private_file_by_its_cid(running: AnyNode) -> None:
     """The browser of a reader asks, and a site that knows the CID would be shown the answer."""
     fetched = ask(running.url, PATHS[1])
     assert fetched.status == 200

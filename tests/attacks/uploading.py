@@ -5,7 +5,7 @@ from __future__ import annotations
 import urllib.error
 import urllib.request
 
-from tests.node.nodes import NodeProcess
+from tests.node.nodes import AnyNode
 from tests.simple.fixture_index import Archive
 
 
@@ -20,7 +20,7 @@ def post(url: str, body: bytes, **headers: str) -> int:
             return error.code
 
 
-def upload(running: NodeProcess, token: str, archive: Archive) -> int:
+def upload(running: AnyNode, token: str, archive: Archive) -> int:
     """Upload as twine does; return the status."""
     fields = {":action": "file_upload", "name": archive.filename.partition("-")[0]}
     parts = [

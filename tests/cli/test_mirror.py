@@ -3,7 +3,6 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-import time
 import urllib.request
 from dataclasses import replace
 from pathlib import Path
@@ -13,9 +12,9 @@ from urllib.parse import urljoin
 
 import pytest
 from tests.node.nodes import dpip, node
-from tests.peers.processes import until
 from tests.peers.transfer.lab import CountingIndex
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -119,9 +118,7 @@ def test_a_running_node_shows_what_a_sync_changed(tmp_path: Path) -> None:
             index.switches.serial = 1001
             index.status["thing"] = ("quarantined", "malware")
             assert mirror(tmp_path, "sync")[0] == 0
-            deadline = time.monotonic() + 20
-            while get(page)["files"] and time.monotonic() < deadline:
-                time.sleep(0.2)
+            served.run_tasks("changes of other processes")
             assert get(page)["project-status"]["status"] == "quarantined"
             assert not get(page)["files"]
     gone = mirror(tmp_path, "status")[1]["gone"]
@@ -154,11 +151,9 @@ def test_a_running_node_applies_new_rules(tmp_path: Path) -> None:
     with upstream() as index, node(tmp_path, "--index-url", index.url) as served:
 
         def becomes(*versions: str) -> None:
-            """Wait until the page of flask has these versions; it stays fresh for minutes."""
-            deadline = time.monotonic() + 30
-            while (found := shown()) != list(versions) and time.monotonic() < deadline:
-                time.sleep(0.1)
-            assert found == list(versions)
+            """Check the versions on the page of flask, which would stay fresh for minutes."""
+            served.run_tasks("changes of other processes")
+            assert shown() == list(versions)
 
         def shown() -> list[str]:
             files = get(f"{served.simple}flask/")["files"]

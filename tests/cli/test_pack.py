@@ -8,7 +8,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 import zipfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -22,6 +21,7 @@ from tests.cli.packing import SCRIPTS, pack, source_project, tagged
 from tests.node.nodes import node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.cli import main
 from dpip.guard.environments import installed
@@ -269,8 +269,7 @@ def interrupt_first_start(index: FixtureIndex, archive: Path, number: int) -> in
     index.requests.clear()
     index.switches.delay = 3600
     with subprocess.Popen([sys.executable, str(archive)], env=environ(archive)) as process:
-        while not index.requests and process.poll() is None:
-            time.sleep(0.02)
+        until(lambda: index.requests or process.poll() is not None)
         process.send_signal(number)
     index.switches.delay = 0
     return process.returncode

@@ -12,23 +12,24 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.node.nodes import NodeProcess, dpip, node
-from tests.peers.processes import filenames, rid, until
+from tests.node.nodes import AnyNode, dpip, node
+from tests.peers.processes import filenames, rid
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.cli.main import main
 
 pytestmark = pytest.mark.process
 
 
-def peers(running: NodeProcess | Path, *words: str) -> Any:
+def peers(running: AnyNode | Path, *words: str) -> Any:
     home = running if isinstance(running, Path) else running.home
     done = dpip("peers", *words, "--json", DPIP_HOME=str(home))
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
 
 
-def refused(running: NodeProcess | Path, *words: str) -> dict[str, Any]:
+def refused(running: AnyNode | Path, *words: str) -> dict[str, Any]:
     home = running if isinstance(running, Path) else running.home
     done = dpip("peers", *words, "--json", DPIP_HOME=str(home))
     assert done.returncode != 0, done.stdout
@@ -67,13 +68,13 @@ def test_peers_can_be_added_inspected_and_removed(tmp_path: Path) -> None:
         assert status["rid"]
 
 
-def _believing(home: Path, other: str) -> AbstractContextManager[NodeProcess]:
+def _believing(home: Path, other: str) -> AbstractContextManager[AnyNode]:
     done = dpip("config", "set", "trusted_nodes", other, DPIP_HOME=str(home))
     assert done.returncode == 0, done.stderr
     return node(home, "--offline")
 
 
-def _two_nodes_meet(a: NodeProcess, b: NodeProcess) -> None:
+def _two_nodes_meet(a: AnyNode, b: AnyNode) -> None:
     assert peers(b, "list") == []
     assert peers(b, "add", a.url) == {"added": rid(a.url)}
     # Each step of the handshake changes the lists and events that are compared later.
@@ -84,7 +85,7 @@ def _two_nodes_meet(a: NodeProcess, b: NodeProcess) -> None:
     until(lambda: filenames(b.url, "demo"))
 
 
-def _what_is_known_is_shown(a: NodeProcess, b: NodeProcess) -> None:
+def _what_is_known_is_shown(a: AnyNode, b: AnyNode) -> None:
     status = peers(b, "status")
     assert status["running"] == b.url
     assert status["peers"] == 1
@@ -106,7 +107,7 @@ def _what_is_known_is_shown(a: NodeProcess, b: NodeProcess) -> None:
     assert json.loads(dpip("peers", "--json", DPIP_HOME=str(b.home)).stdout) == peers(b, "list")
 
 
-def _news_is_followed(a: NodeProcess, b: NodeProcess, index: FixtureIndex) -> None:
+def _news_is_followed(a: AnyNode, b: AnyNode, index: FixtureIndex) -> None:
     command = [sys.executable, "-m", "dpip", "peers", "events", "--follow", "--json", "-n", "1"]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, text=True, env={**os.environ, "DPIP_HOME": str(b.home)}
@@ -121,7 +122,7 @@ def _news_is_followed(a: NodeProcess, b: NodeProcess, index: FixtureIndex) -> No
     assert seen["what"] == "kept"
 
 
-def _an_object_is_forgotten(a: NodeProcess, b: NodeProcess) -> None:
+def _an_object_is_forgotten(a: AnyNode, b: AnyNode) -> None:
     file = "orn:pypi.file:later/later-1.0-py3-none-any.whl"
     until(lambda: file in peers(b, "rids"))
     assert peers(a, "forget", file) == {"forgot": file}
@@ -131,7 +132,7 @@ def _an_object_is_forgotten(a: NodeProcess, b: NodeProcess) -> None:
     assert "unknown object" in refused(a, "forget", file)["message"]
 
 
-def _a_dropped_node_stays_dropped(a: NodeProcess, b: NodeProcess, index: FixtureIndex) -> None:
+def _a_dropped_node_stays_dropped(a: AnyNode, b: AnyNode, index: FixtureIndex) -> None:
     gone = rid(a.url)
     assert peers(b, "remove", a.url) == {"removed": gone}
     until(lambda: peers(b, "list") == [])
@@ -150,7 +151,7 @@ def _a_dropped_node_stays_dropped(a: NodeProcess, b: NodeProcess, index: Fixture
     until(lambda: len(filenames(b.url, "demo")) == 2)
 
 
-def json_lines(running: NodeProcess, *words: str) -> list[dict[str, Any]]:
+def json_lines(running: AnyNode, *words: str) -> list[dict[str, Any]]:
     done = dpip("peers", *words, "--json", DPIP_HOME=str(running.home))
     return [json.loads(line) for line in done.stdout.splitlines()]
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from urllib.request import Request, urlopen
 
 import pytest
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 
 from dpip.client.look_ahead import PipGuess, guess, look_ahead
@@ -118,7 +118,7 @@ def index(monkeypatch: pytest.MonkeyPatch) -> Iterator[GatedIndex]:
 
 
 @pytest.fixture
-def running(index: GatedIndex, tmp_path: Path) -> Iterator[NodeProcess]:
+def running(index: GatedIndex, tmp_path: Path) -> Iterator[AnyNode]:
     with node(tmp_path / "node", "--index-url", index.url) as process:
         yield process
 
@@ -129,7 +129,7 @@ def wheels(index: FixtureIndex) -> list[str]:
 
 
 def test_files_are_fetched_at_once_and_the_output_is_pips(
-    index: GatedIndex, running: NodeProcess, tmp_path: Path
+    index: GatedIndex, running: AnyNode, tmp_path: Path
 ) -> None:
     words = ("download", "app", "--no-cache-dir", "--progress-bar=off", "-d", str(tmp_path / "to"))
     index.barrier = threading.Barrier(3)
@@ -142,7 +142,7 @@ def test_files_are_fetched_at_once_and_the_output_is_pips(
     assert (done.stdout, done.stderr) == (plain.stdout, plain.stderr)
 
 
-def test_installed_packages_are_not_requested(index: GatedIndex, running: NodeProcess) -> None:
+def test_installed_packages_are_not_requested(index: GatedIndex, running: AnyNode) -> None:
     access = NodeAccess(running.url, Owner(running.home).token())
     look_ahead([*PIP, "install", "app"], access, [index.url])
     assert wheels(index) == ["app-1.0", "lib-1.0"]
@@ -150,7 +150,7 @@ def test_installed_packages_are_not_requested(index: GatedIndex, running: NodePr
     assert pages == ["/simple/app/", "/simple/lib/"]
 
 
-def test_a_page_is_confirmed_once_for_an_install(index: GatedIndex, running: NodeProcess) -> None:
+def test_a_page_is_confirmed_once_for_an_install(index: GatedIndex, running: AnyNode) -> None:
     def requests_after_asking(name: str, started: float) -> int:
         url = f"{running.url}/upstream/{index.url.removeprefix('http://')}{name}/"
         headers = {

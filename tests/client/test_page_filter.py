@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from packaging.tags import sys_tags
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
 
 from dpip.client.page_filter import WheelFilter
@@ -86,7 +86,7 @@ def for_other(archive: Archive) -> Archive:
 
 
 @pytest.fixture
-def running(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[NodeProcess]:
+def running(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[AnyNode]:
     project = b'[build-system]\nrequires=[]\nbuild-backend="backend"\nbackend-path=["."]'
     source = {"bundle-1.0/pyproject.toml": project, "bundle-1.0/backend.py": BACKEND.encode()}
     with FixtureIndex() as index:

@@ -8,7 +8,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 import venv
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,8 +16,9 @@ from typing import Any
 import pytest
 from tests import programs
 from tests.node import installers
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, _metadata, _tar_bytes, wheel
+from tests.waiting import until
 
 from dpip.store.content_store import maintain, opened
 
@@ -86,7 +86,7 @@ def requirements(folder: Path, text: str) -> Path:
     return folder
 
 
-def offline(running: NodeProcess, index: FixtureIndex) -> int:
+def offline(running: AnyNode, index: FixtureIndex) -> int:
     """Stop the index and the node; return the node's port."""
     index.stop()
     running.stop()
@@ -291,9 +291,8 @@ def test_an_interrupted_run_is_continued(index: FixtureIndex, tmp_path: Path) ->
     command = [sys.executable, "-m", "dpip", "prefetch", "--home", str(home), str(project)]
     with node(home, "--index-url", index.url):
         running = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        while not was_downloaded(index, "large-1.0-py3-none-any.whl"):
-            assert running.poll() is None
-            time.sleep(0.05)
+        large = "large-1.0-py3-none-any.whl"
+        until(lambda: was_downloaded(index, large) or running.poll() is not None)
         running.send_signal(signal.SIGINT)
         output, errors = running.communicate(timeout=60)
         assert (running.returncode, output, errors) == (130, b"", b"")

@@ -17,9 +17,9 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.guard.records import aged
-from tests.node.nodes import dpip, node
-from tests.peers.processes import until
+from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip import __version__, settings
 from dpip.client import control
@@ -125,7 +125,7 @@ def test_the_node_of_another_command_does_not_replace_a_killed_one(index: Fixtur
 
 
 def test_a_node_with_options_is_not_replaced_by_one_without(index: FixtureIndex) -> None:
-    with node(home(), "--offline") as offline, running() as tool:
+    with node_process(home(), "--offline") as offline, running() as tool:
         offline.kill()
         assert "502" in tool.say(f"{index.url}lamp/")
         assert "a new one would lack its offline; start it as before" in tool.finish()

@@ -21,6 +21,7 @@ from urllib.parse import urljoin
 
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.waiting import until
 
 HERE = Path(__file__).parent
 OTHER_INDEX = "http://127.0.0.1:9/simple/"
@@ -87,8 +88,7 @@ def fill(home: Path, index: FixtureIndex) -> dict[str, str]:
         fetch(running.url, "warm")
         upload(running.url, token, PRIVATE)
         fetch(running.url, "acme-tool")
-        while not (home / "koi" / "identity.json").exists():
-            time.sleep(0.1)
+        until((home / "koi" / "identity.json").exists)
         running.stop()
     published = dpip("index", "publish", **known)
     assert published.returncode == 0, published.stderr

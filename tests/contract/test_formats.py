@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from tests.contract.make_home import HERE, WHOLE, fetch
 from tests.node.nodes import dpip, node
-from tests.peers.processes import until
+from tests.waiting import until
 
 from dpip.ipfs.database import DatabaseFormat, connect
 from dpip.store.backup import restore

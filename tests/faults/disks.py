@@ -7,13 +7,13 @@ import os
 import struct
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 from tests.programs import ROOT
+from tests.waiting import until
 
 if sys.platform != "win32":
     import fcntl
@@ -120,10 +120,8 @@ class LoopDisk:
         What still has it open has to end by itself, as a node's maintenance does that outlives
         the node for a moment.
         """
-        deadline = time.monotonic() + 60
-        while subprocess.run(["umount", self.mount], check=False, capture_output=True).returncode:
-            assert time.monotonic() < deadline, f"{self.mount} is still in use"
-            time.sleep(0.2)
+        unmount = ["umount", str(self.mount)]
+        until(lambda: subprocess.run(unmount, check=False, capture_output=True).returncode == 0)
         subprocess.run(["mount", self.device, self.mount], check=True)
 
 

@@ -17,9 +17,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import NodeProcess, dpip, node, node_process
 from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 if sys.platform != "win32":
     import resource
@@ -51,14 +52,6 @@ def ask(url: str) -> tuple[int, Any]:
     return status, body
 
 
-def eventually(condition: Callable[[], bool], seconds: float = 60.0) -> bool:
-    """Wait until a condition holds; return whether it does."""
-    deadline = time.monotonic() + seconds
-    while not (held := condition()) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    return held
-
-
 def route_to_private(home: Path) -> None:
     done = dpip("rules", "route", "set", PRIVATE, "private", DPIP_HOME=str(home))
     assert done.returncode == 0, done.stderr
@@ -82,7 +75,7 @@ def test_damaged_database_leaks_no_private_name(
 ) -> None:
     home = tmp_path / "home"
     with node(home, "--offline"):
-        assert eventually((home / "koi" / file).exists)
+        until((home / "koi" / file).exists)
     damage(home / "koi" / file)
     started = dpip("node", "start", "--home", str(home), "--port", "0", "--index-url", index.url)
     if started.returncode:
@@ -102,7 +95,7 @@ def test_damaged_database_leaks_no_private_name(
         assert ask(f"{url}/simple/{PRIVATE}/")[0] == 404
         assert index.count(f"/simple/{PRIVATE}") == 0
         assert ask(f"{url}/simple/demo/")[0] == 200
-        assert eventually(is_known)
+        until(is_known)
     finally:
         dpip("node", "stop", "--home", str(home))
 
@@ -123,7 +116,7 @@ def test_a_route_is_obeyed_without_a_free_file_descriptor(
     tmp_path: Path, index: FixtureIndex
 ) -> None:
     with (
-        node(tmp_path / "home", "--index-url", index.url) as running,
+        node_process(tmp_path / "home", "--index-url", index.url) as running,
         closing(HTTPConnection(urlsplit(running.url).netloc, timeout=20)) as client,
     ):
 
@@ -136,21 +129,21 @@ def test_a_route_is_obeyed_without_a_free_file_descriptor(
         route_to_private(running.home)
         with without_descriptors(running):
             assert ask_on(f"/simple/{PRIVATE}/")[0] == 404
-            assert eventually(lambda: b'"background"' in ask_on("/readyz")[1])
+            until(lambda: b'"background"' in ask_on("/readyz")[1])
         assert index.count(f"/simple/{PRIVATE}") == 0
-        assert eventually(lambda: ask(f"{running.url}/readyz")[1]["status"] == "ok")
+        until(lambda: ask(f"{running.url}/readyz")[1]["status"] == "ok")
 
 
 @pytest.mark.slow
 def test_a_long_time_without_file_descriptors(tmp_path: Path, index: FixtureIndex) -> None:
-    with node(tmp_path / "home", "--index-url", index.url) as running:
+    with node_process(tmp_path / "home", "--index-url", index.url) as running:
         time.sleep(2)
         with without_descriptors(running):
             time.sleep(24)
         route_to_private(running.home)
         assert ask(f"{running.simple}{PRIVATE}/")[0] == 404
         assert index.count(f"/simple/{PRIVATE}") == 0
-        assert eventually(lambda: ask(f"{running.url}/readyz")[1]["status"] == "ok")
+        until(lambda: ask(f"{running.url}/readyz")[1]["status"] == "ok")
 
 
 def test_https_that_cannot_start_ends_nothing_else(tmp_path: Path, index: FixtureIndex) -> None:
@@ -160,7 +153,7 @@ def test_https_that_cannot_start_ends_nothing_else(tmp_path: Path, index: Fixtur
         index.url,
         DPIP_TLS_FILES=str(tmp_path / "missing.pem"),
     ) as running:
-        assert eventually(lambda: "HTTPS" in str(ask(f"{running.url}/readyz")[1]))
+        until(lambda: "HTTPS" in str(ask(f"{running.url}/readyz")[1]))
         route_to_private(running.home)
         assert ask(f"{running.simple}{PRIVATE}/")[0] == 404
         assert ask(f"{running.simple}demo/")[0] == 200
@@ -171,7 +164,7 @@ def test_an_ipfs_daemon_that_does_not_answer_is_reported(tmp_path: Path) -> None
     address = f"http://ann:s3cret@127.0.0.1:{free_port()}"
     home = tmp_path / "home"
     with node(home, "--offline", DPIP_KUBO=address) as running:
-        assert eventually(lambda: "IPFS daemon" in str(ask(f"{running.url}/readyz")[1]))
+        until(lambda: "IPFS daemon" in str(ask(f"{running.url}/readyz")[1]))
         shown = dpip("status", "--home", str(home)).stdout
         assert "cannot reach Kubo" in shown
         assert "setting kubo" in shown

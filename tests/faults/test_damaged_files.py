@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.store.content_store import maintain, opened
@@ -35,7 +35,7 @@ def stored(home: Path, archive: Archive) -> Path:
     return home / f"archives/whole/{archive.sha256[:2]}/{archive.sha256}/{archive.filename}"
 
 
-def answer(running: NodeProcess, archive: Archive) -> tuple[int, bytes]:
+def answer(running: AnyNode, archive: Archive) -> tuple[int, bytes]:
     url = f"{running.url}/files/{archive.sha256}/{archive.filename}"
     try:
         with urllib.request.urlopen(url, timeout=20) as response:
@@ -45,7 +45,7 @@ def answer(running: NodeProcess, archive: Archive) -> tuple[int, bytes]:
             return error.code, error.read()
 
 
-def upload(running: NodeProcess, archive: Archive) -> None:
+def upload(running: AnyNode, archive: Archive) -> None:
     token = dpip("private", "token", "add", "ci", DPIP_HOME=str(running.home)).stdout.strip()
     fields = {
         ":action": "file_upload", "protocol_version": "1", "metadata_version": "2.1",

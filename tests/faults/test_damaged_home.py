@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -17,14 +16,14 @@ from pathlib import Path
 
 import pytest
 from tests.contract.make_home import PRIVATE, RECIPE, WHOLE, fetch, fill, upload
-from tests.node.nodes import dpip, node
+from tests.node.nodes import dpip, node, node_process
 from tests.peers.processes import page
+from tests.peers.processes import rid as rid_of
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 pytestmark = pytest.mark.process
 
 NAMES = ("acme-tool", "secret-thing")
-SECONDS = 30.0
 
 
 def emptied(path: Path) -> None:
@@ -57,24 +56,11 @@ def used(tmp_path: Path, index: FixtureIndex) -> Path:
     """Return a home that was used by a node that was killed: logs of databases are left."""
     home = tmp_path / "used"
     (tmp_path / "facts.json").write_text(json.dumps(fill(home, index)))
-    with node(home, "--index-url", index.url) as running:
+    with node_process(home, "--index-url", index.url) as running:
         fetch(running.url, "warm")
-        identity(running.url)
+        rid_of(running.url)
         running.kill()
     return home
-
-
-def identity(url: str) -> str:
-    """Return the RID under which a node is in the network; empty if it is not there in time."""
-    ends = time.monotonic() + SECONDS
-    while time.monotonic() < ends:
-        try:
-            with urllib.request.urlopen(f"{url}/koi-net/node", timeout=10) as answer:
-                return str(json.load(answer)["manifest"]["rid"])
-        except urllib.error.HTTPError as error:
-            error.close()
-        time.sleep(0.05)
-    return ""
 
 
 def problems(home: Path, name: str, index: FixtureIndex) -> Iterator[str]:
@@ -92,7 +78,7 @@ def problems(home: Path, name: str, index: FixtureIndex) -> Iterator[str]:
                     yield f"{archive.filename} is not served: {served[:300]!r}"
             private = page(running.url, "acme-tool")
             page(running.url, "secret-thing")
-            found = identity(running.url)
+            found = rid_of(running.url)
             running.stop()
         log = (home / "node.log").read_text("utf-8", "replace")
         if "Traceback" in log:
@@ -165,4 +151,4 @@ def test_empty_files_of_a_killed_start_are_harmless(tmp_path: Path, index: Fixtu
         (home / name).touch()
     with node(home, "--index-url", index.url) as running:
         assert fetch(running.url, "warm") == WHOLE.content
-        assert identity(running.url)
+        assert rid_of(running.url)

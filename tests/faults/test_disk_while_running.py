@@ -8,11 +8,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from tests.faults.test_background_work import ask, eventually
+from tests.faults.test_background_work import ask
 from tests.faults.test_upstream_faults import pip_succeeds
 from tests.faults.upstream import FaultyIndex
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -62,7 +63,7 @@ def test_stored_packages_are_served_and_new_ones_are_passed_on(
     with FixtureIndex() as index:
         index.add("stored", stored)
         index.add("new", new)
-        with node(disk / "home", "--index-url", index.url) as running:
+        with node_process(disk / "home", "--index-url", index.url) as running:
 
             def has(name: str) -> bool:
                 file = index.projects[name][0]
@@ -79,7 +80,7 @@ def test_stored_packages_are_served_and_new_ones_are_passed_on(
             assert has("stored")
             assert has("new")
             assert ask(f"{running.simple}unknown/")[0] == 404
-            assert eventually(lambda: "disk" in parts(running))
+            until(lambda: "disk" in parts(running))
             assert "disk" in dpip("status", "--home", str(running.home)).stdout
             assert running.stop() == 0
             assert running.process.stderr is not None
@@ -105,15 +106,15 @@ def test_files_are_stored_again_when_space_is_freed(disk: Path) -> None:
         index.add("new", wheel("new", "1.0", size=50_000))
         with node(disk / "home", "--index-url", index.url) as running:
             fill(disk)
-            assert eventually(lambda: "disk" in parts(running))
+            until(lambda: "disk" in parts(running))
             (disk / "filler").unlink()
-            assert eventually(lambda: parts(running) == [])
+            until(lambda: parts(running) == [])
             file = index.projects["new"][0]
             assert ask(f"{running.simple}new/")[0] == 200
             assert ask(f"{running.url}/files/{file.sha256}/{file.filename}")[0] == 200
             assert list((disk / "home" / "archives" / "whole").glob(f"*/{file.sha256}/*"))
 
 
-def parts(running: NodeProcess) -> list[str]:
+def parts(running: AnyNode) -> list[str]:
     """Return the parts that readiness names."""
     return [problem["part"] for problem in ask(f"{running.url}/readyz")[1].get("problems", ())]

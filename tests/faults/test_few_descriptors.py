@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.faults.test_background_work import ask
-from tests.node.nodes import node
+from tests.node.nodes import node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 if sys.platform != "win32":
@@ -23,7 +23,7 @@ def test_installers_are_told_to_ask_again_for_a_stored_file(tmp_path: Path) -> N
     archive = wheel("demo", "1.0", size=50_000)
     with FixtureIndex() as index:
         index.add("demo", archive)
-        with node(tmp_path / "home", "--index-url", index.url) as running:
+        with node_process(tmp_path / "home", "--index-url", index.url) as running:
             path = f"/files/{archive.sha256}/{archive.filename}"
             assert ask(f"{running.simple}demo/")[0] == 200
             connection = http.client.HTTPConnection(urlsplit(running.url).netloc, timeout=30)

@@ -17,7 +17,7 @@ from urllib.parse import urljoin
 
 import pytest
 from tests.node.constants import VERIFIED_FIRST, with_constants
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 
 pytestmark = pytest.mark.process
@@ -55,7 +55,7 @@ def page(url: str, name: str) -> dict[str, Any]:
         return found
 
 
-def install(running: NodeProcess, into: Path) -> None:
+def install(running: AnyNode, into: Path) -> None:
     words = ("install", "--no-cache-dir", "--no-deps", "--target", str(into))
     subprocess.run(
         [sys.executable, "-m", "pip", *words, "-i", running.simple, "app"],

@@ -9,7 +9,7 @@ from urllib.parse import urljoin
 import pytest
 from tests.faults.pip_client import Failed, PipClient
 from tests.faults.upstream import FaultyIndex
-from tests.node.nodes import node
+from tests.node.nodes import node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 pytestmark = pytest.mark.process
@@ -21,11 +21,14 @@ def test_a_file_is_served_whose_page_is_older_after_a_power_cut(tmp_path: Path) 
     new = wheel("demo", "2.0", size=5000)
     with FaultyIndex() as index:
         index.add("demo", wheel("demo", "1.0"))
-        with node(home, "--index-url", index.url) as running, PipClient(running.simple) as client:
+        with (
+            node_process(home, "--index-url", index.url) as running,
+            PipClient(running.simple) as client,
+        ):
             client.page("demo")
         shutil.copytree(home, tmp_path / "before")
         index.add("demo", new)
-        with node(home, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running:
+        with node_process(home, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running:
             with PipClient(running.simple) as client:
                 known = client.page("demo")["files"][1]["url"]
             running.kill()
@@ -33,7 +36,7 @@ def test_a_file_is_served_whose_page_is_older_after_a_power_cut(tmp_path: Path) 
         (tmp_path / "before").rename(home)
         index.fail(*["503"] * 4, under="/simple/demo/")
         with (
-            node(home, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running,
+            node_process(home, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running,
             PipClient(running.simple) as client,
         ):
             assert client.file(urljoin(f"{running.simple}demo/", known)) == new.content
@@ -45,12 +48,18 @@ def test_a_file_whose_page_is_lost_is_served(tmp_path: Path) -> None:
     home = tmp_path / "home"
     with FixtureIndex() as index:
         index.add("demo", archive)
-        with node(home, "--index-url", index.url) as running, PipClient(running.simple) as client:
+        with (
+            node_process(home, "--index-url", index.url) as running,
+            PipClient(running.simple) as client,
+        ):
             known = client.page("demo")["files"][0]["url"]
             running.kill()
         for path in home.glob("cache.db*"):
             path.unlink()
-        with node(home, "--index-url", index.url) as running, PipClient(running.simple) as client:
+        with (
+            node_process(home, "--index-url", index.url) as running,
+            PipClient(running.simple) as client,
+        ):
             url = urljoin(f"{running.simple}demo/", known)
             assert client.file(f"{url}.metadata") == archive.metadata
             assert client.file(url) == archive.content

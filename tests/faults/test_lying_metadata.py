@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 from tests.node.nodes import dpip, node
-from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.store.catalog.catalog import Catalog
 

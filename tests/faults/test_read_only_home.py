@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.contract.make_home import HERE, PRIVATE, RECIPE, WHOLE, fetch
 from tests.faults.disks import in_own_mounts, turn_read_only
-from tests.node.nodes import dpip, node
+from tests.node.nodes import dpip, node_process
 from tests.peers import processes
 from tests.simple.fixture_index import FixtureIndex, wheel
 
@@ -28,7 +28,7 @@ def test_a_read_only_home(request: pytest.FixtureRequest, tmp_path: Path, killed
     with FixtureIndex() as index:
         for archive in (RECIPE, WHOLE, NEW):
             index.add(archive.filename.split("-")[0], archive)
-        with node(home, "--index-url", index.url) as running:
+        with node_process(home, "--index-url", index.url) as running:
             fetch(running.url, "warm")
             assert (
                 dpip("rules", "route", "set", "late", "private", DPIP_HOME=str(home)).returncode
@@ -38,14 +38,14 @@ def test_a_read_only_home(request: pytest.FixtureRequest, tmp_path: Path, killed
                 running.kill()
         turn_read_only(home)
         for flags in (["--offline"], ["--index-url", index.url]):
-            with node(home, *flags) as running:
+            with node_process(home, *flags) as running:
                 for archive in (RECIPE, WHOLE, PRIVATE):
                     name = archive.filename.split("-")[0].replace("_", "-")
                     assert fetch(running.url, name) == archive.content
                 status = dpip("status", "--home", str(home))
                 assert running.url in status.stdout, status.stderr
                 assert dpip("node", "run", "--home", str(home)).returncode == 5
-        with node(home, "--index-url", index.url) as running:
+        with node_process(home, "--index-url", index.url) as running:
             assert fetch(running.url, "new") == NEW.content
             assert b'"read-only-home"} 1.0' in processes.fetch(f"{running.url}/metrics")
             assert running.stop() == 0

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from tests.faults.upstream import FaultyIndex
 from tests.node.constants import VERIFIED_FIRST, with_constants
-from tests.node.nodes import NodeProcess, node
+from tests.node.nodes import AnyNode, node, node_process
 from tests.simple.fixture_index import wheel
 
 pytestmark = pytest.mark.process
@@ -32,7 +32,7 @@ def index() -> Iterator[FaultyIndex]:
         yield index
 
 
-def listed(running: NodeProcess) -> str:
+def listed(running: AnyNode) -> str:
     """Let the node read the page; return the URL of the file."""
     urllib.request.urlopen(running.simple + "big/", timeout=20).close()
     return running.url + PATH
@@ -123,7 +123,7 @@ def interrupted(home: Path, index: FaultyIndex) -> bytes:
     """Kill a node in the middle of a transfer; return what the client has by then."""
     index.last_byte = threading.Event()
     with (
-        node(home, "--index-url", index.url) as running,
+        node_process(home, "--index-url", index.url) as running,
         urllib.request.urlopen(listed(running), timeout=20) as answer,
     ):
         beginning: bytes = answer.read(400_000)

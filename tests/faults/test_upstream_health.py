@@ -10,11 +10,12 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
-from tests.faults.test_background_work import ask, eventually
+from tests.faults.test_background_work import ask
 from tests.faults.test_disk_while_running import parts
 from tests.node.nodes import dpip, node
 from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -49,7 +50,7 @@ def test_upstream_outage_and_recovery(tmp_path: Path) -> None:
     with node(tmp_path, "--index-url", f"http://127.0.0.1:{port}/simple/") as running:
         assert parts(running) == []
         assert ask(f"{running.simple}demo/")[0] >= 400
-        assert eventually(lambda: parts(running) == ["upstream"], 3)
+        until(lambda: parts(running) == ["upstream"], 3)
         assert b"dpip_upstream_up 0.0" in ask(f"{running.url}/metrics")[1]
         said = dpip("status", "--home", str(tmp_path))
         assert said.returncode == 0
@@ -58,7 +59,7 @@ def test_upstream_outage_and_recovery(tmp_path: Path) -> None:
         assert "/simple/demo/" in (tmp_path / "node.log").read_text()
         with answering(port):
             back = time.monotonic()
-            assert eventually(lambda: parts(running) == [], 10)
+            until(lambda: parts(running) == [], 10)
             assert ask(f"{running.simple}demo/")[0] == 200
             assert time.monotonic() - back < 10
         assert b"dpip_upstream_up 1.0" in ask(f"{running.url}/metrics")[1]
@@ -82,9 +83,9 @@ def test_an_upstream_that_answers_nothing_useful(
         with node(tmp_path, *flags, DPIP_UPSTREAM_TIMEOUT="0.5") as running:
             trouble(index.switches)
             assert ask(f"{running.simple}demo/")[0] >= 400
-            assert eventually(lambda: parts(running) == ["upstream"], 3)
+            until(lambda: parts(running) == ["upstream"], 3)
             index.switches.status, index.switches.delay = None, 0.0
-            assert eventually(lambda: parts(running) == [], 10)
+            until(lambda: parts(running) == [], 10)
 
 
 def test_a_name_that_became_private_is_not_asked_for_again(tmp_path: Path) -> None:
@@ -95,12 +96,12 @@ def test_a_name_that_became_private_is_not_asked_for_again(tmp_path: Path) -> No
             assert parts(running) == ["upstream"]
             dpip("rules", "route", "set", "acme-tool", "private", DPIP_HOME=str(tmp_path))
             # Until the node asks for the root list, a question may still be under way.
-            assert eventually(lambda: "/simple/" in [seen.path for seen in list(index.requests)])
+            until(lambda: "/simple/" in [seen.path for seen in list(index.requests)])
             index.requests.clear()
-            assert eventually(lambda: index.count("/simple/") >= 2)
+            until(lambda: index.count("/simple/") >= 2)
             assert index.count("/simple/acme-tool") == 0
             index.switches.status = None
-            assert eventually(lambda: parts(running) == [], 10)
+            until(lambda: parts(running) == [], 10)
             assert index.count("/simple/acme-tool") == 0
 
 

@@ -13,10 +13,11 @@ from pathlib import Path
 import pytest
 from tests.guard.records import aged, ask, command, path_of, record
 from tests.guard.test_one_node import NEW, OLD, home, index, said  # noqa: F401 - fixtures
-from tests.node.nodes import NodeProcess, dpip, node
-from tests.peers.processes import filenames, page, until
+from tests.node.nodes import AnyNode, dpip, node, node_process
+from tests.peers.processes import filenames, page
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.cli.main import main
 from dpip.client import control
@@ -39,7 +40,7 @@ def extra() -> Iterator[FixtureIndex]:
         yield fixture
 
 
-def proxied(running: NodeProcess, url: str, *extra: str, **headers: str) -> tuple[int, bytes]:
+def proxied(running: AnyNode, url: str, *extra: str, **headers: str) -> tuple[int, bytes]:
     """Request a URL as the proxy of `dpip run` does."""
     headers["authorization"] = f"Bearer {Owner(running.home).token()}"
     headers["accept"] = "application/vnd.pypi.simple.v1+json"
@@ -148,7 +149,7 @@ def test_blocks_on_an_index_without_hashes(home: Path, index: FixtureIndex) -> N
 
 def test_a_killed_command_leaves_no_exception_from_the_cooldown(home: Path) -> None:
     with (
-        node(home, DPIP_COOLDOWN="7d") as running,
+        node_process(home, DPIP_COOLDOWN="7d") as running,
         subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child,
     ):
         assert filenames(running.url, "demo") == [OLD.filename]

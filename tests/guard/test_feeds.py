@@ -13,10 +13,11 @@ from pathlib import Path
 
 import pytest
 from tests.guard.records import ask, command, path_of, record
-from tests.node.nodes import NodeProcess, node
-from tests.peers.processes import filenames, until
+from tests.node.nodes import AnyNode, node
+from tests.peers.processes import filenames
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel, zip_bytes
+from tests.waiting import until
 
 from dpip.guard import feeds
 from dpip.guard.advisories import Advisories, NoOsvData
@@ -78,7 +79,7 @@ def test_one_record_cannot_fill_the_disk(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def running(tmp_path: Path) -> Iterator[NodeProcess]:
+def running(tmp_path: Path) -> Iterator[AnyNode]:
     (tmp_path / "all.zip").write_bytes(FORMS["zip"])
     command(tmp_path / "a", "config", "set", "osv_feeds", str(tmp_path / "all.zip"))
     with FixtureIndex() as index, node(tmp_path / "a", "--index-url", index.url) as found:
@@ -88,7 +89,7 @@ def running(tmp_path: Path) -> Iterator[NodeProcess]:
 
 
 @pytest.mark.process
-def test_feeds_are_followed_and_block_malware_only(running: NodeProcess, tmp_path: Path) -> None:
+def test_feeds_are_followed_and_block_malware_only(running: AnyNode, tmp_path: Path) -> None:
     assert filenames(running.url, "demo") == [each.filename for each in WHEELS[:2]]
     status, body = ask(running.url + path_of(WHEELS[2]))
     assert (status, b"MAL-2026-1" in body) == (403, True)
@@ -111,7 +112,7 @@ def test_feeds_are_followed_and_block_malware_only(running: NodeProcess, tmp_pat
 
 @pytest.mark.process
 @pytest.mark.parametrize("tool", ["uv", "pip-audit", "osv-scanner"])
-def test_audit_tools(running: NodeProcess, tmp_path: Path, tool: str) -> None:
+def test_audit_tools(running: AnyNode, tmp_path: Path, tool: str) -> None:
     project = tmp_path / "project"
     project.mkdir()
     command(running.home, "rules", "osv", "export", str(tmp_path / "db"))

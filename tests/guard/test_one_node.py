@@ -15,9 +15,10 @@ from tests.guard.records import aged, ask, command, path_of, record
 from tests.node import installers
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
-from tests.peers.processes import filenames, page, until
+from tests.peers.processes import filenames, page
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+from tests.waiting import until
 
 from dpip.client import control
 

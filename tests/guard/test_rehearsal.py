@@ -13,10 +13,11 @@ from typing import Any
 
 import pytest
 from tests.guard.records import ask, command, path_of
-from tests.node.nodes import NodeProcess, node
-from tests.peers.processes import filenames, rid, until
+from tests.node.nodes import AnyNode, NodeProcess, node, node_process
+from tests.peers.processes import filenames, rid
 from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, wheel
+from tests.waiting import until
 
 from dpip.ipfs.traverse import walk
 from dpip.store import content_store
@@ -28,7 +29,7 @@ BAD = wheel("demo", "1.1", files=SHARED | {"demo/payload": noise(1_200_000, b"ba
 WHY = "steals tokens"
 
 
-def has_status(one: NodeProcess, status: int, archive: Archive = BAD) -> bool:
+def has_status(one: AnyNode, status: int, archive: Archive = BAD) -> bool:
     return ask(f"{one.url}{path_of(archive)}.metadata")[0] == status
 
 
@@ -45,7 +46,7 @@ def block_paths(home: Path, archive: Archive) -> list[str]:
         ]
 
 
-def assert_refused(one: NodeProcess, paths: list[str]) -> None:
+def assert_refused(one: AnyNode, paths: list[str]) -> None:
     assert filenames(one.url, "demo") in ([GOOD.filename], [])
     assert BAD.filename.encode() not in ask(f"{one.url}/pypi/demo/json")[1]
     assert WHY.encode() in ask(f"{one.simple}demo/")[1]
@@ -67,7 +68,7 @@ def test_malicious_release_is_blocked_on_all_nodes(
                 "DPIP_TRUSTED_NODES": trusted,
                 "DPIP_DEDUPLICATE_BEYOND": "2GiB",
             }
-            return stack.enter_context(node(tmp_path / name, *flags, **environ))
+            return stack.enter_context(node_process(tmp_path / name, *flags, **environ))
 
         index.add("demo", GOOD, BAD)
         security = start("security")

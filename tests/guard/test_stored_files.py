@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 from tests.guard.records import ask, command, path_of, record
-from tests.node.nodes import NodeProcess, node
-from tests.peers.processes import filenames, until
+from tests.node.nodes import AnyNode, node
+from tests.peers.processes import filenames
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 BAD = wheel("demo", "1.0")
@@ -26,7 +27,7 @@ def index() -> Iterator[FixtureIndex]:
 
 
 @pytest.fixture
-def running(tmp_path: Path, index: FixtureIndex) -> Iterator[NodeProcess]:
+def running(tmp_path: Path, index: FixtureIndex) -> Iterator[AnyNode]:
     """A node that has served `BAD`."""
     (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-1", "other", "1.0")))
     with node(
@@ -40,18 +41,18 @@ def running(tmp_path: Path, index: FixtureIndex) -> Iterator[NodeProcess]:
         yield process
 
 
-def test_a_blocked_file_is_not_served_under_another_name(running: NodeProcess) -> None:
+def test_a_blocked_file_is_not_served_under_another_name(running: AnyNode) -> None:
     command(running.home, "block", "demo", "--why", "steals tokens")
     assert ask(f"{running.url}/files/{BAD.sha256}/harmless-2-py3-none-any.whl")[0] == 403
 
 
-def test_the_gateway_applies_a_new_osv_record(running: NodeProcess, tmp_path: Path) -> None:
+def test_the_gateway_applies_a_new_osv_record(running: AnyNode, tmp_path: Path) -> None:
     (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-2", "demo", "1.0")))
     until(lambda: ask(running.url + path_of(BAD))[0] == 403)
     assert ask(running.url + BY_CID)[0] == 410
 
 
-def test_the_gateway_applies_a_quarantine(running: NodeProcess, index: FixtureIndex) -> None:
+def test_the_gateway_applies_a_quarantine(running: AnyNode, index: FixtureIndex) -> None:
     index.status["demo"] = ("quarantined", "malware")
     until(lambda: not filenames(running.url, "demo"))
     until(lambda: ask(running.url + BY_CID)[0] == 410)

@@ -12,6 +12,7 @@ import pytest
 from tests.index.fakes import BASE
 from tests.index.homes import Mirror
 from tests.index.test_downloads import DATA, NAME, SHA256, collect, listed, receive
+from tests.waiting import until_async
 
 from dpip.index.files import file_transfer
 from dpip.index.files.sources import BlobReader, FileRequest, Sink
@@ -161,8 +162,7 @@ def test_untrusted_bytes_of_a_stopped_download_are_not_resumed(mirror: Mirror) -
         mirror.index.break_after, mirror.index.ranges = 1_000_000, False
         with_peer(mirror, has_nothing, stalls_midway)
         mirror.downloader.fetch(mirror.catalog.files("thing")[0])
-        while not part.exists() or part.stat().st_size < 2 * 10**6:  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+        await until_async(lambda: part.exists() and part.stat().st_size >= 2 * 10**6)
         await mirror.downloader.close()
 
     asyncio.run(story())

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 from tests.index.homes import Mirror
+from tests.waiting import until_async
 
 from dpip.index.pages.available import AvailableFiles
 from dpip.mirror.rules.config import parse_config
@@ -145,9 +146,7 @@ def test_stored_page_is_served_if_upstream_is_slow(mirror: Mirror) -> None:
         mirror.index.gate = asyncio.Event()
         assert (await pages.page("thing")).stale
         mirror.index.gate.set()
-        async with asyncio.timeout(60):
-            while pages.cached("thing") is None:  # noqa: ASYNC110 - there is no event
-                await asyncio.sleep(0.01)
+        await until_async(lambda: pages.cached("thing") is not None)
 
     asyncio.run(story())
 
@@ -435,8 +434,7 @@ def test_releases_are_not_hidden_while_upstream_answers_others(mirror: Mirror) -
         mirror.clock.time += 301
         gate = mirror.index.gate = asyncio.Event()
         waiting = asyncio.create_task(pages.page("thing"))
-        while mirror.index.asked["thing"] < 2:  # noqa: ASYNC110 - there is no event
-            await asyncio.sleep(0)
+        await until_async(lambda: mirror.index.asked["thing"] >= 2)
         await asyncio.sleep(0)
         mirror.index.gate = None
         assert not (await pages.page("other")).stale

@@ -7,11 +7,12 @@ import json
 import os
 import subprocess
 import sys
-import time
 import urllib.parse
 import uuid
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
+
+from tests.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -95,11 +96,12 @@ class Kubo:
             self.keeper = None
 
     def _address(self, name: str) -> str:
-        path, deadline = self.repo / name, time.monotonic() + 60
-        while not path.is_file() or not path.read_text():
-            assert time.monotonic() < deadline, (self.repo / "daemon.log").read_text()
-            time.sleep(0.05)
-        text = path.read_text().strip()
+        path = self.repo / name
+        try:
+            text = until(lambda: path.read_text().strip() if path.is_file() else "")
+        except AssertionError as error:
+            error.add_note((self.repo / "daemon.log").read_text())
+            raise
         if text.startswith("/ip4/"):
             parts = text.split("/")
             text = f"http://{parts[2]}:{parts[4]}"

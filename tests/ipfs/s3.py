@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import subprocess
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,6 +12,7 @@ from unittest import mock
 
 from tests import programs
 from tests.ports import free_port
+from tests.waiting import until
 
 
 @dataclass
@@ -39,16 +39,14 @@ def s3_server(folder: Path) -> Iterator[S3Server]:
     environ = {"HOME": f"{folder}-home", "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
     environ |= {"MINIO_ROOT_USER": "tester", "MINIO_ROOT_PASSWORD": "password", "MINIO_CI_CD": "1"}
     folder.mkdir(exist_ok=True)
-    log, deadline = folder.with_suffix(".log"), time.monotonic() + 90
+    log = folder.with_suffix(".log")
     with (
         log.open("w") as output,
         subprocess.Popen(command, stdout=output, stderr=output, env=environ) as process,
     ):
         try:
-            while f"API: http://{address}" not in log.read_text():
-                assert process.poll() is None, log.read_text()
-                assert time.monotonic() < deadline, log.read_text()
-                time.sleep(0.05)
+            until(lambda: f"API: http://{address}" in log.read_text() or process.poll() is not None)
+            assert process.poll() is None, log.read_text()
             keys = {"AWS_ACCESS_KEY_ID": "tester", "AWS_SECRET_ACCESS_KEY": "password"}
             with mock.patch.dict(os.environ, keys):
                 yield S3Server(f"http://{address}", folder, process)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 import tracemalloc
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.waiting import until
 
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, verify
@@ -70,10 +70,7 @@ def test_a_hasher_without_a_sink_keeps_no_data() -> None:
     try:
         for _ in range(12):
             hasher.update(bytes(piece))
-        deadline = time.monotonic() + 60
-        while tracemalloc.get_traced_memory()[0] > 3 * piece:
-            assert time.monotonic() < deadline, "hashed data is still in memory"
-            time.sleep(0.01)
+        until(lambda: tracemalloc.get_traced_memory()[0] <= 3 * piece)
     finally:
         tracemalloc.stop()
     assert hasher.finish().size == 12 * piece

@@ -15,6 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.ipfs.swarms import pair
 from tests.ipfs.test_kubo_http import answer, scripted
+from tests.waiting import until
 
 from dpip.ipfs.errors import NotFound, Unavailable
 from dpip.ipfs.kubo.follow import NameFollower
@@ -26,7 +27,7 @@ from dpip.ipfs.names.keys import PrivateKey
 from dpip.ipfs.names.records import MemoryRecords
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
 
     from tests.ipfs import kubo as scratch
@@ -35,13 +36,6 @@ pytestmark = pytest.mark.process
 
 KEY = PrivateKey.from_seed(b"follow".ljust(32))
 NAME = KEY.name.encode("k")
-
-
-def until(happened: Callable[[], bool], seconds: float = 60) -> None:
-    deadline = time.monotonic() + seconds
-    while not happened():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 @contextlib.contextmanager

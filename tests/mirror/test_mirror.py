@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.node.nodes import NodeProcess, node
-from tests.peers.processes import fetch, until
+from tests.node.nodes import AnyNode, node
+from tests.peers.processes import fetch
 from tests.simple.fixture_index import Archive, FixtureIndex, Switches, wheel
+from tests.waiting import until
 
 from dpip import settings
 from dpip.mirror import mirror
@@ -85,7 +86,7 @@ def test_the_changelog_can_be_disabled(tmp_path: Path, rules: dict[str, Any]) ->
 @pytest.fixture
 def beside(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[tuple[NodeProcess, FixtureIndex, Archive]]:
+) -> Iterator[tuple[AnyNode, FixtureIndex, Archive]]:
     """Yield a node with a file, and a home `b` whose stopped node knows it as a peer."""
     # A sync goes on without a peer that answers late.
     for name in ("GREETING_WAIT", "JOIN_TIMEOUT", "TIMEOUT"):
@@ -105,7 +106,7 @@ def beside(
 
 
 def test_a_sync_downloads_from_peers(
-    tmp_path: Path, beside: tuple[NodeProcess, FixtureIndex, Archive]
+    tmp_path: Path, beside: tuple[AnyNode, FixtureIndex, Archive]
 ) -> None:
     _, index, made = beside
     done, covered = sync(tmp_path / "b", index)
@@ -115,7 +116,7 @@ def test_a_sync_downloads_from_peers(
 
 
 def test_a_sync_is_complete_despite_a_lying_peer(
-    tmp_path: Path, beside: tuple[NodeProcess, FixtureIndex, Archive]
+    tmp_path: Path, beside: tuple[AnyNode, FixtureIndex, Archive]
 ) -> None:
     a, index, made = beside
     [held] = (a.home / "archives" / "whole").glob(f"*/{made.sha256}/*")
@@ -128,10 +129,10 @@ def test_a_sync_is_complete_despite_a_lying_peer(
 
 
 def test_a_sync_is_complete_despite_an_unreachable_peer(
-    tmp_path: Path, beside: tuple[NodeProcess, FixtureIndex, Archive]
+    tmp_path: Path, beside: tuple[AnyNode, FixtureIndex, Archive]
 ) -> None:
     a, index, _ = beside
-    a.kill()
+    a.stop()
     done, covered = sync(tmp_path / "b", index)
     assert covered.complete
     assert (done.files, done.from_peers) == (1, 0)

@@ -1,22 +1,43 @@
-"""Node processes for tests, each with its own home and a free port."""
+"""Nodes and commands for tests.
+
+    with node(tmp_path / "home", "--index-url", index.url) as running:
+        done = dpip("status", "--home", str(running.home))
+
+Both run inside the test's process, which takes a fortieth of the time of starting Python. Use
+`node_process` and `dpip_process` only if the test is about processes: kills, signals, limits, the
+start, file descriptors, or commands at the same time.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+import tempfile
+import threading
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+from tests.node import surroundings
+from tests.node.in_process import NodeThread
+
+from dpip import settings
+from dpip.cli.commands.packages import pip
+from dpip.cli.main import main
+from dpip.client import control
+
+Done = subprocess.CompletedProcess[str]
 
 
-@dataclass
-class NodeProcess:
-    """A running node. `stop` ends it gracefully, `kill` at once."""
+class AnyNode:
+    """What a test knows of any node."""
 
-    process: subprocess.Popen[str]
     url: str
     home: Path
 
@@ -24,18 +45,57 @@ class NodeProcess:
     def simple(self) -> str:
         return f"{self.url}/simple/"
 
+    def stop(self) -> object:
+        """Stop the node gracefully, and wait for that."""
+        raise NotImplementedError
+
+
+class LocalNode(NodeThread, AnyNode):
+    """A node inside the test's process. `NodeThread` has the methods for its background tasks."""
+
+
+@dataclass
+class NodeProcess(AnyNode):
+    """A node as a process. Its background tasks run on their own schedule."""
+
+    process: subprocess.Popen[str]
+    url: str
+    home: Path
+
     def stop(self) -> int:
+        """Stop the node gracefully; return its exit code."""
         self.process.send_signal(signal.SIGTERM)
-        return self.process.wait(15)
+        return self.process.wait()
 
     def kill(self) -> None:
         self.process.kill()
-        self.process.wait(15)
+        self.process.wait()
 
 
 @contextlib.contextmanager
-def node(home: Path, *flags: str, port: int = 0, **environ: str) -> Iterator[NodeProcess]:
-    """Run a node, and stop it at the end."""
+def node(home: Path, *flags: str, port: int = 0, **environ: str) -> Iterator[LocalNode]:
+    """Run a node with these options of `dpip node run` and variables; stop it at the end."""
+    assert "PYTHONPATH" not in environ, "only a new process reads it: use `node_process`"
+    running = LocalNode(
+        ["run", "--home", str(home), "--port", str(port), *flags], os.environ | environ
+    )
+    running.home = home
+    # `dpip node stop` would end the whole test run, because that is the node's process.
+    before = signal.signal(signal.SIGTERM, _refuse_to_stop)
+    try:
+        yield running
+    finally:
+        signal.signal(signal.SIGTERM, before)
+        running.stop()
+
+
+def _refuse_to_stop(*_: object) -> None:
+    pytest.fail("got SIGTERM: a node that a command stops must be started with `node_process`")
+
+
+@contextlib.contextmanager
+def node_process(home: Path, *flags: str, port: int = 0, **environ: str) -> Iterator[NodeProcess]:
+    """Run `dpip node run` as a process, and stop it at the end."""
     command = [sys.executable, "-m", "dpip", "node", "run", "--home", str(home)]
     process = subprocess.Popen(
         [*command, "--port", str(port), *flags],
@@ -54,11 +114,58 @@ def node(home: Path, *flags: str, port: int = 0, **environ: str) -> Iterator[Nod
         finally:
             if process.poll() is None:
                 process.terminate()
-                process.wait(15)
+                process.wait()
 
 
-def dpip(*words: str, **environ: str) -> subprocess.CompletedProcess[str]:
-    """Run `dpip` with these arguments."""
+def dpip(*words: str, **environ: str) -> Done:
+    """Run `dpip` with these arguments and variables; return its exit code and output.
+
+    A command that hands its terminal and signals to pip or another tool gets a process.
+    """
+    if words[0] in {"run", *pip.LOCAL, *pip.REMOTE} - {"config", "index", "completion", "help"}:
+        return dpip_process(*words, **environ)
+    assert "PYTHONPATH" not in environ, "only a new process reads it: use `dpip_process`"
+    assert threading.current_thread() is threading.main_thread(), "use `dpip_process` in threads"
+    with (
+        tempfile.TemporaryFile("w+", encoding="utf-8") as stdout,
+        tempfile.TemporaryFile("w+", encoding="utf-8", errors="backslashreplace") as stderr,
+    ):
+        with (
+            patch.dict(os.environ, environ),
+            contextlib.redirect_stdout(stdout),
+            contextlib.redirect_stderr(stderr),
+            _warnings_on_stderr(),
+            # A command counts as a user of its node until its process ends.
+            control.using(_home_of(words)),
+        ):
+            try:
+                code = main(words)
+            except SystemExit as exited:
+                code = int(exited.code or 0)
+        stdout.seek(0)
+        stderr.seek(0)
+        return Done(["dpip", *words], code, stdout.read(), stderr.read())
+
+
+def _home_of(words: Sequence[str]) -> Path:
+    return settings.find_home(words[words.index("--home") + 1] if "--home" in words else None)
+
+
+@contextlib.contextmanager
+def _warnings_on_stderr() -> Iterator[None]:
+    """Print logged warnings as Python does in a process without pytest's handlers."""
+    handler = logging.StreamHandler()
+    handler.setLevel(logging.WARNING)
+    handler.addFilter(lambda _: not surroundings.is_in_node())
+    logging.getLogger().addHandler(handler)
+    try:
+        yield
+    finally:
+        logging.getLogger().removeHandler(handler)
+
+
+def dpip_process(*words: str, **environ: str) -> Done:
+    """Run `dpip` as a process."""
     return subprocess.run(
         [sys.executable, "-m", "dpip", *words],
         capture_output=True,

@@ -14,10 +14,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, NodeProcess, dpip, node_process
 from tests.node.uploading import token, upload
-from tests.peers.processes import fetch, until
+from tests.peers.processes import fetch
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, zip_bytes
+from tests.waiting import until
 
 from dpip.index.files.traffic import HOUR, MissReason, Traffic
 from dpip.mirror import mirror
@@ -70,7 +71,7 @@ def _wheel(name: str, version: str, metadata: str, size: int) -> Archive:
     return Archive(f"{stem}-py3-none-any.whl", zip_bytes(members), metadata.encode())
 
 
-def download(running: NodeProcess, index: FixtureIndex, name: str) -> None:
+def download(running: AnyNode, index: FixtureIndex, name: str) -> None:
     """Request a project's page and newest file, as an installer does."""
     archive = index.projects[name][-1]
     fetch(f"{running.simple}{name}/")
@@ -111,7 +112,7 @@ def seeded(
         _record_week(home)
 
         def start(name: str, *flags: str) -> NodeProcess:
-            started = node(folder / name, "--index-url", index.url, "--name", name, *flags)
+            started = node_process(folder / name, "--index-url", index.url, "--name", name, *flags)
             return stack.enter_context(started)
 
         office = start("office")

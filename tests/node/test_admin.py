@@ -11,9 +11,10 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.contract.make_home import upload
-from tests.node.nodes import NodeProcess, node
-from tests.peers.processes import filenames, page, until
+from tests.node.nodes import AnyNode, node
+from tests.peers.processes import filenames, page
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.cli.main import main
 from dpip.client import changes, control
@@ -37,23 +38,23 @@ def index() -> Iterator[FixtureIndex]:
 
 
 @pytest.fixture
-def running(tmp_path: Path, index: FixtureIndex) -> Iterator[NodeProcess]:
+def running(tmp_path: Path, index: FixtureIndex) -> Iterator[AnyNode]:
     with node(tmp_path / "home", "--index-url", index.url) as started:
         yield started
 
 
-def command(running: NodeProcess, *words: str) -> int:
+def command(running: AnyNode, *words: str) -> int:
     return main([*words, "--home", str(running.home)])
 
 
-def status(running: NodeProcess, method: str, path: str, headers: dict[str, str]) -> int:
+def status(running: AnyNode, method: str, path: str, headers: dict[str, str]) -> int:
     body = json.dumps({"pattern": "demo", "source": "private"}) if method == "POST" else None
     with closing(HTTPConnection(urlsplit(running.url).netloc, timeout=20)) as connection:
         connection.request(method, path, body, headers)
         return connection.getresponse().status
 
 
-def test_only_the_admin_token_of_this_process_is_accepted(running: NodeProcess) -> None:
+def test_only_the_admin_token_of_this_process_is_accepted(running: AnyNode) -> None:
     owner, process = Owner(running.home), control.running(running.home)
     session = owner.redeem(owner.ticket())
     upload_token = changes.change(
@@ -75,7 +76,7 @@ def test_only_the_admin_token_of_this_process_is_accepted(running: NodeProcess) 
 
 
 def test_changes_are_in_force_when_the_command_returns(
-    running: NodeProcess, capsys: pytest.CaptureFixture[str]
+    running: AnyNode, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for change, undo in (
         (("rules", "route", "set", "demo", "private"), ("rules", "route", "remove", "demo")),
@@ -94,7 +95,7 @@ def test_changes_are_in_force_when_the_command_returns(
     assert not filenames(running.url, "ours")
 
 
-def test_a_change_without_a_node_is_applied_at_its_start(running: NodeProcess) -> None:
+def test_a_change_without_a_node_is_applied_at_its_start(running: AnyNode) -> None:
     token = changes.change(
         running.home, changes.add_token, name="ci", projects=None, now="", expires=None
     )
@@ -107,7 +108,7 @@ def test_a_change_without_a_node_is_applied_at_its_start(running: NodeProcess) -
         until(lambda: (stored := databases.catalog.page("ours")) and b"mistake" in stored.json)
 
 
-def test_errors_are_the_same_with_and_without_a_node(running: NodeProcess, tmp_path: Path) -> None:
+def test_errors_are_the_same_with_and_without_a_node(running: AnyNode, tmp_path: Path) -> None:
     def failure(home: Path) -> tuple[object, ...]:
         with pytest.raises(DpipError) as raised:
             changes.change(home, changes.set_route, pattern="demo", source="nowhere")

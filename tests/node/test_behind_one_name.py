@@ -13,10 +13,11 @@ from typing import Any
 
 import pytest
 from tests import programs
-from tests.node.nodes import NodeProcess, dpip, node
-from tests.peers.processes import fetch, rid, until
+from tests.node.nodes import AnyNode, NodeProcess, dpip, node, node_process
+from tests.peers.processes import fetch, rid
 from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -41,7 +42,7 @@ http {{
 
 
 @contextlib.contextmanager
-def round_robin(folder: Path, *nodes: NodeProcess) -> Iterator[str]:
+def round_robin(folder: Path, *nodes: AnyNode) -> Iterator[str]:
     """Serve several nodes at one address, each request by the next of them."""
     folder.mkdir()
     addresses = [one.url.removeprefix("http://") for one in nodes]
@@ -102,7 +103,7 @@ def test_two_nodes_with_one_key_behind_one_address(tmp_path: Path) -> None:
         share_key(tmp_path / "a", tmp_path / "b")
         with (
             node(tmp_path / "a", "--offline", "--name", "a") as a,
-            node(tmp_path / "b", "--offline", "--name", "b", "--first-contact", a.url) as b,
+            node_process(tmp_path / "b", "--offline", "--name", "b", "--first-contact", a.url) as b,
         ):
             second = run("index", "publish", home=tmp_path / "b")
             assert (second["name"], second["root"]) == (first["name"], first["root"])
@@ -112,7 +113,7 @@ def test_two_nodes_with_one_key_behind_one_address(tmp_path: Path) -> None:
                 _one_dies_in_the_middle(url, b, first["name"], tmp_path)
 
 
-def _the_other_hears_of_the_head(a: NodeProcess, head: dict[str, Any]) -> None:
+def _the_other_hears_of_the_head(a: AnyNode, head: dict[str, Any]) -> None:
     """Both have the same head, so either may answer."""
     from dpip.ipfs.names import ipns
     from dpip.ipfs.names.keys import parse_name
@@ -148,7 +149,7 @@ def test_a_follower_goes_on_when_the_first_gateway_of_a_name_dies(tmp_path: Path
         share_key(tmp_path / "a", tmp_path / "b")
         run("index", "publish", home=tmp_path / "b")
         with (
-            node(tmp_path / "a", "--offline") as a,
+            node_process(tmp_path / "a", "--offline") as a,
             node(tmp_path / "b", "--offline") as b,
         ):
             home = tmp_path / "follower"

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import node
+from tests.node.nodes import node_process
 from tests.peers.processes import filenames
 from tests.simple.fixture_index import FixtureIndex, wheel
 
@@ -71,7 +71,7 @@ def test_a_setting_with_which_the_node_does_not_start_is_undone(
 
 
 def test_a_node_in_the_foreground_is_left_to_its_owner(home: Path, capsys: Capture) -> None:
-    with node(home, "--index-url", "http://127.0.0.1:9/", DPIP_NAME="box") as running:
+    with node_process(home, "--index-url", "http://127.0.0.1:9/", DPIP_NAME="box") as running:
         assert main(["config", "set", "offline", "on"]) == 0
         assert "restart the node to apply offline" in capsys.readouterr().err
         assert main(["config", "set", "name", "other"]) == 0

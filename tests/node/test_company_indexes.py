@@ -13,10 +13,10 @@ from pathlib import Path
 from urllib.parse import urljoin, urlsplit
 
 import pytest
-from tests.node.nodes import dpip, node
+from tests.node.nodes import dpip, dpip_process, node, node_process
 from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import LOOPBACK, Certificates, Network
-from tests.peers.processes import until
+from tests.waiting import until
 
 from dpip.http.credentials import RENEWAL_PAUSE, RenewedLogin, basic
 
@@ -124,7 +124,7 @@ def test_resolve_applies_blocks_to_a_source_with_the_login_of_its_own_keyring(
     def resolve(password: str) -> str:
         company.gate.login = f"me:{password}"
         words = ("resolve", "--no-cache", "--format", "pylock", "-r", str(project))
-        done = dpip(*words, PYTHONPATH=str(tmp_path / "lib"), PASSWORD=password)
+        done = dpip_process(*words, PYTHONPATH=str(tmp_path / "lib"), PASSWORD=password)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -152,6 +152,6 @@ def test_a_login_from_the_keyring_serves_no_stranger(company: Company, tmp_path:
     (tmp_path / "keyring.py").write_text(KEYRING)
     company.gate.login = "me:secret"
     environ = {"PYTHONPATH": str(tmp_path), "PASSWORD": "secret", "DPIP_PRIVATE_READERS": ","}
-    with node(tmp_path / "home", "--index-url", company.url, port=0, **environ) as running:
+    with node_process(tmp_path / "home", "--index-url", company.url, port=0, **environ) as running:
         status, body = get(f"{running.simple}lamp/")
         assert (status, json.loads(body)["error"]) == (401, "login-required")

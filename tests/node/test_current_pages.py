@@ -18,9 +18,9 @@ import pytest
 from tests import programs
 from tests.node.constants import with_constants
 from tests.node.installers import INSTALLERS, install
-from tests.node.nodes import NodeProcess, dpip, node
-from tests.peers.processes import until
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.waiting import until
 
 from dpip.client import control
 from dpip.home import Home
@@ -48,11 +48,11 @@ def ask(url: str, headers: dict[str, str] | None = None) -> tuple[Any, dict[str,
         return json.loads(response.read()), {k.lower(): v for k, v in response.headers.items()}
 
 
-def listed(running: NodeProcess, headers: dict[str, str] | None = None) -> list[str]:
+def listed(running: AnyNode, headers: dict[str, str] | None = None) -> list[str]:
     return [file["filename"] for file in ask(f"{running.simple}demo/", headers)[0]["files"]]
 
 
-def store(running: NodeProcess, archive: Archive) -> None:
+def store(running: AnyNode, archive: Archive) -> None:
     url = f"{running.url}/files/{archive.sha256}/{archive.filename}"
     with urllib.request.urlopen(url, timeout=30) as response:
         assert response.read() == archive.content

@@ -10,10 +10,10 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import NodeProcess, node
-from tests.peers.processes import until
+from tests.node.nodes import AnyNode, node, node_process
 from tests.peers.transfer.lab import CountingIndex
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -45,11 +45,11 @@ def served(index: FixtureIndex, size: int) -> tuple[Archive, str]:
     return archive, f"/files/{archive.sha256}/{archive.filename}"
 
 
-def read_page(running: NodeProcess) -> None:
+def read_page(running: AnyNode) -> None:
     sha256_of(running.url, "/simple/demo/")
 
 
-def fifty(running: NodeProcess, path: str) -> list[str]:
+def fifty(running: AnyNode, path: str) -> list[str]:
     with ThreadPoolExecutor(CLIENTS) as clients:
         return list(clients.map(lambda _: sha256_of(running.url, path), range(CLIENTS)))
 
@@ -68,7 +68,7 @@ def test_fifty_clients_cause_one_upstream_request(tmp_path: Path, size: int) -> 
 def test_a_download_is_resumed_after_a_kill(tmp_path: Path, size: int) -> None:
     with CountingIndex(hold_at=size / 2) as index:
         archive, path = served(index, size)
-        with node(tmp_path / "home", "--index-url", index.url) as running:
+        with node_process(tmp_path / "home", "--index-url", index.url) as running:
             read_page(running)
             reader = threading.Thread(target=read_until_cut, args=(running.url, path))
             reader.start()
@@ -77,7 +77,7 @@ def test_a_download_is_resumed_after_a_kill(tmp_path: Path, size: int) -> None:
             running.kill()
             reader.join()
         index.resume.set()
-        with node(tmp_path / "home", "--index-url", index.url) as running:
+        with node_process(tmp_path / "home", "--index-url", index.url) as running:
             assert sha256_of(running.url, path) == archive.sha256
         last = index.requests[-1]
         assert last.headers["range"].startswith("bytes=")

@@ -23,7 +23,7 @@ from tests.simple.fixture_index import wheel
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from tests.node.nodes import NodeProcess
+    from tests.node.nodes import AnyNode
 
 pytestmark = pytest.mark.process
 
@@ -57,7 +57,7 @@ def fill_by_command(fixtures: made.Fixtures, home: Path, scratch: Path) -> None:
         assert dpip("ipfs", "name", "put", name, str(path), DPIP_HOME=str(home)).returncode != 0
 
 
-def put_records(fixtures: made.Fixtures, running: NodeProcess) -> None:
+def put_records(fixtures: made.Fixtures, running: AnyNode) -> None:
     """Publish the records on the node by delegated routing."""
     for name, raw in fixtures.records.items():
         path = f"/routing/v1/ipns/{name}"
@@ -67,7 +67,7 @@ def put_records(fixtures: made.Fixtures, running: NodeProcess) -> None:
         assert ask(running.url, path, "PUT", raw, Content_Type=RECORD)[0] == 400
 
 
-def check_all(fixtures: made.Fixtures, running: NodeProcess) -> None:
+def check_all(fixtures: made.Fixtures, running: AnyNode) -> None:
     failed = []
     for clause in OURS:
         try:
@@ -77,7 +77,7 @@ def check_all(fixtures: made.Fixtures, running: NodeProcess) -> None:
     assert not failed, "\n".join(failed)
 
 
-def add_private(running: NodeProcess, readers: str | None) -> None:
+def add_private(running: AnyNode, readers: str | None) -> None:
     """Upload a private package, so that access control applies."""
     if readers is None:
         return

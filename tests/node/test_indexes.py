@@ -5,14 +5,15 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from filelock import FileLock
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.ipfs.names.keys import PrivateKey
 
@@ -37,7 +38,7 @@ def publish(home: Path) -> str:
 
 
 @pytest.fixture
-def publisher(tmp_path: Path) -> Iterator[tuple[NodeProcess, FixtureIndex]]:
+def publisher(tmp_path: Path) -> Iterator[tuple[AnyNode, FixtureIndex]]:
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0"), wheel("demo", "1.1", requires=["needed>=2"]))
         index.add("needed", wheel("needed", "2.0"))
@@ -48,7 +49,7 @@ def publisher(tmp_path: Path) -> Iterator[tuple[NodeProcess, FixtureIndex]]:
 
 
 def test_plain_pip_installs_from_an_ipns_name(
-    publisher: tuple[NodeProcess, FixtureIndex], tmp_path: Path
+    publisher: tuple[AnyNode, FixtureIndex], tmp_path: Path
 ) -> None:
     running, _ = publisher
     name = publish(running.home)
@@ -59,7 +60,7 @@ def test_plain_pip_installs_from_an_ipns_name(
 
 
 def test_a_node_that_knows_only_the_name_installs_with_upstream_cut_off(
-    publisher: tuple[NodeProcess, FixtureIndex], tmp_path: Path
+    publisher: tuple[AnyNode, FixtureIndex], tmp_path: Path
 ) -> None:
     running, _ = publisher
     name = publish(running.home)
@@ -77,7 +78,7 @@ def test_a_node_that_knows_only_the_name_installs_with_upstream_cut_off(
 
 
 def test_later_publication_writes_only_the_changes(
-    publisher: tuple[NodeProcess, FixtureIndex], tmp_path: Path
+    publisher: tuple[AnyNode, FixtureIndex], tmp_path: Path
 ) -> None:
     running, index = publisher
     home = {"DPIP_HOME": str(running.home)}
@@ -95,7 +96,7 @@ def test_later_publication_writes_only_the_changes(
 
 
 def test_one_background_refresh_finds_the_head(
-    publisher: tuple[NodeProcess, FixtureIndex], tmp_path: Path
+    publisher: tuple[AnyNode, FixtureIndex], tmp_path: Path
 ) -> None:
     running, _ = publisher
     name = publish(running.home)
@@ -107,11 +108,13 @@ def test_one_background_refresh_finds_the_head(
         assert json.loads(refused.stdout) == {"started": False}
     begun = dpip("index", "refresh", "--json", **follower)
     assert json.loads(begun.stdout) == {"started": True}
-    deadline = time.monotonic() + 30
-    while time.monotonic() < deadline:
+
+    def followed() -> Any:
         [head] = json.loads(dpip("index", "list", "--json", **follower).stdout)
-        if head["sequence"] is not None:
-            break
+        return head
+
+    until(lambda: followed()["sequence"] is not None)
+    head = followed()
     assert (head["kind"], head["root"][:6]) == ("followed", "/ipfs/")
 
 

@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 from tests.node.constants import STORED_FIRST, with_constants
-from tests.node.nodes import dpip, node
+from tests.node.nodes import NodeProcess, dpip, node_process
 from tests.node.test_relay import FILE, FORGED, INDEX, LAMP, PAGE, World
 from tests.parity.indexes import JSON, Index
 from tests.parity.network import COMPANY, Certificates, Network, Response
-from tests.peers.processes import until
+from tests.waiting import until
 
 from dpip.home import Home
 from dpip.node.supervisor import START_DELAY
@@ -66,7 +66,9 @@ class Upstream:
             "SSL_CERT_FILE": str(self.network.certificates.bundle),
             **dict.fromkeys(("HTTPS_PROXY", "https_proxy"), self.network.address),
         }
-        with node(self.folder / "dpip-home", "--index-url", INDEX, port=0, **environ) as running:
+        with node_process(
+            self.folder / "dpip-home", "--index-url", INDEX, port=0, **environ
+        ) as running:
             yield World(self.network, running, self.folder, self.index)
 
     def catalog(self) -> contextlib.closing[Catalog]:
@@ -100,6 +102,7 @@ def test_the_page_is_stored_after_the_file(upstream: Upstream, as_json: bool) ->
 def test_a_file_outlasts_a_kill_that_loses_its_page(upstream: Upstream, is_down: bool) -> None:
     with upstream.running() as world, world.command() as command:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
+        assert isinstance(world.node, NodeProcess)
         world.node.kill()
     upstream.network.is_down = is_down
     with upstream.running({}) as world, world.command() as command, upstream.catalog() as catalog:

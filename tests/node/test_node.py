@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from tests.node.constants import VERIFIED_FIRST, with_constants
-from tests.node.nodes import dpip, node
+from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.system.files import user_id
@@ -47,7 +47,7 @@ def page_or_slug(url: str) -> tuple[bytes, str]:
 
 
 def test_stdout_holds_the_ready_line_and_nothing_else(tmp_path: Path) -> None:
-    with node(tmp_path / "home", "--offline") as running:
+    with node_process(tmp_path / "home", "--offline") as running:
         assert json.loads(get(f"{running.url}/healthz"))["status"] == "ok"
         assert b"<h1>" in get(f"{running.url}/")
         assert b"dpip_archives 0.0" in get(f"{running.url}/metrics")
@@ -59,7 +59,7 @@ def test_stdout_holds_the_ready_line_and_nothing_else(tmp_path: Path) -> None:
 
 
 def test_an_interrupt_stops_it_gracefully_too(tmp_path: Path) -> None:
-    with node(tmp_path / "home", "--offline") as running:
+    with node_process(tmp_path / "home", "--offline") as running:
         running.process.send_signal(signal.SIGINT)
         assert running.process.wait(15) == 0
 
@@ -140,12 +140,12 @@ def test_a_killed_node_starts_again_with_nothing_lost(tmp_path: Path) -> None:
     archive = wheel("demo", "1.0", size=100_000)
     with FixtureIndex() as index:
         index.add("demo", archive)
-        with node(home, "--index-url", index.url) as running:
+        with node_process(home, "--index-url", index.url) as running:
             page = get(f"{running.simple}demo/")
             path = f"/files/{archive.sha256}/{archive.filename}"
             assert get(running.url + path) == archive.content
             running.kill()
-    with node(home, "--index-url", index.url, "--offline") as running:
+    with node_process(home, "--index-url", index.url, "--offline") as running:
         assert get(f"{running.simple}demo/") == page
         assert get(running.url + path) == archive.content
         assert get(f"{running.url}{path}.metadata") == archive.metadata

@@ -18,9 +18,10 @@ from typing import Any, cast
 import msgspec
 import pytest
 from tests import programs
-from tests.node.nodes import NodeProcess, dpip, node
-from tests.peers.processes import fetch, until
+from tests.node.nodes import AnyNode, dpip, node
+from tests.peers.processes import fetch
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.errors import UsageError
 from dpip.index.files.restricted_files import PrivateFiles
@@ -82,7 +83,7 @@ def test_invalid_networks_are_refused() -> None:
 
 
 @pytest.fixture
-def running(tmp_path: Path) -> Iterator[NodeProcess]:
+def running(tmp_path: Path) -> Iterator[AnyNode]:
     """Run a node with a private package that loopback clients may not read."""
     with (
         FixtureIndex() as index,
@@ -108,7 +109,7 @@ def status(url: str, authorization: str = "", data: bytes | None = None) -> tupl
             return error.code, error.read()
 
 
-def upload(running: NodeProcess, folder: Path, size: int = 0) -> tuple[Archive, str]:
+def upload(running: AnyNode, folder: Path, size: int = 0) -> tuple[Archive, str]:
     """Publish a private package; return it and the token."""
     token = dpip("private", "token", "add", "ci", DPIP_HOME=str(running.home)).stdout.strip()
     made = wheel("acme_tool", "1.0", size=size)
@@ -121,7 +122,7 @@ def upload(running: NodeProcess, folder: Path, size: int = 0) -> tuple[Archive, 
     return made, token
 
 
-def test_only_readers_see_private_names(running: NodeProcess, tmp_path: Path) -> None:
+def test_only_readers_see_private_names(running: AnyNode, tmp_path: Path) -> None:
     made, token = upload(running, tmp_path)
     allowed = basic("__token__", token)
     environment = protocol.closure_request(ResolveRequest((), current_target())).environment
@@ -151,7 +152,7 @@ def blocks_of(home: Path, archive: Archive) -> list[CID]:
         return [found.root, found.recipe, leaf]
 
 
-def test_only_readers_get_private_files_by_hash(running: NodeProcess, tmp_path: Path) -> None:
+def test_only_readers_get_private_files_by_hash(running: AnyNode, tmp_path: Path) -> None:
     made, token = upload(running, tmp_path, size=3 * 2**20)
     allowed = basic("__token__", token)
     public = wheel("demo", "1.0")
@@ -212,9 +213,7 @@ def test_cached_answers_about_private_files_are_dropped() -> None:
     assert given == ["forget", "answer", "answer", "forget", "answer"]
 
 
-def test_only_readers_learn_providers_of_private_files(
-    running: NodeProcess, tmp_path: Path
-) -> None:
+def test_only_readers_learn_providers_of_private_files(running: AnyNode, tmp_path: Path) -> None:
     made, token = upload(running, tmp_path)
     address = f"{running.url}/files/{made.sha256}/{made.filename}"
 
@@ -280,7 +279,7 @@ def test_a_file_that_is_also_public_is_served_to_everybody(tmp_path: Path) -> No
         assert status(address)[1] == public.content
 
 
-def test_pip_reads_with_a_token(running: NodeProcess, tmp_path: Path) -> None:
+def test_pip_reads_with_a_token(running: AnyNode, tmp_path: Path) -> None:
     made, token = upload(running, tmp_path)
     pip = [sys.executable, "-m", "pip", "download", "--no-cache-dir", "-q", "-d", str(tmp_path)]
     with_token = running.simple.replace("//", f"//__token__:{token}@", 1)

@@ -15,11 +15,12 @@ from urllib.parse import urlencode
 
 import pytest
 from tests.attacks.test_web_pages import ask
-from tests.node.nodes import node
+from tests.node.nodes import node_process
 from tests.node.seeded import download
-from tests.peers.processes import fetch, until
+from tests.peers.processes import fetch
 from tests.programs import ROOT, require
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
 RULES = ROOT / "deploy" / "monitoring" / "alerts.yml"
@@ -78,7 +79,7 @@ def test_faults_raise_alerts_and_every_panel_has_data(tmp_path: Path) -> None:
     (home / "cache.db").write_bytes(b"rubbish" * 1000)
     with (
         FixtureIndex() as index,
-        node(home, "--index-url", index.url) as running,
+        node_process(home, "--index-url", index.url) as running,
         prometheus(tmp_path, running.url) as url,
     ):
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import COMPANY, STORE, Certificates, Network, Response
 
@@ -61,7 +61,7 @@ class Command:
 @dataclass
 class World:
     network: Network
-    node: NodeProcess
+    node: AnyNode
     folder: Path
     company: Index
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests import programs
-from tests.node.nodes import dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler, Switches, wheel
 
 from dpip.http.transport import Request, Transport
@@ -32,6 +32,9 @@ class Repository(FixtureIndex):
 
 class SharedHost(FixtureIndex):
     """A host with the repositories "main", which is upstream, "a" and "b"."""
+
+    node: AnyNode
+    """The node of the test's home."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -61,7 +64,7 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SharedHost
     (tmp_path / "project").mkdir()
     monkeypatch.chdir(tmp_path / "project")
     home = Path(os.environ["DPIP_HOME"])
-    with SharedHost() as found, node(home, "--index-url", found.of("main")):
+    with SharedHost() as found, node(home, "--index-url", found.of("main")) as found.node:
         for name, value in {
             "PIP_INDEX_URL": found.of("main"), "PIP_NO_CACHE_DIR": "1", "PIP_RETRIES": "0",
             "UV_DEFAULT_INDEX": found.of("main"), "UV_NO_CACHE": "1", "UV_HTTP_RETRIES": "0",
@@ -180,7 +183,7 @@ def test_blocks_apply_to_the_outage_page_of_a_tool_that_locks(host: SharedHost) 
     host.main.add("demo", wheel("demo", "2.0"), wheel("demo", "3.0"))
     succeed("download", "demo==1.0")
     succeed("block", "demo==3.0", "--why", "malware")
-    succeed("node", "stop")
+    host.node.stop()
     headers = {"User-Agent": "poetry/2", "Accept": "application/vnd.pypi.simple.v1+json"}
     with (
         node(Path(os.environ["DPIP_HOME"]), "--offline") as running,

@@ -5,6 +5,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 import pytest
+from tests.waiting import until_async
 
 from dpip.node import supervisor as module
 from dpip.node.supervisor import LONGEST_PAUSE, Failure, Supervisor, aligned_pause, restart_pause
@@ -53,8 +54,7 @@ def test_a_task_that_fails_starts_again_and_ends_no_other(caplog: pytest.LogCapt
         tasks.start("steady", works, every=0.001)
         await healed.wait()
         before = rounds
-        while rounds < before + 3:  # noqa: ASYNC110 - it is the periodic task that counts
-            await asyncio.sleep(0.001)
+        await until_async(lambda: rounds >= before + 3)
         assert tries == 4
         assert not tasks.failing
 
@@ -75,12 +75,10 @@ def test_a_failing_task_is_reported_until_it_works(monkeypatch: pytest.MonkeyPat
 
         tasks.start("peers", waits_for_somebody_who_gives_up, every=0.001)
         await failed.wait()
-        while not tasks.failing:  # noqa: ASYNC110
-            await asyncio.sleep(0)
+        await until_async(lambda: tasks.failing)
         assert tasks.failing["peers"].message == "CancelledError"
         mended.set()
-        while tasks.failing:  # noqa: ASYNC110
-            await asyncio.sleep(0.001)
+        await until_async(lambda: not tasks.failing)
 
     run(test)
 

@@ -12,9 +12,9 @@ import pytest
 from tests.contract.make_home import fetch
 from tests.guard.records import command
 from tests.node.constants import with_constants
-from tests.node.nodes import node
-from tests.peers.processes import until
+from tests.node.nodes import node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.cli.main import main
 from dpip.client import control
@@ -77,7 +77,7 @@ def test_an_offline_node_serves_what_the_command_has_synced(home: Path) -> None:
 
 def test_the_command_finishes_a_sync_whose_node_is_killed(home: Path, index: FixtureIndex) -> None:
     index.switches.status = 503
-    with node(home) as running:
+    with node_process(home) as running:
 
         def kill(_: object) -> None:
             running.kill()

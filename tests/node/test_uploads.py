@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 import urllib.request
 import zipfile
 from collections.abc import Iterator
@@ -16,8 +15,9 @@ from urllib.parse import urljoin
 
 import pytest
 from tests import programs
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -31,7 +31,7 @@ def index() -> Iterator[FixtureIndex]:
 
 
 @pytest.fixture
-def running(tmp_path: Path, index: FixtureIndex) -> Iterator[NodeProcess]:
+def running(tmp_path: Path, index: FixtureIndex) -> Iterator[AnyNode]:
     with node(tmp_path / "home", "--index-url", index.url) as process:
         yield process
 
@@ -45,13 +45,13 @@ def built(tmp_path: Path) -> Path:
     return path
 
 
-def secret(running: NodeProcess, *flags: str) -> str:
+def secret(running: AnyNode, *flags: str) -> str:
     done = dpip("private", "token", "add", "ci", *flags, DPIP_HOME=str(running.home))
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 
 
-def twine(running: NodeProcess, token: str, path: Path) -> subprocess.CompletedProcess[str]:
+def twine(running: AnyNode, token: str, path: Path) -> subprocess.CompletedProcess[str]:
     credentials = ("-u", "__token__", "-p", token)
     command = [str(programs.require("twine")), "upload", "--disable-progress-bar", "--verbose"]
     return subprocess.run(
@@ -60,7 +60,7 @@ def twine(running: NodeProcess, token: str, path: Path) -> subprocess.CompletedP
     )  # fmt: skip
 
 
-def page(running: NodeProcess, name: str) -> Any:
+def page(running: AnyNode, name: str) -> Any:
     request = urllib.request.Request(
         f"{running.simple}{name}/", headers={"Accept": "application/vnd.pypi.simple.v1+json"}
     )
@@ -69,7 +69,7 @@ def page(running: NodeProcess, name: str) -> Any:
 
 
 def test_what_twine_uploads_pip_installs_and_upstream_never_answers(
-    running: NodeProcess, index: FixtureIndex, built: Path, tmp_path: Path
+    running: AnyNode, index: FixtureIndex, built: Path, tmp_path: Path
 ) -> None:
     done = twine(running, secret(running), built)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -86,7 +86,7 @@ def test_what_twine_uploads_pip_installs_and_upstream_never_answers(
     assert (into / "acme_tool-1.0.dist-info").is_dir()
 
 
-def test_uv_publishes(running: NodeProcess, built: Path, tmp_path: Path) -> None:
+def test_uv_publishes(running: AnyNode, built: Path, tmp_path: Path) -> None:
     uv = programs.require("uv")
     done = subprocess.run(
         [str(uv), "publish", "--publish-url", f"{running.url}/legacy/", "--token",
@@ -98,9 +98,7 @@ def test_uv_publishes(running: NodeProcess, built: Path, tmp_path: Path) -> None
     assert len(page(running, "acme-tool")["files"]) == 1
 
 
-def test_a_token_that_does_not_cover_the_project_is_refused(
-    running: NodeProcess, built: Path
-) -> None:
+def test_a_token_that_does_not_cover_the_project_is_refused(running: AnyNode, built: Path) -> None:
     for token in ("guess", secret(running, "--project", "other")):
         done = twine(running, token, built)
         assert done.returncode != 0
@@ -108,11 +106,11 @@ def test_a_token_that_does_not_cover_the_project_is_refused(
 
 
 def test_private_files_survive_a_kill_and_are_served_offline(
-    running: NodeProcess, index: FixtureIndex, built: Path
+    tmp_path: Path, index: FixtureIndex, built: Path
 ) -> None:
-    token = secret(running)
-    assert twine(running, token, built).returncode == 0
-    running.kill()
+    with node_process(tmp_path / "home", "--index-url", index.url) as running:
+        assert twine(running, secret(running), built).returncode == 0
+        running.kill()
     (running.home / "cache.db").unlink()
     with node(running.home, "--offline") as again:
         (file,) = page(again, "acme-tool")["files"]
@@ -121,23 +119,20 @@ def test_private_files_survive_a_kill_and_are_served_offline(
             assert got.read() == built.read_bytes()
 
 
-def test_yanking_is_seen_by_a_running_node(running: NodeProcess, built: Path) -> None:
+def test_yanking_is_seen_by_a_running_node(running: AnyNode, built: Path) -> None:
     assert twine(running, secret(running), built).returncode == 0
     home = {"DPIP_HOME": str(running.home)}
     assert dpip("private", "yank", built.name, "--reason", "broken", **home).returncode == 0
     listed = json.loads(dpip("private", "list", "--json", **home).stdout)
     assert listed[0]["yanked"] == "broken"
-    deadline = time.monotonic() + 10
-    while page(running, "acme-tool")["files"][0]["yanked"] != "broken":
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    until(lambda: page(running, "acme-tool")["files"][0]["yanked"] == "broken")
     assert dpip("private", "delete", built.name, **home).returncode == 0
     missing = dpip("private", "delete", "never-1.tar.gz", **home)
     assert (missing.returncode, "no-such" in missing.stderr) == (1, False)
     assert "private file" in missing.stderr
 
 
-def test_what_is_refused_is_not_kept(running: NodeProcess, built: Path) -> None:
+def test_what_is_refused_is_not_kept(running: AnyNode, built: Path) -> None:
     token = secret(running)
     assert twine(running, token, built).returncode == 0
     whole = running.home / "archives" / "whole"

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.node.nodes import node
-from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, Switches, wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 

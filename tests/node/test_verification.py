@@ -12,9 +12,10 @@ from typing import Any
 
 import pytest
 from tests.node.nodes import dpip, node
-from tests.peers.processes import fetch, until
+from tests.peers.processes import fetch
 from tests.simple.attesting import GITHUB, Maker
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.errors import UsageError
 from dpip.ipfs.disk.archive_store import LocalArchives

@@ -19,11 +19,11 @@ import pytest
 from packaging.metadata import parse_email
 from tests.attacks.test_private_bytes import Claim
 from tests.attacks.test_web_pages import ask
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node, node_process
 from tests.node.seeded import download, release
 from tests.node.uploading import token, upload
-from tests.peers.processes import until
 from tests.simple.fixture_index import FixtureIndex
+from tests.waiting import until
 
 from dpip.index.files.traffic import HOUR, Traffic
 from dpip.node.web.application import MAX_STREAMS
@@ -60,7 +60,7 @@ def index() -> Iterator[FixtureIndex]:
 
 
 @pytest.fixture(scope="module")
-def running(index: FixtureIndex, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+def running(index: FixtureIndex, tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyNode]:
     with node(tmp_path_factory.mktemp("home"), "--index-url", index.url) as running:
         download(running, index, "pyyaml")
         assert upload(running, token(running), PRIVATE)[0] == 200
@@ -68,11 +68,11 @@ def running(index: FixtureIndex, tmp_path_factory: pytest.TempPathFactory) -> It
         yield running
 
 
-def text(running: NodeProcess, path: str, **headers: str) -> str:
+def text(running: AnyNode, path: str, **headers: str) -> str:
     return ask(running.url, path, method="GET", body=None, **headers).body.decode()
 
 
-def found(running: NodeProcess, query: str) -> list[str]:
+def found(running: AnyNode, query: str) -> list[str]:
     page = text(running, f"/search?q={query}")
     assert "<h1>Packages" in page
     return re.findall(r'href="/project/([^/]+)/"', page)
@@ -80,7 +80,7 @@ def found(running: NodeProcess, query: str) -> list[str]:
 
 @pytest.mark.process
 class TestRunningNode:
-    def test_a_project_page(self, running: NodeProcess) -> None:
+    def test_a_project_page(self, running: AnyNode) -> None:
         until(lambda: "GitHub yaml/py" in text(running, "/project/PyYAML"))
         page = text(running, "/project/pyyaml/")
         for part in ("pyyaml==6.0", "<strong>fast", "From upstream", "idna", "acme-tool", "7.0"):
@@ -90,20 +90,20 @@ class TestRunningNode:
         assert "javascript:" not in page
         assert "Yanked: eats files" in text(running, "/project/pyyaml/5.0/")
 
-    def test_search(self, running: NodeProcess) -> None:
+    def test_search(self, running: AnyNode) -> None:
         assert found(running, "YAM") == ["pyyaml"]
         assert found(running, "secret+pars") == found(running, "acme_t") == ["acme-tool"]
         for query in ("%22", "a+OR+NEAR(", "*", "%00%ff", "yaml&page=" + "9" * 30):
             assert found(running, query) == []
 
-    def test_a_visit_does_not_ask_upstream(self, running: NodeProcess, index: FixtureIndex) -> None:
+    def test_a_visit_does_not_ask_upstream(self, running: AnyNode, index: FixtureIndex) -> None:
         assert ask(running.url, "/project/unseen/").status == 404
         assert ask(running.url, "/project/pyyaml/7.0/").status == 200
         assert index.count("/simple/unseen") == index.count("/packages/pyyaml-7") == 0
 
     @pytest.mark.parametrize("headers", [{"Via": "proxy"}, {"Sec_Fetch_Site": "cross-site"}])
     def test_strangers_see_only_public_packages(
-        self, running: NodeProcess, headers: dict[str, str]
+        self, running: AnyNode, headers: dict[str, str]
     ) -> None:
         for path in ("/", "/search", "/search?q=parser", "/project/pyyaml/"):
             assert "acme" in text(running, path)
@@ -117,7 +117,7 @@ class TestRunningNode:
             assert "<h1>Sign in" in text(running, path, **headers)
 
     def test_a_listed_hash_reveals_no_private_readme(
-        self, running: NodeProcess, index: FixtureIndex
+        self, running: AnyNode, index: FixtureIndex
     ) -> None:
         index.add("evil", Claim("evil-1.0-py3-none-any.whl", b"", claimed=PRIVATE.sha256))
         assert ask(running.url, "/simple/evil/").status == 200
@@ -128,14 +128,14 @@ class TestRunningNode:
         assert ">stored<" not in page
 
     def test_no_install_command_without_a_version(
-        self, running: NodeProcess, index: FixtureIndex
+        self, running: AnyNode, index: FixtureIndex
     ) -> None:
         index.add("old", replace(release("old", "1.0"), filename="old-1.0.egg"))
         download(running, index, "old")
         until(lambda: "old-1.0.egg" in text(running, "/project/old/"))
         assert "pip install" not in text(running, "/project/old/")
 
-    def test_a_token_signs_in(self, running: NodeProcess) -> None:
+    def test_a_token_signs_in(self, running: AnyNode) -> None:
         assert "Basic" in ask(running.url, "/sign-in", Via="proxy").headers["www-authenticate"]
         basic = "Basic " + base64.b64encode(f"__token__:{token(running)}".encode()).decode()
         assert ask(running.url, "/sign-in", Via="proxy", Authorization=basic).status == 303
@@ -170,7 +170,9 @@ def test_blocks_and_alarms_are_shown(tmp_path: Path) -> None:
         assert "pip install" in text(running, "/project/worm/1.0/")
         assert ">blocked<" in text(running, "/project/worm/1.0/")
         index.projects["worm"].pop()
-        until(lambda: text(running, "/simple/worm/") and "vanished" in text(running, "/"))
+        assert text(running, "/simple/worm/")
+        running.run_tasks("guard: alarms")
+        until(lambda: "vanished" in text(running, "/"))
         assert "vanished" in text(running, "/project/worm/")
         assert "vanished" not in text(running, "/", Via="proxy")
 
@@ -190,7 +192,7 @@ def test_savings_and_plots_count_downloads(tmp_path: Path) -> None:
 
 @pytest.mark.process
 def test_event_streams_are_limited_and_end_with_the_node(tmp_path: Path) -> None:
-    with node(tmp_path, "--offline") as running, ExitStack() as stack:
+    with node_process(tmp_path, "--offline") as running, ExitStack() as stack:
         for path in ("/", "/search", "/network", "/mirror"):
             assert ask(running.url, path).status == 200
         streams = [

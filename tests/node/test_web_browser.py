@@ -6,15 +6,15 @@ from collections.abc import Iterator
 
 import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
-from tests.node.nodes import NodeProcess
+from tests.node.nodes import AnyNode
 from tests.node.seeded import download, release, seeded
-from tests.peers.processes import until
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex
+from tests.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
 expect.set_options(timeout=60_000)
-Office = tuple[NodeProcess, FixtureIndex]
+Office = tuple[AnyNode, FixtureIndex]
 SERIOUS = """async () => (await axe.run({resultTypes: ["violations"], preload: false})).violations
   .filter((found) => ["serious", "critical"].includes(found.impact))
   .map((found) => `${found.id}: ${found.nodes[0].html}`)"""

@@ -6,20 +6,20 @@ import base64
 import urllib.error
 import urllib.request
 
-from tests.node.nodes import NodeProcess, dpip
+from tests.node.nodes import AnyNode, dpip
 from tests.simple.fixture_index import Archive
 
 BOUNDARY = "a-boundary-between-fields"
 
 
-def token(node: NodeProcess, *flags: str) -> str:
+def token(node: AnyNode, *flags: str) -> str:
     """Make an upload token; return its secret."""
     made = dpip("private", "token", "add", "ci", *flags, DPIP_HOME=str(node.home))
     assert made.returncode == 0, made.stderr
     return made.stdout.strip()
 
 
-def upload(node: NodeProcess, secret: str, archive: Archive) -> tuple[int, str]:
+def upload(node: AnyNode, secret: str, archive: Archive) -> tuple[int, str]:
     """Upload a file; return the status and text of the answer."""
     fields = {":action": "file_upload", "sha256_digest": archive.sha256}
     head = "".join(

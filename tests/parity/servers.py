@@ -9,7 +9,6 @@ import json
 import socket
 import subprocess
 import threading
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from tests import programs
 from tests.parity.indexes import COMPANY_WHEELS
 from tests.parity.network import LOOPBACK, Request, Response
 from tests.ports import free_port
+from tests.waiting import until
 
 PATIENCE = 300
 """Seconds for anything to happen on a busy machine."""
@@ -101,11 +101,9 @@ class Servers:
             )
         self._stack.enter_context(process)
         self._stack.callback(process.kill)
-        deadline = time.monotonic() + PATIENCE
-        while not _listens(server.port):
-            if process.poll() is not None or time.monotonic() > deadline:
-                raise RuntimeError(f"{name} did not start: {log.read_text()}")
-            time.sleep(0.2)
+        until(lambda: _listens(server.port) or process.poll() is not None, PATIENCE)
+        if process.poll() is not None:
+            raise RuntimeError(f"{name} did not start: {log.read_text()}")
         if name == "devpi":
             _fill_devpi(server)
         return server

@@ -11,10 +11,11 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-from tests.node.nodes import NodeProcess, node
+from tests.node.nodes import NodeProcess, node_process
 from tests.simple.fixture_index import FixtureIndex
+from tests.waiting import until
 
 
 def fetch(url: str, **headers: str) -> bytes:
@@ -52,21 +53,6 @@ def rid(node_url: str) -> str:
     return until(ask)
 
 
-T = TypeVar("T")
-
-
-def until(look: Callable[[], T], seconds: float = 110.0) -> T:
-    """Call `look` until it returns a true value, or time is up; return the value.
-
-    The time covers one round in which nodes catch up on events that they missed.
-    """
-    deadline = time.monotonic() + seconds
-    while not (found := look()) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    assert found, "timeout"
-    return found
-
-
 @dataclass
 class Network:
     """Nodes that know each other through the first one, which alone has an upstream."""
@@ -82,7 +68,9 @@ class Network:
         contact = ("--first-contact", self.nodes[0].url) if self.nodes else ()
         believed = self.trusted if trusted is None else trusted
         return self.stack.enter_context(
-            node(self.home / name, *contact, *flags, "--name", name, DPIP_TRUSTED_NODES=believed)
+            node_process(
+                self.home / name, *contact, *flags, "--name", name, DPIP_TRUSTED_NODES=believed
+            )
         )
 
     def again(self, number: int) -> None:
@@ -96,7 +84,7 @@ class Network:
             "DPIP_PAGE_MAX_AGE": "300" if number else "0",
         }
         self.nodes[number] = self.stack.enter_context(
-            node(was.home, *contact, *flags, "--name", was.home.name, port=port, **environ)
+            node_process(was.home, *contact, *flags, "--name", was.home.name, port=port, **environ)
         )
 
     def spread(self, seen: Callable[[str], bool], seconds: float = 60.0) -> float:

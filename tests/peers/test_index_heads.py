@@ -6,9 +6,10 @@ import urllib.error
 from typing import TYPE_CHECKING
 
 import pytest
-from tests.node.nodes import dpip, node
-from tests.peers.processes import fetch, filenames, page, until
+from tests.node.nodes import dpip, node_process
+from tests.peers.processes import fetch, filenames, page
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.ipfs.errors import IpfsError, NotFound
 from dpip.ipfs.names import ipns
@@ -195,13 +196,13 @@ def test_head_received_over_koi_is_served(tmp_path: Path) -> None:
     """No gateway is configured: record and blocks come from peers."""
     with (
         FixtureIndex() as index,
-        node(tmp_path / "a", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as a,
+        node_process(tmp_path / "a", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as a,
     ):
         index.add("demo", wheel("demo", "1.0"))
         _take_in(a.url, "demo")
         name, sequence = _publish(tmp_path / "a")
         flags = ("--first-contact", a.url, "--index-url", "http://127.0.0.1:9/simple/")
-        with node(tmp_path / "b", *flags, DPIP_FOLLOWED_INDEXES=name) as b:
+        with node_process(tmp_path / "b", *flags, DPIP_FOLLOWED_INDEXES=name) as b:
             until(lambda: _shown(b.url) == ["demo-1.0-py3-none-any.whl"])
             index.add("demo", wheel("demo", "2.0"))
             _take_in(a.url, "demo")

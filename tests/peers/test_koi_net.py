@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from interop.child import EDGE, NODE, SIGNED, Child
-from tests.node.nodes import NodeProcess, node
-from tests.peers.processes import fetch, filenames, rid, until
+from tests.node.nodes import AnyNode, node
+from tests.peers.processes import fetch, filenames, rid
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.mirror.mirror import write as make_mirror
 from dpip.peers.status import KoiState
@@ -24,7 +25,7 @@ FILE, PROJECT = "orn:pypi.file", "orn:pypi.project"
 DEMO = f"{FILE}:demo/demo-1.0-py3-none-any.whl"
 
 
-def subscriber(release: str, kind: str, home: Path, mirror: NodeProcess) -> Child:
+def subscriber(release: str, kind: str, home: Path, mirror: AnyNode) -> Child:
     """Return a node of the reference implementation that subscribes to package news."""
     contact = f"{mirror.url}/koi-net"
     if release in SIGNED:
@@ -69,7 +70,7 @@ def known(child: Child, name: str) -> dict[str, Any]:
     return child.holds(name) or {}
 
 
-def hears(child: Child, index: FixtureIndex, mirror: NodeProcess) -> Archive:
+def hears(child: Child, index: FixtureIndex, mirror: AnyNode) -> Archive:
     """Publish two releases, and check the records on the child node."""
     first, second = wheel("demo", "1.0"), wheel("demo", "2.0")
     index.add("demo", first)
@@ -83,7 +84,7 @@ def hears(child: Child, index: FixtureIndex, mirror: NodeProcess) -> Archive:
     return first
 
 
-def forgets(child: Child, index: FixtureIndex, mirror: NodeProcess) -> None:
+def forgets(child: Child, index: FixtureIndex, mirror: AnyNode) -> None:
     del index.projects["demo"]
     assert filenames(mirror.url, "demo") == []
     until(lambda: child.holds(DEMO) is None)

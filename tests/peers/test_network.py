@@ -8,8 +8,9 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from tests.peers.processes import Network, fetch, filenames, network, page, until
+from tests.peers.processes import Network, fetch, filenames, network, page
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 

@@ -15,10 +15,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import NodeProcess, node
-from tests.peers.processes import fetch, filenames, rid, until
+from tests.node.nodes import NodeProcess, node_process
+from tests.peers.processes import fetch, filenames, rid
 from tests.peers.relays import Relay, Relays, relays
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.peers.status import KoiState
 
@@ -105,7 +106,7 @@ class Halves:
 
     def _started(self, relay: Relay, flags: Sequence[str], environ: dict[str, str]) -> NodeProcess:
         running = self.stack.enter_context(
-            node(self.home / relay.name, *flags, port=relay.port, **environ)
+            node_process(self.home / relay.name, *flags, port=relay.port, **environ)
         )
         relay.port, relay.pid = int(running.url.rpartition(":")[2]), running.process.pid
         return running

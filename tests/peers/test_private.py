@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 from tests.node.nodes import dpip, node
-from tests.peers.processes import fetch, filenames, rid, until
+from tests.peers.processes import fetch, filenames, rid
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 

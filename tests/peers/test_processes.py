@@ -5,9 +5,10 @@ import random
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip, node
-from tests.peers.processes import fetch, filenames, page, rid, until
+from tests.node.nodes import dpip, node, node_process
+from tests.peers.processes import fetch, filenames, page, rid
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.store.content_store import opened
 from dpip.units import format_size
@@ -18,11 +19,11 @@ pytestmark = pytest.mark.process
 def test_node_without_upstream_serves_news_of_a_trusted_node(tmp_path: Path) -> None:
     with (
         FixtureIndex() as index,
-        node(tmp_path / "a", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as a,
+        node_process(tmp_path / "a", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as a,
     ):
         index.add("demo", wheel("demo", "1.0"))
         flags = ("--offline", "--first-contact", a.url)
-        with node(tmp_path / "b", *flags, DPIP_TRUSTED_NODES=rid(a.url)) as b:
+        with node_process(tmp_path / "b", *flags, DPIP_TRUSTED_NODES=rid(a.url)) as b:
             assert filenames(a.url, "demo") == ["demo-1.0-py3-none-any.whl"]
             until(lambda: filenames(b.url, "demo") == ["demo-1.0-py3-none-any.whl"])
             index.add("demo", wheel("demo", "2.0"))
@@ -31,7 +32,7 @@ def test_node_without_upstream_serves_news_of_a_trusted_node(tmp_path: Path) -> 
             b.kill()
         del index.projects["demo"]
         assert filenames(a.url, "demo") == []
-        with node(tmp_path / "b", *flags, DPIP_TRUSTED_NODES=rid(a.url)) as b:
+        with node_process(tmp_path / "b", *flags, DPIP_TRUSTED_NODES=rid(a.url)) as b:
             until(lambda: filenames(b.url, "demo") == [])
 
 

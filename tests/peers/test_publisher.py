@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pytest
-from tests.peers.processes import until
+from tests.waiting import until_async
 
 from dpip.peers.news import publisher
 from dpip.peers.news.database import PeerDatabase
@@ -103,7 +103,7 @@ def test_nothing_is_published_without_peers(
         await asyncio.sleep(0.1)
         assert heard.projects == []
         somebody.append("a peer")
-        await asyncio.to_thread(until, lambda: heard.projects)
+        await until_async(lambda: heard.projects)
         running.cancel()
 
     asyncio.run(asyncio.wait_for(life(), 10))

@@ -16,9 +16,9 @@ from unittest import mock
 import pytest
 from tests.ipfs.name_server import name_server
 from tests.node.constants import with_constants
-from tests.node.nodes import node
-from tests.peers.processes import until
+from tests.node.nodes import node, node_process
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip import settings
 from dpip.cli.commands.packages.pip import environment_through_node
@@ -148,7 +148,7 @@ def test_closed_index_wins_over_upstream_in_resolve_and_mirror_sync(
 ) -> None:
     home = tmp_path / "home"
     monkeypatch.setenv("DPIP_PORT", "0")
-    with node(tmp_path / "mirror") as publisher, FixtureIndex() as stranger:
+    with node_process(tmp_path / "mirror") as publisher, FixtureIndex() as stranger:
         follow(home, "--only", f"{head['name']}@{publisher.url}")
         stranger.add("demo", wheel("demo", "9.0"))
         try:
@@ -158,7 +158,7 @@ def test_closed_index_wins_over_upstream_in_resolve_and_mirror_sync(
             run(home, "node", "stop")
         run(home, "mirror", "init", "--allow", "demo")
         run(home, "mirror", "sync")
-    with node(home, "--offline") as follower:
+    with node_process(home, "--offline") as follower:
         assert offered(f"{follower.simple}demo/") == [OLD, LISTED]
 
 

@@ -7,10 +7,9 @@ import ipaddress
 import json
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -21,10 +20,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from tests import programs
 from tests.ipfs import kubo as scratch
 from tests.ipfs.swarms import pair
-from tests.node.nodes import NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.ports import free_port
 from tests.published.test_following import ask, run
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.home import Home
 from dpip.ipfs.cid import CID
@@ -34,13 +34,6 @@ from dpip.store.content_store import opened
 from dpip.store.owner_files import OwnerFiles
 
 pytestmark = pytest.mark.slow
-
-
-def until(happened: Callable[[], bool], seconds: float = 60) -> None:
-    deadline = time.monotonic() + seconds
-    while not happened():
-        assert time.monotonic() < deadline
-        time.sleep(0.2)
 
 
 def mounted(rpc: Kubo, name: str) -> CID | None:
@@ -58,7 +51,7 @@ def install(index_url: str, into: Path) -> None:
 
 
 @contextmanager
-def publisher(home: Path, *flags: str, **environ: str) -> Iterator[NodeProcess]:
+def publisher(home: Path, *flags: str, **environ: str) -> Iterator[AnyNode]:
     """A node that has fetched one package from an upstream, with a port that it knows."""
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0", size=3_000_000))
@@ -68,7 +61,7 @@ def publisher(home: Path, *flags: str, **environ: str) -> Iterator[NodeProcess]:
             yield running
 
 
-def published(running: NodeProcess, **environ: str) -> tuple[str, str]:
+def published(running: AnyNode, **environ: str) -> tuple[str, str]:
     done = dpip("index", "publish", "--json", DPIP_HOME=str(running.home), **environ)
     assert done.returncode == 0, done.stderr
     answer = json.loads(done.stdout)

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from tests import programs
 from tests.ipfs import swarms
-from tests.node.nodes import dpip, node
-from tests.peers.processes import until
+from tests.node.nodes import dpip, node, node_process
 from tests.published.test_following import ask, get, run
 from tests.published.test_kubo import install, mounted
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.home import Home
 from dpip.ipfs.cid import CID
@@ -70,17 +70,17 @@ def installs(index_url: str, into: Path) -> bool:
 def test_with_the_built_in_engine(tmp_path: Path) -> None:
     a, b, c = (tmp_path / name for name in "abc")
     name = publish(a)["name"]
-    with node(a, "--offline") as publisher:
+    with node_process(a, "--offline") as publisher:
         run(b, "index", "use", f"{name}@{publisher.url}")
-        with node(b, *NO_UPSTREAM) as follower:
+        with node_process(b, *NO_UPSTREAM) as follower:
             assert installs(follower.simple, tmp_path / "at-b")
             publisher.kill()
             until(lambda: serves(f"{follower.url}/ipns/{name}"), 60)
     run(b, "store", "gc", "--grace", "0")
-    with node(b, *NO_UPSTREAM) as follower:
+    with node_process(b, *NO_UPSTREAM) as follower:
         assert installs(f"{follower.url}/ipns/{name}/", tmp_path / "plain")
         run(c, "index", "use", "--only", f"{name}@{publisher.url}+{follower.url}")
-        with node(c, *NO_UPSTREAM) as newcomer:
+        with node_process(c, *NO_UPSTREAM) as newcomer:
             assert installs(newcomer.simple, tmp_path / "at-c")
             with pytest.raises(urllib.error.HTTPError, match="503") as refused:
                 get(f"{newcomer.simple}unused/")
@@ -90,7 +90,7 @@ def test_with_the_built_in_engine(tmp_path: Path) -> None:
             with refused.value as answer:
                 assert b"followed indexes" in answer.read()
         run(tmp_path / "d", "index", "use", name)
-        with node(tmp_path / "d", *NO_UPSTREAM, "--first-contact", follower.url) as peer:
+        with node_process(tmp_path / "d", *NO_UPSTREAM, "--first-contact", follower.url) as peer:
             until(lambda: ask(tmp_path / "d", "index", "list")[0]["root"], 60)
             assert DEMO.sha256.encode() in get(f"{peer.simple}demo/")
 

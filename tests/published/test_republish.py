@@ -113,8 +113,6 @@ def test_a_running_node_renews(tmp_path: Path) -> None:
     settings, now = Settings(home=tmp_path), time.time_ns()
     key, records = ipfs_content.keys(settings).get("self"), ipfs_content.records(settings)
     publish(settings, key, now, lifetime=HOUR)
-    with node(tmp_path, "--offline"):
-        deadline = time.monotonic() + 20
-        while records.get(key.name).expires < now + 47 * HOUR:
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
+    with node(tmp_path, "--offline") as running:
+        running.run_tasks("IPNS renewal")
+        assert records.get(key.name).expires >= now + 47 * HOUR

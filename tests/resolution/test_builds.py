@@ -10,14 +10,14 @@ import subprocess
 import sys
 import tarfile
 import threading
-import time
 import zipfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.waiting import until
 
 from dpip.cli import main
 from dpip.resolution.bootstrap import wheel_install
@@ -181,13 +181,6 @@ def test_builds_stop_when_the_run_ends(index: FixtureIndex, tmp_path: Path, how:
     assert run.wait(PATIENCE) == (130 if how == "SIGINT" else -9)
     until(lambda: not Path(f"/proc/{told.read_text()}").exists())
     assert how == "SIGKILL" or not list(room.iterdir())
-
-
-def until(holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + PATIENCE
-    while not holds():
-        assert time.monotonic() < deadline, "it did not come to be"
-        time.sleep(0.1)
 
 
 def test_archive_bombs_are_not_unpacked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from tests.node.nodes import NodeProcess, node
+from tests.node.nodes import AnyNode, node
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.http.errors import BadAnswer, HttpFailure
@@ -336,14 +336,12 @@ def test_record_that_contradicts_the_cache_is_rejected(index: FixtureIndex, tmp_
 
 
 @pytest.fixture
-def running(index: FixtureIndex, tmp_path: Path) -> Iterator[NodeProcess]:
+def running(index: FixtureIndex, tmp_path: Path) -> Iterator[AnyNode]:
     with index, node(tmp_path / "home", "--index-url", index.url) as process:
         yield process
 
 
-def test_one_request_to_a_real_node(
-    running: NodeProcess, index: FixtureIndex, tmp_path: Path
-) -> None:
+def test_one_request_to_a_real_node(running: AnyNode, index: FixtureIndex, tmp_path: Path) -> None:
     index.add("src", sdist("src", "1.0", requires=["lib<3"]))
     resolver = Resolver(IndexConfig((running.simple,)), ResolveCache(None), tmp_path, time.time())
     asked = request("app", "src")
@@ -520,7 +518,7 @@ def test_unresponsive_node_times_out(
     assert "did not respond" in said[0]
 
 
-def test_other_methods_and_paths_are_rejected(running: NodeProcess) -> None:
+def test_other_methods_and_paths_are_rejected(running: AnyNode) -> None:
 
     transport = Transport(attempts=1)
     for path, status in (("/resolve/v1/closure", 405), ("/resolve/v2", 404)):

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
+from tests.waiting import until
 
 from dpip.http.errors import Unreachable
 from dpip.http.transport import Request, Response, Transport
@@ -116,9 +117,7 @@ def test_worker_pool_runs_all_jobs_in_few_threads() -> None:
     workers = WorkerPool(3)
     for number in range(200):
         workers.submit(lambda number=number: done.append(number))  # type: ignore[misc]
-    deadline = time.monotonic() + 20
-    while len(done) < 200 and time.monotonic() < deadline:
-        time.sleep(0.01)
+    until(lambda: len(done) >= 200)
     workers.close()
     assert sorted(done) == list(range(200))
 

@@ -6,10 +6,11 @@ import json
 import os
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+
+from tests.waiting import until
 
 from dpip.home import Home
 from dpip.ipc.process import read_record
@@ -64,10 +65,3 @@ class Laptop:
         if node := read_record(self.home):
             request_stop(node.pid)
             until(lambda: read_record(self.home) is None)
-
-
-def until(holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE
-    while not holds():
-        assert time.monotonic() < deadline, "it did not come to be"
-        time.sleep(0.1)

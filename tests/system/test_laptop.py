@@ -21,7 +21,8 @@ from tests.docs.tutorial import STEP, TUTORIALS
 from tests.node.constants import with_constants
 from tests.simple.fixture_index import wheel
 from tests.simple.public_index import PublicIndex
-from tests.system.laptop import PATIENCE, Laptop, until
+from tests.system.laptop import PATIENCE, Laptop
+from tests.waiting import until
 
 from dpip.home import Home
 from dpip.ipc.process import read_record

@@ -11,9 +11,9 @@ from unittest.mock import patch
 
 import pytest
 from tests.guard.records import aged, command, record
-from tests.peers.transfer.local import until
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.team.office import BAD, GOOD, Office, dpip, in_office
+from tests.waiting import until_async
 
 from dpip.guard.rules import Action, Subject
 from dpip.node.compose import build
@@ -80,7 +80,7 @@ async def test_members_nearby_share_public_files(office: Office) -> None:
         for member in (alice, bob):
             member.node.supervisor.start("peer discovery", member.node.peer_port.run)
             await member.node.peers.wait_ready()
-        await until(bob.node.peers.table.usable)
+        await until_async(bob.node.peers.table.usable)
     for member in (alice, bob):
         await member.versions("demo")
         assert await member.download(GOOD) == (200, GOOD.content)

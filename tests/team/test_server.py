@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from collections.abc import Callable
 from contextlib import aclosing, closing
 from pathlib import Path
 from unittest.mock import patch
@@ -12,6 +11,7 @@ from unittest.mock import patch
 import pytest
 from tests.guard.records import command
 from tests.team.office import BAD, GOOD, Office, in_office
+from tests.waiting import until_async
 
 from dpip.cli.main import main
 from dpip.errors import UsageError
@@ -138,12 +138,6 @@ def test_an_exception_of_the_team_makes_no_own_name_public() -> None:
     assert list(map(routes.source_of, names)) == ["private", "private", DEFAULT_SOURCE, TEAM]
 
 
-async def holds(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110 - there is no event for it
-            await asyncio.sleep(0.01)
-
-
 @in_office()
 async def test_an_idle_member_hears_of_changes_without_waiting_for_an_interval(
     office: Office,
@@ -152,15 +146,15 @@ async def test_an_idle_member_hears_of_changes_without_waiting_for_an_interval(
     assert alice.membership is not None
     with patch("dpip.team.membership.INTERVAL", 3600), patch("dpip.team.members.HOLD", 3600):
         alice.supervisor.start("rules", alice.membership.follow)
-        await holds(lambda: members.waiting)
+        await until_async(lambda: members.waiting)
         await office.rule(Action.BLOCK, "demo==1.1")
-        await holds(lambda: alice.guarding.policy.rulings and members.waiting)
+        await until_async(lambda: alice.guarding.policy.rulings and members.waiting)
         office.route("acme-*", "private")
-        await holds(lambda: alice.index.is_private("acme-tool") and members.waiting)
+        await until_async(lambda: alice.index.is_private("acme-tool") and members.waiting)
         assert list((await members.who_has("demo")).values()) == [[]]
-        await holds(lambda: members.waiting)
+        await until_async(lambda: members.waiting)
         office.server.stop.set()
-        await holds(lambda: not members.waiting)
+        await until_async(lambda: not members.waiting)
 
 
 @in_office()
@@ -170,7 +164,7 @@ async def test_a_token_that_is_revoked_while_it_waits_gets_no_rules(office: Offi
         rules = await client.ask(AskRules())
         assert isinstance(rules, RulesAnswer)
         waiting = asyncio.create_task(client.await_news(AwaitNews(rules.serial, "")))
-        await holds(lambda: members.waiting)
+        await until_async(lambda: members.waiting)
         home = office.server.settings.home
         [token] = command(home, "private", "token", "list", "--json")
         command(home, "private", "token", "remove", token["id"])

@@ -16,10 +16,10 @@ import pytest
 from tests.machines import TEAM_HOST, Machine, Network
 from tests.parity.indexes import COMPANY_WHEELS
 from tests.parity.servers import INDEX_PATHS, Servers
-from tests.peers.processes import until
 from tests.peers.transfer.lab import inside, is_supported
 from tests.programs import ROOT, absent, require
 from tests.simple.fixture_index import wheel
+from tests.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(1200)]
 TEAM = f"https://{TEAM_HOST}/python"

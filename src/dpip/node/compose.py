@@ -153,9 +153,15 @@ class _MonitoringParts:
 
 
 def build(
-    settings: Settings, archives: ArchiveStore | None = None, launch: Launch | None = None
+    settings: Settings,
+    archives: ArchiveStore | None = None,
+    launch: Launch | None = None,
+    supervisor: Supervisor | None = None,
 ) -> Node:
-    """Build the node of a home. Raises UsageError and the errors of `Stores`."""
+    """Build the node of a home. Raises UsageError and the errors of `Stores`.
+
+    `supervisor` decides when the background tasks run; by default, each on its own schedule.
+    """
     core = _build_core(settings, Stores(settings.home, archives))
     downloads = _build_downloads(core)
     policy = Policy(
@@ -167,7 +173,7 @@ def build(
         require_rules=core.membership.require_rules if core.membership else None,
     )
     packages = _build_packages(core, downloads, policy)
-    monitoring = _build_monitoring(core, downloads)
+    monitoring = _build_monitoring(core, downloads, supervisor or Supervisor())
     admin = _build_admin(core, downloads, monitoring, launch or Launch())
     routes = _routes(core, downloads, packages, monitoring, policy=policy, admin=admin)
     mounts = {route.path: policy.protect(route.access, route.build) for route in routes}
@@ -403,10 +409,12 @@ def _build_packages(core: _CoreParts, downloads: _DownloadParts, policy: Policy)
     return _PackageParts(applications, serve_files, indexes, relay)
 
 
-def _build_monitoring(core: _CoreParts, downloads: _DownloadParts) -> _MonitoringParts:
-    """Build the supervisor of background tasks, the health checks, the metrics and the web page."""
+def _build_monitoring(
+    core: _CoreParts, downloads: _DownloadParts, supervisor: Supervisor
+) -> _MonitoringParts:
+    """Build the health checks, the metrics, the maintenance of the store and the web page."""
     settings, index = core.settings, core.index
-    supervisor, stats = Supervisor(), RequestStats(traffic=core.traffic)
+    stats = RequestStats(traffic=core.traffic)
     readiness = Readiness(settings, index, supervisor)
     status = Status(
         settings,

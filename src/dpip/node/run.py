@@ -21,7 +21,10 @@ from dpip.system.allocator import use_one_heap
 from dpip.system.processes import on_stop_request
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from dpip.node.admin.settings import Launch
+    from dpip.node.lifecycle import Node
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -43,41 +46,55 @@ def run(settings: Settings, launch: Launch) -> int:
             if config.home != settings.home:
                 text = "%s is read-only: the node works on a copy in %s"
                 log.warning(text, settings.home, config.home, extra={"fault": "read-only-home"})
-            _run_loop(config, launch)
+            with new_runner() as runner:
+                runner.run(_run_as_process(config, launch))
     finally:
         os.umask(before)
     return 0
 
 
-def _run_loop(settings: Settings, launch: Launch) -> None:
+def new_runner() -> asyncio.Runner:
+    """Return a runner with the fastest event loop that this system has."""
     loop_factory = None
     with contextlib.suppress(ImportError):
         import uvloop  # noqa: PLC0415 - not on Windows
 
         loop_factory = uvloop.new_event_loop
-    with asyncio.Runner(loop_factory=loop_factory) as runner:
-        runner.run(_serve(settings, launch))
+    return asyncio.Runner(loop_factory=loop_factory)
 
 
-async def _serve(settings: Settings, launch: Launch) -> None:
+async def _run_as_process(settings: Settings, launch: Launch) -> None:
+    """Build and serve a node, with the steps that concern the whole process."""
     trim = use_one_heap()
     node = build(settings, launch=launch)
     # The collector need not visit modules and parts again and again.
     gc.freeze()
     on_stop_request(asyncio.get_running_loop(), node.stop.set)
+    if trim is not None:
+        node.supervisor.start("memory", lambda: asyncio.to_thread(trim), every=TRIM_INTERVAL)
+    await serve_until_stopped(node, on_ready=_print_ready)
+
+
+def _print_ready(url: str) -> None:
+    sys.stdout.write(f"ready {url}\n")
+    sys.stdout.flush()
+
+
+async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> None:
+    """Answer requests and run the background tasks until `node.stop` is set; then close the node.
+
+    `on_ready` gets the URL as soon as commands can find the node. Raises PortTaken, HomeNotWritable
+    and DiskFull.
+    """
+    settings = node.settings
     with contextlib.ExitStack() as until_stopped:
 
         def ready(url: str) -> None:
             node.set_port(urlsplit(url).port or settings.port)
             until_stopped.enter_context(process.node_record(settings.home, url))
             log.info("ready at %s", url)
-            sys.stdout.write(f"ready {url}\n")
-            sys.stdout.flush()
+            on_ready(url)
             node.start_background(url)
-            if trim is not None:
-                node.supervisor.start(
-                    "memory", lambda: asyncio.to_thread(trim), every=TRIM_INTERVAL
-                )
 
         try:
             await serve(

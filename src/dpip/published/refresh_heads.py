@@ -83,7 +83,7 @@ def start(settings: Settings) -> bool:
             pass
     except Timeout:
         return False
-    subprocess.Popen(
+    child = subprocess.Popen(
         [sys.executable, "-P", "-m", "dpip.published.refresh_heads", str(settings.home)],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
@@ -91,6 +91,8 @@ def start(settings: Settings) -> bool:
         env={**os.environ, "DPIP_HOME": str(settings.home)},
         **DETACHED,
     )
+    # Popen would warn about a child that outlives this process.
+    child.returncode = 0
     return True
 
 

@@ -26,8 +26,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler
+from tests.waiting import until
 
 SWITCH = "10.47.0.254"
 CLUSTER = "nodes.test"

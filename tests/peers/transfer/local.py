@@ -12,6 +12,7 @@ from typing import Any
 import aiohttp
 from tests.peers.transfer.lab import CountingIndex
 from tests.simple.fixture_index import Archive, wheel
+from tests.waiting import until_async
 
 from dpip.node.compose import build
 from dpip.node.http.server import serve
@@ -27,12 +28,6 @@ FILE = f"/files/{DEMO.sha256}/{DEMO.filename}"
 PIECES = ContentKey(ContentKind.FILE, DEMO.sha256).path
 SIBLINGS = ContentKey(ContentKind.STORED, DEMO.sha256).path
 SECRET = "s" * 32
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(250):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
 
 
 @dataclass
@@ -96,7 +91,7 @@ class LocalNetwork(contextlib.AsyncExitStack):
         self.nodes[url] = node
         if not settings["cluster"]:
             node.supervisor.start("peers", lambda: node._join_network(url))
-            await until(lambda: node.koi_node.node)
+            await until_async(lambda: node.koi_node.node)
         await node.peers.wait_ready()
         return url
 
@@ -108,7 +103,7 @@ class LocalNetwork(contextlib.AsyncExitStack):
 
     async def wait_connected(self) -> None:
         for url in self.nodes:
-            await until(lambda: len(self.peers_of(url)) == len(self.urls) - 1)  # noqa: B023
+            await until_async(lambda: len(self.peers_of(url)) == len(self.urls) - 1)  # noqa: B023
 
     def peers_of(self, url: str) -> list[str]:
         network = self.nodes[url].peers

@@ -9,10 +9,10 @@ from unittest.mock import patch
 import pytest
 from tests.node.constants import with_constants
 from tests.node.nodes import dpip
-from tests.peers.processes import until
 from tests.peers.transfer.lab import CLUSTER, Lab, Machine, inside, is_supported
 from tests.programs import absent
 from tests.simple.fixture_index import wheel
+from tests.waiting import until
 
 pytestmark = pytest.mark.process
 PATIENT = {"dpip.peers.network.LAN_TIMEOUT": 30.0}

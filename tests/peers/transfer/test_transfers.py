@@ -18,9 +18,9 @@ from tests.peers.transfer.local import (
     FakePeer,
     LocalNetwork,
     Run,
-    until,
 )
 from tests.simple.fixture_index import wheel
+from tests.waiting import until_async
 
 from dpip.cli.main import main
 from dpip.index.files import file_transfer
@@ -44,7 +44,7 @@ def test_a_file_is_passed_on_while_it_arrives(run: Run, has_etag: bool) -> None:
         local.index.switches.etag = local.index.switches.sizes = has_etag
         installs = asyncio.gather(*map(local.install, [await local.node() for _ in range(5)]))
         parts = functools.partial(local.folder.glob, "*/archives/arriving/*.part")
-        await until(lambda: sum(one.stat().st_size > 10**4 for one in parts()) == 5)
+        await until_async(lambda: sum(one.stat().st_size > 10**4 for one in parts()) == 5)
         local.index.resume.set()
         await installs
         assert (local.index.file_bytes, local.index.full_pages) == (SIZE, 1 if has_etag else 5)
@@ -59,7 +59,7 @@ def test_a_node_continues_where_its_peer_stopped(run: Run, is_honest: bool) -> N
         start = DEMO.content[: 10**6] if is_honest else bytes(10**6)
         peer = await local.fake(FakePeer("fetching", start))
         install = asyncio.create_task(local.install(await local.node()))
-        await until(lambda: len(peer.seen) > 2)
+        await until_async(lambda: len(peer.seen) > 2)
         peer.stage = ""
         await install
         assert local.index.file_bytes == SIZE - 10**6 + (0 if is_honest else SIZE)
@@ -319,7 +319,7 @@ def test_a_stalling_peer_cannot_hide_a_release(run: Run, monkeypatch: pytest.Mon
         peer.stage = "fetching"
         peer.seen.clear()
         update = asyncio.create_task(pages.page("demo"))
-        await until(lambda: peer.seen)
+        await until_async(lambda: peer.seen)
         # Not before upstream has answered: it would count as silent.
         monkeypatch.setattr(index.sources.pages[DEFAULT_SOURCE], "_max_wait", 0.01)
         assert newer.sha256.encode() in (await pages.confirmed("demo")).json
@@ -360,7 +360,7 @@ def test_a_false_claim_does_not_keep_a_stored_release_from_being_installed(
         node = local.nodes[url := await local.node(page_max_age=0)]
         node.peers.addresses.is_lan = True
         await local.install(url)
-        await until(lambda: node.stored.catalog.archive(DEMO.sha256))
+        await until_async(lambda: node.stored.catalog.archive(DEMO.sha256))
         local.index.switches.status = 503
         assert newer.sha256 in str(await local.get(f"{url}/simple/demo/"))
         assert await local.get(f"{url}/files/{newer.sha256}/{newer.filename}") == 503
@@ -404,7 +404,7 @@ def test_with_a_known_cid_only_verified_leaves_are_passed_on(run: Run, mode: str
         ipfs_content.records(node.settings).put(key.name, head.record.raw, time.time_ns())
 
         install = asyncio.create_task(local.install(url))
-        await until(lambda: len(peer.seen) > 2)
+        await until_async(lambda: len(peer.seen) > 2)
         is_verified = await local.get(url + PIECES, **local.proof(url)) == DEMO.content[: leaf - 1]
         assert is_verified
         peer.content = peer.content.ljust(SIZE)
@@ -444,7 +444,7 @@ def test_a_slow_peer_is_replaced_without_asking_upstream(
         url = await local.node()
         late = await local.fake(Late(content=DEMO.content))
         await local.get(url + HELLO, **local.proof(url), **{"dpip-port": str(late.port)})
-        await until(lambda: len(local.peers_of(url)) == 2)
+        await until_async(lambda: len(local.peers_of(url)) == 2)
         await local.install(url)
         assert local.index.file_bytes == 0
 
@@ -465,7 +465,7 @@ def test_a_peer_that_has_failed_is_the_last_resort(run: Run) -> None:
             node.peers.table.exclude(peer, "cut off", 100)
         liar = await local.fake(FakePeer("complete", bytes(SIZE)))
         await local.get(url + HELLO, **local.proof(url), **{"dpip-port": str(liar.port)})
-        await until(lambda: local.peers_of(url))
+        await until_async(lambda: local.peers_of(url))
         local.index.switches.status = 503
         is_right = await local.get(url + FILE) == DEMO.content
         assert is_right

@@ -15,9 +15,9 @@ from tests.peers.transfer.local import (
     FakePeer,
     LocalNetwork,
     Run,
-    until,
 )
 from tests.simple.fixture_index import Archive, wheel
+from tests.waiting import until_async
 
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
@@ -37,7 +37,7 @@ async def start(local: LocalNetwork, way: str, count: int) -> list[str]:
         await local.start(**(settings if way == "first_contact" else {}))
     await local.wait_connected()
     koi_nodes = [one.koi_node.node for one in local.nodes.values() if one.koi_node.node]
-    await until(lambda: not any(node.network.delivery.busy for node in koi_nodes))
+    await until_async(lambda: not any(node.network.delivery.busy for node in koi_nodes))
     return local.urls
 
 
@@ -149,7 +149,7 @@ def test_with_a_secret_strangers_are_no_peers(run: Run) -> None:
         )
         stranger, table = await local.fake(FakePeer("")), local.nodes[first].peers.table
         table.add_address("127.0.0.1", stranger.port)
-        await until(lambda: any("cluster_secret" in one.problem for one in table.report()))
+        await until_async(lambda: any("cluster_secret" in one.problem for one in table.report()))
         await local.install(first)
         await local.install(second)
         assert local.index.file_bytes == SIZE

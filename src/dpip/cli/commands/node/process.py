@@ -8,6 +8,7 @@ import sys
 import time
 from dataclasses import asdict
 from pathlib import Path
+from typing import Any
 
 from dpip import output, settings
 from dpip.cli.arguments import add_home, add_json
@@ -62,8 +63,7 @@ def run(args: argparse.Namespace) -> int:
         return _logs(settings.find_home(), args.lines, follow=args.follow)
     if args.action == "stop":  # also if the settings are invalid
         return _stop(settings.find_home(), args.json)
-    flags = {name: getattr(args, name, None) for name in _FLAGS}
-    flags["offline"] = flags["offline"] or None
+    flags = settings_in(args)
     config = settings.load(flags)
     if args.action == "run":
         from dpip.node.admin.settings import Launch  # noqa: PLC0415 - slow
@@ -77,6 +77,13 @@ def run(args: argparse.Namespace) -> int:
     if args.action in {"backup", "restore"}:
         return _copy(config, args)
     return _recover(config.home, as_json=args.json)
+
+
+def settings_in(args: argparse.Namespace) -> dict[str, Any]:
+    """Return the settings that a command has as options; None for those that were not given."""
+    flags = {name: getattr(args, name, None) for name in _FLAGS}
+    flags["offline"] = flags["offline"] or None
+    return flags
 
 
 def _logs(home: Path, count: int, *, follow: bool) -> int:
