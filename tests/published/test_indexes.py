@@ -93,7 +93,7 @@ def published(home: Path) -> Publication:
         with opened(home) as archives:
             return publish_changes(
                 home=home, catalog=catalog, archives=archives,
-                records=DiskRecords(home / "ipns"), key=KEY, now=NOW,
+                records=DiskRecords(home / "ipns"), key=KEY, now=NOW, is_private=lambda _: False,
             )  # fmt: skip
     finally:
         catalog.close()

@@ -41,7 +41,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store import content_store
 from dpip.store.content_store import open_archives
 from dpip.store.databases import Databases
-from dpip.store.owner_files import Audience, OwnerFiles, ReaderFiles
+from dpip.store.owner_files import Audience, OwnerFiles
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
@@ -329,24 +329,15 @@ async def _with_followed(
     if not settings.followed_indexes:
         yield upstream, upstream
         return
-    catalog, routes = databases.catalog, databases.routes()
-
-    def is_private(name: str) -> bool:
-        return routes.source_of(name) != DEFAULT_SOURCE
-
     with content_store.opened(settings.home) as contents:
-        private = PrivateFiles(
-            catalog, contents, is_private, OwnerFiles(settings.home), ReaderFiles(settings.home)
-        )
-        private.add(databases.private.all_hashes())
-        private.add_routes(routes)
+        private = PrivateFiles.of(databases, contents)
         following = open_followed_indexes(settings, private.blocks_for_indexes(contents))
         try:
             # Pages that were stored before this time do not count.
             following.closed_since()
             if not settings.offline:
                 await following.refresh()
-            yield following.wrap(upstream, upstream, catalog)
+            yield following.wrap(upstream, upstream, databases.catalog)
         finally:
             await following.aclose()
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
+from dpip.index.files.restricted_files import PrivateFiles
 from dpip.index.upstream import ConfiguredUpstream
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.findings import FileFinding
@@ -22,7 +23,6 @@ from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
-from dpip.store.owner_files import OwnerFiles
 from dpip.store.stores import saved_index_url
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ def publish(
             only_changed=only_changed,
             lifetime=lifetime,
             progress=progress,
-            hidden={*OwnerFiles(settings.home), *databases.private.listed_hashes()},
+            is_private=PrivateFiles.of(databases, archives).is_private,
         )
     kubo.update_daemon(settings, f"the index {key.name.encode('k')} is published in this home")
     return done

@@ -29,7 +29,7 @@ from dpip.ipfs.names.records import DiskRecords
 from dpip.published.publish import Publisher, project_changes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
     from dpip.ipfs.blockstore import Blockstore
@@ -175,14 +175,14 @@ def publish_changes(
     records: RecordStore,
     key: PrivateKey,
     now: int,
+    is_private: Callable[[str], bool],
     only_changed: bool = False,
-    hidden: Container[str] = (),
     lifetime: int | None = None,
     progress: Callable[[int, int, str], object] = lambda *_: None,
 ) -> Publication:
     """Publish the changes since the last head of this key; `now` in nanoseconds since 1970.
 
-    Archives with the `hidden` hashes are left out. `lifetime`, in nanoseconds, is remembered.
+    Archives whose hash `is_private` are left out. `lifetime`, in nanoseconds, is remembered.
     `progress` gets the number of changed projects, of those done, and the name of the next.
     Raises AlreadyRunning if another publication of this index is running.
     """
@@ -199,7 +199,7 @@ def publish_changes(
             publisher.lifetime = lifetime
         reading = _ChangeReader(catalog, publisher.cursor())
         head = publisher.publish(
-            reading.changes(archives, hidden, progress),
+            reading.changes(archives, is_private, progress),
             now,
             cursor=lambda: reading.cursor,
             above=_known_sequence(records, key),
@@ -272,7 +272,7 @@ class _ChangeReader:
     def changes(
         self,
         archives: Archives,
-        hidden: Container[str],
+        is_private: Callable[[str], bool],
         progress: Callable[[int, int, str], object],
     ) -> Iterator[ProjectChange]:
         """Yield all changes after the cursor."""
@@ -280,6 +280,6 @@ class _ChangeReader:
         while rows := self._catalog.changed_since(self._seq, CHANGES_AT_ONCE):
             for _, name in rows:
                 progress(max(total, self.projects), self.projects, name)
-                yield from project_changes(self._catalog, archives, [name], hidden)
+                yield from project_changes(self._catalog, archives, [name], is_private)
                 self.projects += 1
             self._seq = rows[-1][0]

@@ -40,10 +40,8 @@ from dpip.ipfs.wrappers import FailoverBlockstore
 from dpip.published.indexes import PUBLISHED, UNFINISHED, Subscription, ipns_names
 from dpip.published.ipfs_content import keys, records
 from dpip.published.keep import WHOLE
-from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
-from dpip.store.owner_files import OwnerFiles, ReaderFiles
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -233,18 +231,9 @@ class _PublicContent:
 
     def __init__(self, databases: Databases, archives: Archives, is_restricted: bool) -> None:
         self._is_restricted = is_restricted
-        routes = databases.routes()
         self._archives = archives
         self._store = archives.store
-        self._private = PrivateFiles(
-            databases.catalog,
-            archives,
-            lambda name: routes.source_of(name) != DEFAULT_SOURCE,
-            OwnerFiles(databases.home.root),
-            ReaderFiles(databases.home.root),
-        )
-        self._private.add(databases.private.all_hashes())
-        self._private.add_routes(routes)
+        self._private = PrivateFiles.of(databases, archives)
         self._private.scan_blocks()
         self.parts: list[CID] = []
         self.linked: set[CID] = set()

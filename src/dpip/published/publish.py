@@ -36,7 +36,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.sqlite import open_database
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
     from pathlib import Path
 
     from dpip.ipfs.blockstore import Blockstore
@@ -309,13 +309,13 @@ def _slots(name: str) -> bytes:
 
 
 def project_changes(
-    catalog: Catalog, archives: Archives, names: Iterable[str], hidden: Container[str] = ()
+    catalog: Catalog, archives: Archives, names: Iterable[str], is_private: Callable[[str], bool]
 ) -> Iterator[ProjectChange]:
     """Yield the current state of projects. Private, routed and empty ones are unpublished.
 
     Archives are added to the block store first if necessary, to get their CID. Hashes that the
-    index does not give are taken from the catalog. The `hidden` hashes are left out, because a
-    public page can list the hash of any file.
+    index does not give are taken from the catalog. Archives whose hash `is_private` are left out,
+    because a public page can list the hash of any file.
     """
     for name in names:
         record, page = catalog.page_record(name), catalog.page(name)
@@ -323,20 +323,19 @@ def project_changes(
             record is None or record.absent or record.source != DEFAULT_SOURCE or page is None
         )
         project = None if is_removed else catalog.project(name)
-        files = {} if project is None else _published_files(project, catalog, archives, hidden)
+        files = {} if project is None else _published_files(project, catalog, archives, is_private)
         state = _identity(page.etag if page else "", files)
         yield ProjectChange(name, state, project if files else None, files)
 
 
 def _published_files(
-    project: Project, catalog: Catalog, archives: Archives, hidden: Container[str]
+    project: Project, catalog: Catalog, archives: Archives, is_private: Callable[[str], bool]
 ) -> dict[str, PublishedFile]:
     found: dict[str, PublishedFile] = {}
     for file in project.files:
-        if file.sha256 in hidden:
-            continue
         archive = _archive(file.sha256, file.filename, catalog, archives)
-        if archive is not None and file.sha256 is not None:
+        # In this order, because a private file is marked before it is stored.
+        if archive is not None and not is_private(archive.sha256):
             metadata = _metadata(file, archive, catalog, archives) if file.is_wheel else None
             found[file.filename] = PublishedFile(archive.root, tsize(archives, archive), metadata)
     return found

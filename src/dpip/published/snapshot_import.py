@@ -23,7 +23,6 @@ from dpip.errors import DiskFull, DpipError
 from dpip.home import disk_errors
 from dpip.ipfs import car
 from dpip.ipfs.disk.archive_store import is_sha256
-from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import Damaged, IpfsError, NotFound, Unavailable, Unwritable
 from dpip.ipfs.traverse import walk
@@ -39,8 +38,9 @@ from dpip.simple.repository import UpstreamInvalid
 from dpip.store.catalog.catalog import ArchiveRecord
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterator
+    from collections.abc import Iterator
 
+    from dpip.index.files.restricted_files import PrivateFiles
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archives import Archives
@@ -80,15 +80,15 @@ class VerifiedIndex:
 
 @contextlib.contextmanager
 def verified(
-    path: Path, archives: Archives, hidden: Container[str], progress: ShowProgress
+    path: Path, archives: Archives, private_files: PrivateFiles, progress: ShowProgress
 ) -> Iterator[VerifiedIndex]:
     """Verify a CAR file, and unpack its archives; those that are left are deleted in the end.
 
-    Archives with the `hidden` hashes do not stand in for missing blocks, because a file can name
-    any hash. Raises BadSnapshot, DiskFull, HomeNotWritable, and OSError for the file.
+    The home's private files do not stand in for missing blocks, because a file can name any hash.
+    Raises BadSnapshot, DiskFull, HomeNotWritable, and OSError for the file.
     """
     scratch = archives.files.scratch
-    stored = RestrictedBlockstore(archives, archive=hidden.__contains__, block=lambda _: False)
+    stored = private_files.blocks_for_indexes(archives)
     with path.open("rb") as source, contextlib.ExitStack() as stack:
         with disk_errors(scratch):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory("", "import-", scratch)))

@@ -15,6 +15,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from dpip.home import Home, disk_errors
+from dpip.ipfs.disk.archive_store import is_sha256
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.system.files import sync_folder
 
@@ -27,14 +28,16 @@ if TYPE_CHECKING:
 
 
 class MarkedFiles:
-    """A set of SHA-256 hashes. Only the node changes it; other processes see it as it was."""
+    """A set of SHA-256 hashes. Only `in` sees what other processes have added meanwhile."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._hashes = {path.name for path in self._folder.glob("*")}
 
     def __contains__(self, sha256: object) -> bool:
-        return sha256 in self._hashes
+        name = str(sha256)
+        # The node goes on storing files while a command publishes, which may take hours.
+        return name in self._hashes or (is_sha256(name) and (self._folder / name).exists())
 
     def __iter__(self) -> Iterator[str]:
         return iter(tuple(self._hashes))
@@ -70,7 +73,7 @@ class OwnerFiles(MarkedFiles):
 
     def discard(self, sha256: str) -> None:
         """Remove the mark of an archive that has also come from a source of the node's index."""
-        if sha256 in self._hashes:
+        if sha256 in self:
             self._hashes.discard(sha256)
             with contextlib.suppress(OSError):
                 (self._folder / sha256).unlink()

@@ -3,9 +3,10 @@
 A project is private if it was uploaded here, or if the routing table gives it another source than
 the default one. `node/access/private_packages.py` checks who may read them.
 
-The keys of private files are held in memory, so a request for a public file costs one lookup in a
-set. A key in the set is only a candidate, because a public index may have the same file: for
-candidates the catalog decides.
+`PrivateFiles.is_private` is the one answer to whether a hash may be public: for the node, and for
+the commands that publish. The keys of private files are held in memory, so a public file costs no
+query. Such a key is only a candidate, because a public index may have the same file: for candidates
+the catalog decides.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from dpip.ipfs.errors import InvalidBlock, NotFound
 from dpip.ipfs.unixfs.dag import children, get
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.owner_files import OwnerFiles, ReaderFiles
 
 if TYPE_CHECKING:
     import sqlite3
@@ -36,7 +38,7 @@ if TYPE_CHECKING:
     from dpip.simple.routing import Routes
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
-    from dpip.store.owner_files import OwnerFiles, ReaderFiles
+    from dpip.store.databases import Databases
 
 
 _PUBLIC = "public "
@@ -127,6 +129,21 @@ class PrivateFiles:
         """Whether all projects are private, because the default source is not the public index."""
         self.add(reader_files)
 
+    @classmethod
+    def of(cls, databases: Databases, archives: Archives) -> PrivateFiles:
+        """Return the private files of a home, by its present routes and uploads."""
+        routes, home = databases.routes(), databases.home.root
+        files = cls(
+            databases.catalog,
+            archives,
+            lambda name: routes.source_of(name) != DEFAULT_SOURCE,
+            OwnerFiles(home),
+            ReaderFiles(home),
+        )
+        files.add(databases.private.all_hashes())
+        files.add_routes(routes)
+        return files
+
     def __bool__(self) -> bool:
         """Return whether there may be private files."""
         return bool(self._keys or self.owner_files) or self._everything
@@ -175,11 +192,14 @@ class PrivateFiles:
 
     def is_private(self, key: str) -> bool:
         """Return whether the file with this key or SHA-256 is private."""
-        is_candidate = key in self._keys or self._everything
+        is_candidate = self._has_key(key) or self._everything
         return key in self.owner_files or (is_candidate and not self._is_public(key))
 
+    def _has_key(self, key: str) -> bool:
+        return key in self._keys or key in self._reader_files
+
     def blocks_for_indexes(self, archives: Archives) -> RestrictedBlockstore:
-        """Return the store for followed indexes. They can link to any CID, and so publish it."""
+        """Return the store for others' indexes. They can link to any CID, and so publish it."""
         return RestrictedBlockstore(archives, archive=self.is_private, block=self._is_whole_file)
 
     def _is_whole_file(self, cid: CID) -> bool:
@@ -269,7 +289,7 @@ class PrivateFiles:
         public = [
             not self._is_private_project(project) for project, _ in self._catalog.listings(key)
         ]
-        if public and all(public) and key not in self._keys:
+        if public and all(public) and not self._has_key(key):
             return True
         mark = "SELECT 1 FROM marks WHERE key=?"
         return any(public) and bool(self._catalog.read(mark, _PUBLIC + key))

@@ -12,6 +12,7 @@ from dpip.cli.output import Progress
 from dpip.cli.text import printable
 from dpip.client import changes, control, prefetch, projects
 from dpip.errors import DpipError, UsageError
+from dpip.index.files.restricted_files import PrivateFiles
 from dpip.index.sharing import UpstreamSharing
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
@@ -22,7 +23,6 @@ from dpip.published.snapshot_import import store_archive, store_index, verified
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
 from dpip.store.content_store import opened, with_file_errors
 from dpip.store.databases import Databases
-from dpip.store.owner_files import OwnerFiles
 from dpip.units import counted, format_size
 
 if TYPE_CHECKING:
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from dpip.client.projects import InstallTask
     from dpip.published.snapshot_import import VerifiedFile
     from dpip.settings import Settings
+    from dpip.simple.routing import Routes
     from dpip.store.catalog.file_records import FileRecord
 
 MAX_NAMED = 10
@@ -109,10 +110,12 @@ def _needed_files(
     if not tasks:
         raise UsageError(f"no requirements in {', '.join(map(str, args.requirements))}")
     records = _fetch(config, tasks, quiet=args.quiet)
-    with Databases(config.home) as databases:
+    with opened(config.home) as archives, Databases(config.home) as databases:
         has_cutoff = any(task.needs.has_cutoff for task in tasks)
         files = _stored_files(databases, records, with_times=has_cutoff)
-        public, private = _by_audience(databases, files)
+        public, private = _by_audience(
+            files, databases.routes(), PrivateFiles.of(databases, archives)
+        )
     if private and not args.include_private:
         raise PrivateInSnapshot(
             f"the project needs packages that are private or from another index: {_names(private)}",
@@ -175,24 +178,18 @@ def _upload_time(databases: Databases, record: FileRecord) -> str | None:
 
 
 def _by_audience(
-    databases: Databases, files: Sequence[SnapshotFile]
+    files: Sequence[SnapshotFile], routes: Routes, private_files: PrivateFiles
 ) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
     """Return the public and the private files. One private file makes its project private."""
-    routes, hidden = databases.routes(), _hidden(databases)
     private = {
         file.project
         for file in files
-        if file.sha256 in hidden or routes.source_of(file.project) != DEFAULT_SOURCE
+        if private_files.is_private(file.sha256) or routes.source_of(file.project) != DEFAULT_SOURCE
     }
     return (
         [file for file in files if file.project not in private],
         [file for file in files if file.project in private],
     )
-
-
-def _hidden(databases: Databases) -> set[str]:
-    """Return the hashes of uploads, and of the files that only the owner may read."""
-    return {*OwnerFiles(databases.home.root), *databases.private.all_hashes()}
 
 
 def is_file(index: str) -> bool:
@@ -209,7 +206,7 @@ def import_file(config: Settings, args: argparse.Namespace) -> str:
         with_file_errors(),
         Progress("verifying", unit="B", quiet=args.quiet) as verifying,
         Progress("storing", unit="B", quiet=args.quiet) as storing,
-        verified(path, archives, _hidden(databases), verifying.show) as index,
+        verified(path, archives, PrivateFiles.of(databases, archives), verifying.show) as index,
     ):
         _check_private(path, index.private, databases, is_wanted=args.include_private)
         for each in index.private:
