@@ -120,6 +120,7 @@ class StoredIndex:
         self._base = f"http://node.invalid{_path_of(index)}"
         self._catalog = catalog
         self._archives = archives
+        catalog.check_against(archives.has)
         self._page = lru_cache(MAX_PAGES)(self._read_page)
         self._projects: dict[str, ProjectPage | UnavailableFact] = {}
 

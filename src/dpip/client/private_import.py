@@ -237,6 +237,7 @@ class PackageImporter:
         """Copy a file. Once it is complete and on disk, it is renamed to `STEM.MODIFIED.part`."""
         scratch, limit = self._target.scratch, self._target.max_file_size
         with disk_errors(scratch):
+            scratch.mkdir(parents=True, exist_ok=True)
             descriptor, name = tempfile.mkstemp(".part", "import-", scratch)
         try:
             with disk_errors(scratch), os.fdopen(descriptor, "wb") as target:

@@ -44,3 +44,8 @@ class UpstreamSharing:
                 self._mark.parent.mkdir(exist_ok=True)
                 self._mark.touch()
                 sync_folder(self._mark.parent)
+
+    def restore(self) -> None:
+        """Make the mark again if somebody has deleted it with the archives."""
+        if self._has_login:
+            self.note_login()

@@ -86,7 +86,11 @@ class BucketArchives:
         self._pending = self._list / "pending"
         self._local = LocalArchives(root)
         self._paused_until = 0.0
-        self.scratch = self._local.scratch
+
+    @property
+    def scratch(self) -> Path:
+        """The local folder for partial files."""
+        return self._local.scratch
 
     def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
         """Return an archive of this home."""

@@ -39,7 +39,6 @@ from dpip.published.followed import open_followed_indexes
 from dpip.published.kubo import KuboUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store import content_store
-from dpip.store.content_store import open_archives
 from dpip.store.databases import Databases
 from dpip.store.owner_files import Audience, OwnerFiles
 
@@ -252,7 +251,9 @@ async def _sync_here(
     upstream, traffic = ConfiguredUpstream(settings), Traffic()
     catalog, routes = databases.catalog, databases.routes()
     async with contextlib.AsyncExitStack() as until_done:
-        archives = open_archives(settings.home)
+        contents = until_done.enter_context(content_store.opened(settings.home))
+        catalog.check_against(contents.has)
+        archives = contents.files
         until_done.push_async_callback(upstream.aclose)
         following = _with_followed(settings, upstream, databases)
         pages, origin = await until_done.enter_async_context(following)

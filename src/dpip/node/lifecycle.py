@@ -109,6 +109,7 @@ class Node:
         self.guarding.start(self.supervisor)
         start("catalog repair", lambda: compute_missing_cids(stored.catalog, stored.contents.files))
         start("changes of other processes", self._reload_changes, every=RELOAD_INTERVAL)
+        start("deleted folders", partial(asyncio.to_thread, self._restore), every=RELOAD_INTERVAL)
         start("private packages", index.refresh_uploads)
         start(
             "store maintenance",
@@ -201,6 +202,13 @@ class Node:
         self._forget_changed_pages()
         with ipfs_errors():
             await asyncio.to_thread(self.index.private_files.scan_blocks)
+
+    def _restore(self) -> None:
+        """Go on after somebody has emptied the store by hand."""
+        self.index.upstream.sharing.restore()
+        self.index.private_files.restore_marks()
+        with ipfs_errors():
+            self.stored.blocks.reopen_if_deleted()
 
     def _forget_changed_pages(self) -> None:
         """Remove changed pages from memory."""

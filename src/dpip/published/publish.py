@@ -357,7 +357,7 @@ def _metadata(file: File, archive: Archive, catalog: Catalog, archives: Archives
 def _archive(
     sha256: str | None, filename: str, catalog: Catalog, archives: Archives
 ) -> Archive | None:
-    if sha256 is None:
+    if sha256 is None or not archives.has(sha256):
         return None
     known = archives.find(sha256)
     if known is not None or catalog.archive(sha256) is None:

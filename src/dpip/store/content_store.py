@@ -50,6 +50,7 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.ipfs.disk.archives import Archive
+    from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
 
 PARTIAL_AGE = 2 * 86400.0
@@ -269,6 +270,18 @@ def limit_of(databases: Databases, size: int) -> Limit:
         catalog.drop_archive(sha256).result()
 
     return Limit(size, spared, forget)
+
+
+def forget_lost(catalog: Catalog, archives: Archives, limit: Limit) -> None:
+    """Take the archives that were deleted by hand out of the catalog, so that they do not count.
+
+    Those that the limit spares stay there, because `dpip store verify` has to report their loss.
+    """
+    lost = {one.sha256 for one in catalog.archives() if not archives.has(one.sha256, one.filename)}
+    for sha256 in lost - limit.spared() if lost else ():
+        # The node may have downloaded it again meanwhile.
+        if not archives.has(sha256):
+            limit.forget(sha256)
 
 
 def _add_new(

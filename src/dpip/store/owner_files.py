@@ -48,9 +48,20 @@ class MarkedFiles:
     def add(self, sha256: str) -> None:
         """Mark an archive. Raises DiskFull and HomeNotWritable."""
         self._hashes.add(sha256)
+        self.restore()
         with disk_errors(self._folder):
-            self._folder.mkdir(parents=True, exist_ok=True)
             (self._folder / sha256).touch()
+
+    def restore(self) -> None:
+        """Write all marks if their folder is missing. Raises DiskFull and HomeNotWritable.
+
+        Who empties the store by hand deletes them too, but not the archives kept as chunks.
+        """
+        if self._hashes and not self._folder.exists():
+            with disk_errors(self._folder):
+                self._folder.mkdir(parents=True, exist_ok=True)
+                for sha256 in self:
+                    (self._folder / sha256).touch()
 
     def sync(self) -> None:
         """Make the marks durable. Call it before a marked archive enters the store."""
@@ -117,5 +128,5 @@ class Audience:
 
     def _mark(self, sha256: str) -> None:
         # What is stored already keeps its audience.
-        if self._catalog.archive(sha256) is None:
+        if not self._catalog.is_stored(sha256):
             self._owner_files.add(sha256)

@@ -57,6 +57,7 @@ class Stores(Databases):
         self._opened.callback(self.blocks.close)
         self.contents = Archives(self.blocks, archives)
         """All archives; complete files are in `contents.files`."""
+        self.catalog.check_against(self.contents.has)
         self.leaves = ArchiveBlockstore(self.contents)
         """All blocks, including those inside complete archives."""
         self.owner_files = OwnerFiles(home)

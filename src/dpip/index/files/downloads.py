@@ -118,7 +118,10 @@ class Downloader:
 
     def has_room(self, size: int | None) -> bool:
         """Return whether there is room on the disk for a file of that size."""
-        return shutil.disk_usage(self._archives.scratch).free > (size or 0) + SPARE
+        try:
+            return shutil.disk_usage(self._archives.scratch).free > (size or 0) + SPARE
+        except FileNotFoundError:
+            return False  # not even for the folder
 
     def _part(self, record: FileRecord) -> Path:
         """Return where the bytes of an arriving file are collected, also after a restart."""

@@ -171,6 +171,11 @@ class PrivateFiles:
         self.add(hashes)
         await asyncio.to_thread(write)
 
+    def restore_marks(self) -> None:
+        """Write deleted marks again. Raises DiskFull and HomeNotWritable."""
+        self.owner_files.restore()
+        self._reader_files.restore()
+
     async def add_download(self, file: FileRecord, sha256: str) -> None:
         """Mark a downloaded file if its project is private; its page may not have had the hash."""
         if self._is_private_project(file.project):

@@ -87,8 +87,10 @@ class ArchiveStore(Protocol):
     Errors are raised as OSError, with `errno.ENOSPC` if the store is full.
     """
 
-    scratch: Path
-    """A local directory for partial files. `put` takes finished files from here."""
+    @property
+    def scratch(self) -> Path:
+        """A local directory for partial files. `put` takes finished files from here."""
+        ...
 
     def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
         """Return an archive; `filename` is a hint that makes it faster.
@@ -147,9 +149,16 @@ class LocalArchives:
 
     def __init__(self, root: Path) -> None:
         self._whole = root / "whole"
-        self.scratch = root / "arriving"
-        for folder in (self._whole, self.scratch):
+        self._scratch = root / "arriving"
+        for folder in (self._whole, self._scratch):
             folder.mkdir(parents=True, exist_ok=True)
+
+    @property
+    def scratch(self) -> Path:
+        """The folder for partial files. It is made again if somebody has emptied the store."""
+        with suppress(OSError):  # whoever writes there reports the error
+            self._scratch.mkdir(parents=True, exist_ok=True)
+        return self._scratch
 
     def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
         """Return an archive: one `stat` if `filename` is its name."""

@@ -112,6 +112,13 @@ class Archives:
         """Return the whole file of an archive if it is here."""
         return self.files.find(archive.sha256, archive.filename)
 
+    def has(self, sha256: str, filename: str | None = None) -> bool:
+        """Return whether an archive is here, whole or as a recipe."""
+        if self.files.find(sha256, filename) is not None:
+            return True
+        archive = self.find(sha256)
+        return archive is not None and archive.recipe is not None
+
     def add(self, sha256: str, *, search: Search | None = None, split: bool = True) -> Archive:
         """Add a complete file from `files` to the block store, and pin it. Raises NotFound.
 

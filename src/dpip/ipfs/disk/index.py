@@ -8,6 +8,7 @@ commit and never wait (WAL mode).
 from __future__ import annotations
 
 import errno
+import os
 import sqlite3
 import threading
 from contextlib import contextmanager
@@ -90,9 +91,17 @@ class BlockIndex:
                 self._writer = connect(path, FORMAT)
                 self._open.append(self._writer)
                 self._writer.execute(NAMED_PINS)
+                self._file = path.stat()
         except BaseException:
             self.close()
             raise
+
+    def is_deleted(self) -> bool:
+        """Return whether the file that was opened is no longer at its path."""
+        try:
+            return not os.path.samestat(self._file, self._path.stat())
+        except FileNotFoundError:
+            return True
 
     def _connect(self) -> sqlite3.Connection:
         db = sqlite3.connect(

@@ -56,6 +56,8 @@ class Packs:
         else:
             pack, at = last
         places = []
+        with store_errors(self._folder):
+            self._folder.mkdir(exist_ok=True)  # somebody may have emptied the store
         with store_errors(self.path(pack)), self.path(pack).open("ab") as file:
             if file.tell() != at:
                 file.truncate(at)

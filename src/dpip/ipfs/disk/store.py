@@ -63,6 +63,8 @@ class DiskBlockstore:
         if not remaking and not _has_bytes(place) and any(self.packs.on_disk()):
             raise Damaged(f"{place} is missing, but there are packs")
         self.index = BlockIndex(place)
+        self._deleted_indexes: list[BlockIndex] = []
+        """They stay open, because other threads may still read them."""
         self.journal = Journal(folder / "journal.jsonl")
         self.clock = clock
         self._cache: LRUCache[int, bytes] = LRUCache(CACHE, getsizeof=len)
@@ -73,6 +75,21 @@ class DiskBlockstore:
                 self.drop_strays()
             if recovery.has_unrecorded_frames(self.index, self.packs):
                 recovery.recover_frames(self.index, self.packs, int(self.clock()))
+
+    def reopen_if_deleted(self) -> None:
+        """Continue with what the folder has now, if somebody has deleted the open index.
+
+        Other processes would not see what is written to that one, and would reuse its packs.
+        """
+        if self.index.is_deleted():
+            reopened = DiskBlockstore(self.folder, clock=self.clock)
+            self._deleted_indexes.append(self.index)
+            self.index = reopened.index
+            # The new index numbers its packs and frames from the beginning.
+            reopened.packs.close()
+            self.packs.close()
+            with self._lock:
+                self._cache.clear()
 
     def _check_index(self, place: Path) -> None:
         """Raise Damaged if the index is empty although the journal has entries.
@@ -106,7 +123,8 @@ class DiskBlockstore:
 
     def close(self) -> None:
         """Close all files. The store cannot be used afterwards."""
-        self.index.close()
+        for index in (self.index, *self._deleted_indexes):
+            index.close()
         self.packs.close()
 
     def get(self, cid: CID) -> bytes:

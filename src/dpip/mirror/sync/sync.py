@@ -259,7 +259,7 @@ class Sync:
         if is_owners and not file.url.startswith(("http://", "https://")):
             # A followed index may take it from this home's own blocks, which proves nothing.
             return f"{file.filename}: only the owner may read it"
-        if not is_owners and file.sha256 and self._catalog.archive(file.sha256) is not None:
+        if not is_owners and self._catalog.is_stored(file.sha256):
             return ""
         async with self._files:
             if not is_owners and await self._recover(file):

@@ -595,7 +595,7 @@ class Relay:
         catalog = self._indexes.get(file.index_url).catalog
         is_own = file.index_url == OWN_INDEX
         url = self._index.upstream.root if is_own else file.index_url.removesuffix(UNVERIFIED)
-        is_stored = bool(file.sha256 and catalog.archive(file.sha256))
+        is_stored = catalog.is_stored(file.sha256)
         listed = self._as_listed(file) if is_stored else file
         return PageClaim(
             index_url=url,

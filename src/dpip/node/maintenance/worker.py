@@ -20,7 +20,13 @@ from pathlib import Path
 
 from dpip.errors import DpipError
 from dpip.store import disk_reserve
-from dpip.store.content_store import delete_partial_downloads, limit_of, maintain, opened
+from dpip.store.content_store import (
+    delete_partial_downloads,
+    forget_lost,
+    limit_of,
+    maintain,
+    opened,
+)
 from dpip.store.databases import Databases
 from dpip.system.processes import lower_priority
 
@@ -33,10 +39,12 @@ def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> i
     delete_partial_downloads(home, time.time())
     try:
         with Databases(home) as databases, opened(home) as archives:
+            limit = limit_of(databases, store_size)
+            forget_lost(databases.catalog, archives, limit)
             done = maintain(
                 archives,
                 hot_size,
-                limit=limit_of(databases, store_size),
+                limit=limit,
                 split=split,
                 stop=lambda: bool(stopping),
             )

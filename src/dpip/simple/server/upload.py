@@ -361,6 +361,8 @@ class UploadServer:
         if grant.projects == frozenset():
             raise UploadForbidden("this token is read-only")
         content_type = headers.get("content-type", b"").decode("latin-1")
+        # Somebody may have emptied the store since the start.
+        self._scratch.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=self._scratch, prefix="upload-") as folder:
             path = Path(folder) / "content"
             form = await read_form(body, content_type, path, max_file_size=self._max_file_size)

@@ -50,7 +50,7 @@ from dpip.store.catalog.writer import Writer
 from dpip.store.sqlite import handle_sqlite_error
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from concurrent.futures import Future
     from pathlib import Path
 
@@ -126,6 +126,14 @@ class Catalog:
         self._writer = Writer(writing, path)
         self._decoded = DecodedPages()
         self.index_url = OWN_INDEX
+        self._is_present: Callable[[str, str], bool] = lambda *_: True
+
+    def check_against(self, is_present: Callable[[str, str], bool]) -> None:
+        """Count an archive as stored only if `is_present`, which gets its SHA-256 and name.
+
+        The catalog does not learn of files that somebody deletes by hand.
+        """
+        self._is_present = is_present
 
     def close(self) -> None:
         """Commit queued writes and close the database."""
@@ -562,13 +570,17 @@ class Catalog:
     def stored_keys(self, keys: Iterable[str]) -> set[str]:
         """Return those of the file keys whose archives are stored."""
         rows = self._all(
-            "SELECT value FROM json_each(?)"
-            " WHERE EXISTS (SELECT 1 FROM archives WHERE sha256=value) OR value LIKE 'url-%'"
-            " AND EXISTS (SELECT 1 FROM files JOIN archives USING (sha256)"
-            "  WHERE files.key=value AND index_url=?)",
+            "SELECT value, sha256, filename FROM json_each(?) CROSS JOIN archives"
+            " WHERE sha256=CASE WHEN value NOT LIKE 'url-%' THEN value ELSE ("
+            "  SELECT sha256 FROM files JOIN archives USING (sha256)"
+            "  WHERE files.key=value AND index_url=?) END",
             json.dumps(list(keys)), self.index_url,
         )  # fmt: skip
-        return {key for (key,) in rows}
+        return {key for key, sha256, filename in rows if self._is_present(sha256, filename)}
+
+    def is_stored(self, sha256: str | None) -> bool:
+        """Return whether the archive with this hash is stored."""
+        return sha256 is not None and bool(self.stored_keys([sha256]))
 
     def put_archive(self, record: ArchiveRecord, file: FileRecord | None = None) -> Future[None]:
         """Record an archive, and the `file` on a page as which it was downloaded.
