@@ -3,5 +3,7 @@
 from __future__ import annotations
 
 from ..knowledge import KnowledgeEventType, KnowledgeObject, KnowledgeSource
+from ..rid import RID
 
-__all__ = ["KnowledgeEventType", "KnowledgeObject", "KnowledgeSource"]
+# The original module only imports RID, but a public node takes it from there.
+__all__ = ["RID", "KnowledgeEventType", "KnowledgeObject", "KnowledgeSource"]
