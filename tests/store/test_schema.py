@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from dpip.peers.news.database import PeerDatabase
 from dpip.simple.model import Project
 from dpip.store.catalog import schema
 from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
@@ -35,3 +36,12 @@ def test_totals_are_updated(tmp_path: Path) -> None:
     catalog.drop_archive("1" * 64).result()
     assert totals(catalog) == {"pages": 1, "archives": 1, "archive_bytes": 5}
     catalog.close()
+
+
+@pytest.mark.parametrize("opener", [Catalog, PeerDatabase])
+def test_the_replacement_of_a_damaged_database_is_logged(
+    opener: type[Catalog | PeerDatabase], tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    (path := tmp_path / "some.db").write_bytes(b"rubbish" * 1000)
+    opener(path).close()
+    assert caplog.messages == [f"{path} was damaged; it is now {tmp_path / 'some.damaged-1.db'}"]

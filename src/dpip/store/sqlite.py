@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import logging
 import sqlite3
 from typing import TYPE_CHECKING, Any
 
@@ -15,6 +16,9 @@ from dpip.ipfs.errors import NewerFormat
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+log = logging.getLogger(__name__)
+DAMAGED = {"fault": "damaged-state"}
 
 
 class DatabaseTooNew(DpipError):
@@ -50,15 +54,18 @@ def open_database(
     """
     try:
         prepare(path.parent)
-        if repair:
-            return database.connect_or_replace(path, format_, synchronous=synchronous)
-        return database.connect(path, format_, synchronous=synchronous), None
+        if not repair:
+            return database.connect(path, format_, synchronous=synchronous), None
+        connection, aside = database.connect_or_replace(path, format_, synchronous=synchronous)
     except NewerFormat as error:
         raise DatabaseTooNew(str(error)) from None
     except sqlite3.Error as error:
         raise from_sqlite(error, path) from None
     except OSError as error:
         raise from_os(error, path) from None
+    if aside is not None:
+        log.warning("%s was damaged; it is now %s", path, aside, extra=DAMAGED)
+    return connection, aside
 
 
 def handle_sqlite_error(error: sqlite3.Error, path: Path) -> DpipError:

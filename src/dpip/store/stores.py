@@ -24,6 +24,7 @@ from dpip.store.content_store import open_archives, open_blocks
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.rebuild import rebuild_catalog
+from dpip.store.sqlite import DAMAGED
 from dpip.store.upgrade_extra_indexes import import_extra_indexes
 from dpip.system.files import is_read_only
 
@@ -36,7 +37,6 @@ if TYPE_CHECKING:
 
 
 log = logging.getLogger(__name__)
-DAMAGED = {"fault": "damaged-state"}
 INDEX_URL = "index_url"
 REINDEXED_AT_START = 2**30
 """Maximum size of packs for which a lost index is rebuilt at the start; more takes minutes."""
@@ -72,14 +72,9 @@ class Stores(Databases):
 def _restore_catalog(home: Path, stored: Stores) -> None:
     """Rebuild the catalog from the archives if it was damaged or is empty."""
     catalog, archives = stored.catalog, stored.contents.files
-    if catalog.set_aside is not None:
-        log.warning(
-            "%s was damaged; it is now %s",
-            Home(home).catalog,
-            catalog.set_aside,
-            extra=DAMAGED,
-        )
-    elif any(totals(catalog).values()) or next(iter(archives), None) is None:
+    if catalog.set_aside is None and (
+        any(totals(catalog).values()) or next(iter(archives), None) is None
+    ):
         return
     found = rebuild_catalog(catalog, archives, time.time(), stored.owner_files)
     log.warning("%s lacked %d stored archives", Home(home).catalog, found, extra=DAMAGED)
