@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from dpip.errors import DpipError
+from dpip.home import Home
 from dpip.peers.news.database import PeerDatabase
 from dpip.simple.model import Project
 from dpip.store.catalog import schema
 from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
 from dpip.store.catalog.totals import totals
 from dpip.store.sqlite import DatabaseTooNew
+from dpip.store.stores import Stores
 
 
 def test_newer_catalog_is_refused_unchanged(tmp_path: Path) -> None:
@@ -45,3 +49,16 @@ def test_the_replacement_of_a_damaged_database_is_logged(
     (path := tmp_path / "some.db").write_bytes(b"rubbish" * 1000)
     opener(path).close()
     assert caplog.messages == [f"{path} was damaged; it is now {tmp_path / 'some.damaged-1.db'}"]
+
+
+@pytest.mark.parametrize("name", [Home.catalog, Home.old_catalog])
+def test_a_catalog_that_is_too_old_is_refused_unchanged(name: Path, tmp_path: Path) -> None:
+    with closing(sqlite3.connect(path := tmp_path / name)) as database:
+        database.executescript("CREATE TABLE projects (name); PRAGMA user_version=5;")
+    before = path.read_bytes()
+    with pytest.raises(DpipError, match=f"{name} has format 5") as refused:
+        Stores(tmp_path)
+    assert "move the file out of the home" in refused.value.hint
+    assert path.read_bytes() == before
+    path.unlink()
+    Stores(tmp_path).close()

@@ -16,6 +16,7 @@ from filelock import FileLock
 from dpip.home import Home, disk_errors
 from dpip.ipfs.database import columns, rename_damaged
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
+from dpip.store.catalog.schema import check_format
 from dpip.store.sqlite import DatabaseBusy, DatabaseDamaged, from_sqlite
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ def upgrade_home(home: Home, state: sqlite3.Connection, *, skip_damaged: bool = 
     """Upgrade a home if it has the old layout; `state` is its open `state.db`.
 
     With `skip_damaged`, the readable rows of a damaged database are used, and it is renamed. Raises
-    DatabaseDamaged, DatabaseBusy, DiskFull and HomeNotWritable.
+    CatalogTooOld, DatabaseDamaged, DatabaseBusy, DiskFull and HomeNotWritable.
     """
     if not home.has_old_layout():
         return
@@ -42,6 +43,8 @@ def upgrade_home(home: Home, state: sqlite3.Connection, *, skip_damaged: bool = 
     with disk_errors(home.root), FileLock(home.upgrade_lock):
         if not home.has_old_layout():
             return
+        # Before anything is moved, so that the dpip that made the home can still use it.
+        check_format(home.old_catalog)
         rows: dict[str, list[Any]] = {}
         for name, tables in _TABLES.items():
             try:
