@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,8 @@ from dpip.node.maintenance.default_limit import limit_in_force
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.resolution.search.facts import CandidateFile
 from dpip.settings import Settings
+from dpip.store.catalog.catalog import ArchiveRecord
+from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import limit_of, maintain, opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
@@ -150,3 +153,28 @@ def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(
     first, warning, _ = _store_lines(dataclasses.asdict(maintenance.use()))
     assert first.startswith("store: 3 GB of at most 2 GB; ")
     assert "3 GB are never removed" in warning
+
+
+def test_a_round_follows_a_download_that_leaves_the_totals_as_they_were(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The round adds the file to the block store, from where Kubo gets it."""
+    monkeypatch.setattr(schedule, "QUIET_TIME", 0.0)
+    record, rounds = ArchiveRecord("a" * 64, "a-1.tar.gz", 1, None, "upstream", 1.0), []
+
+    async def run_round(limit: int) -> dict[str, int]:
+        rounds.append(limit)
+        return {"size": 1, "protected": 0}
+
+    with Databases(tmp_path) as databases:
+        catalog = databases.catalog
+        maintenance = StoreMaintenance(
+            Settings(home=tmp_path), partial(totals, catalog), partial(additions, catalog)
+        )
+        monkeypatch.setattr(maintenance, "_round", run_round)
+        for downloads in (1, 2):
+            catalog.drop_archive(record.sha256).result()
+            catalog.put_archive(record).result()
+            asyncio.run(maintenance.run_if_due())
+            asyncio.run(maintenance.run_if_due())
+            assert len(rounds) == downloads

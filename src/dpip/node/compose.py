@@ -66,7 +66,7 @@ from dpip.published import ipfs_content
 from dpip.published.kubo import KuboConnection
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.legacy_json import LegacyJsonApplication, PackagesApplication
-from dpip.store.catalog.totals import totals
+from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import rebuild_archive
 from dpip.store.owner_files import Audience
 from dpip.store.stores import Stores, save_index_url
@@ -430,7 +430,9 @@ def _build_monitoring(core: _CoreParts, downloads: _DownloadParts) -> _Monitorin
         guarding=core.guarding,
         readiness=readiness,
     )
-    maintenance = StoreMaintenance(settings, partial(totals, core.stored.catalog))
+    maintenance = StoreMaintenance(
+        settings, partial(totals, core.stored.catalog), partial(additions, core.stored.catalog)
+    )
     site = WebSite(
         settings,
         core.stored,

@@ -57,15 +57,21 @@ class StoreUse:
 class StoreMaintenance:
     """Runs `dpip.node.maintenance.worker` in a separate process.
 
-    `totals` returns those of the catalog. A round is due when the number of archives has changed
-    and then not for `QUIET_TIME`, once after the start, and while the store is above its limit.
+    `totals` and `additions` return those of the catalog. A round is due when archives came or went
+    and then none for `QUIET_TIME`, once after the start, and while the store is above its limit.
     """
 
-    def __init__(self, settings: Settings, totals: Callable[[], Mapping[str, int]]) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        totals: Callable[[], Mapping[str, int]],
+        additions: Callable[[], int] = lambda: 0,
+    ) -> None:
         self._settings = settings
         self._totals = totals
-        self._seen, self._seen_at = -1, 0.0
-        self._done, self._done_at = -1, time.monotonic()
+        self._additions = additions
+        self._seen, self._seen_at = (-1, -1), 0.0
+        self._done, self._done_at = (-1, -1), time.monotonic()
         self._correction = 0
         """The size of the store minus that of the catalog's archives, after the last round."""
         self._protected = 0
@@ -80,7 +86,8 @@ class StoreMaintenance:
 
     async def run_if_due(self) -> None:
         """Run a round if one is due; cancelling this ends the round. Raises DpipError."""
-        now, archives = time.monotonic(), self._totals()["archives"]
+        # Their number alone stays the same if one goes and one comes.
+        now, archives = time.monotonic(), (self._totals()["archives"], self._additions())
         if archives != self._seen:
             self._seen, self._seen_at = archives, now
         is_quiet = archives != self._done and now - self._seen_at >= QUIET_TIME

@@ -595,6 +595,11 @@ class Catalog:
                 (record.sha256, record.filename, record.size, record.cid, record.origin,
                  record.stored_at),
             )  # fmt: skip
+            # Not by a trigger: an archive that was deleted by hand still has its row.
+            connection.execute(
+                "INSERT INTO totals VALUES ('additions', 1)"
+                " ON CONFLICT (key) DO UPDATE SET value=value+1"
+            )
             if file is not None:
                 _write_download(connection, file, record)
             listing = connection.execute(_LISTING, (key_prefix(record.sha256), OWN_INDEX))

@@ -17,3 +17,9 @@ def totals(catalog: Catalog) -> dict[str, int]:
     """Return the numbers of pages and archives, and the size of all archives in bytes."""
     found = dict(catalog.read("SELECT key, value FROM totals"))
     return {key: int(found.get(key, 0)) for key in _KEYS}
+
+
+def additions(catalog: Catalog) -> int:
+    """Return a number that grows whenever any process stores an archive."""
+    rows = catalog.read("SELECT value FROM totals WHERE key='additions'")
+    return int(rows[0][0]) if rows else 0
