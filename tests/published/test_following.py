@@ -16,7 +16,7 @@ from unittest import mock
 import pytest
 from tests.ipfs.name_server import name_server
 from tests.node.constants import with_constants
-from tests.node.nodes import node
+from tests.node.nodes import dpip, node
 from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
@@ -314,3 +314,17 @@ def test_default_index_is_followed_until_it_is_dropped(
     assert ask(tmp_path, "index", "list")[0]["name"] == DOMAIN
     run(tmp_path, "index", "remove", DOMAIN)
     assert ask(tmp_path, "index", "list") == []
+
+
+def test_a_command_that_fails_on_a_conflict_is_told_why(
+    upstream: FixtureIndex, head: Any, tmp_path: Path
+) -> None:
+    home = tmp_path / "home"
+    upstream.projects["demo"] = [FORGED]
+    with node(tmp_path / "mirror") as publisher:
+        follow(home, f"{head['name']}@{publisher.url}")
+        with node(home):
+            for words in (["download", "-i", upstream.url, "-d", str(tmp_path)], ["resolve"]):
+                done = dpip(*words, "demo==1.0", DPIP_HOME=str(home))
+                assert done.returncode == 1
+                assert f"{LISTED.filename} is refused: hash mismatch" in done.stderr, words

@@ -481,6 +481,7 @@ def _build_admin(
         "settings": live.in_force,
         "upstream": sync.upstream,
         "refusal": refusals.latest,
+        "withheld": refusals.withheld,
         "store": partial(asyncio.to_thread, monitoring.maintenance.use),
         **about_guard.questions,
         **team_questions(core.koi_node, core.membership, core.stored.state),

@@ -113,6 +113,15 @@ class FollowedIndexes:
                     return True
         return False
 
+    def refused(self, name: str) -> dict[str, str]:
+        """Return why files of a project are refused, by file name. It reads from the disk."""
+        merged_ones = (
+            x for x in map(Subscription.parse, self.settings.followed_indexes) if not x.only
+        )
+        saved = (merged.SavedListings(one.folder(self.settings.home)) for one in merged_ones)
+        listings = filter(None, (each.get(name) for each in saved))
+        return {file: why for listing in listings for file, why in listing.refused.items()}
+
     async def leaves(self, url: str) -> list[Extent]:
         """Return the leaves of the CID of the file at a URL; none unless an index lists it."""
         for publisher in reversed(self.publishers):

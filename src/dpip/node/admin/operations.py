@@ -96,7 +96,6 @@ class GuardQuestions:
             "explain": self.explain,
             "who_has": self.who_has,
             "is_private": self.is_private,
-            "withheld": self.withheld,
             "warnings": self.warnings,
             "blocked_in": self.blocked_in,
             "has_blocks": self.has_blocks,
@@ -113,10 +112,6 @@ class GuardQuestions:
     async def is_private(self, subject: str) -> bool:
         """Return whether a subject does not come from upstream."""
         return await asyncio.to_thread(self._guarding.is_private, Subject.parse(subject))
-
-    async def withheld(self, names: str) -> Notice | None:
-        """Return why releases of one of some projects, separated by commas, are withheld."""
-        return await asyncio.to_thread(self._guarding.withheld, names.split(","))
 
     async def warnings(self, since: str, client: str) -> dict[str, Any]:
         """Return the warnings about files that the caller got since a time of `time.time`."""

@@ -15,6 +15,7 @@ import re
 import time
 from collections import Counter, deque
 from dataclasses import dataclass
+from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
@@ -160,6 +161,20 @@ class Refusals:
         requests = self._recent.since(time.perf_counter() - age, client)
         return {"refusal": await self._reason(requests), "requests": len(requests)}
 
+    async def withheld(self, names: str) -> Refusal | None:
+        """Return why files of one of some projects, separated by commas, are not on its page."""
+        return await asyncio.to_thread(self._left_out, names.split(","))
+
+    def _left_out(self, names: list[str]) -> Refusal | None:
+        if notice := self._withheld(names):
+            return Refusal(notice.project, notice.kind, notice.message, notice.hint)
+        # A private name no longer comes from a followed index, whatever was saved of it.
+        for name in filterfalse(self._index.is_private, names):
+            for filename, reason in self._index.following.refused(name).items():
+                hint = "one of the two has a wrong file; see `dpip index list`"
+                return Refusal(name, "hash-conflict", f"{filename} is refused: {reason}", hint)
+        return None
+
     async def _reason(self, requests: list[PackageRequest]) -> Refusal | None:
         if damaged := await asyncio.to_thread(self._damaged, requests):
             return damaged
@@ -170,8 +185,8 @@ class Refusals:
         if others := [refusal for refusal in refusals if refusal.project != "pip"]:
             # poetry asks for the JSON of a locked release, which is missing if it is withheld.
             names = [each.project for each in others] if others[0].error in _UNKNOWN else []
-        if notice := await asyncio.to_thread(self._withheld, names):
-            return Refusal(notice.project, notice.kind, notice.message, notice.hint)
+        if withheld := await asyncio.to_thread(self._left_out, names):
+            return withheld
         for refusal in refusals:
             return await self._explain(refusal)
         for name in unsuitable(requests)[:MAX_LOOKUPS]:
