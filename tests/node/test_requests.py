@@ -141,6 +141,7 @@ REFUSED = {
     "a version of three digits": get(first=b"GET / HTTP/1.10"),
     "a small http": get(first=b"GET / http/1.1"),
     "ICE": get(first=b"GET / ICE/1.0"),
+    "RTSP": get(first=b"GET / RTSP/1.0"),
     "words behind the version": get(first=b"GET / HTTP/1.1 x"),
     "a blank behind the version": get(first=b"GET / HTTP/1.1 "),
     "a tab before the target": get(first=b"GET\t/ HTTP/1.1"),
@@ -257,18 +258,26 @@ def test_a_valid_request_is_answered(name: str) -> None:
 
 @pytest.mark.parametrize("name", REFUSED)
 def test_an_invalid_request_is_refused(name: str, caplog: pytest.LogCaptureFixture) -> None:
-    """Nothing is answered after it. After an invalid chunk, the server may just wait to close."""
+    """Nothing is answered after it."""
     request = REFUSED[name]
 
     async def main() -> None:
         assert statuses(await converse(echo, [request])) == [b"400"]
         for cut in range(min(len(request), 200)):
             found = statuses(await converse(echo, [request[:cut], request[cut:] + LAST]))
-            assert found == [b"400"] or (not found and b"chunked" in request), cut
+            assert found == [b"400"], cut
 
     with caplog.at_level(logging.INFO):
         asyncio.run(main())
     assert not caplog.records
+
+
+@pytest.mark.parametrize(
+    "last", [LAST, post(b"Connection: close", b"Content-Length: 1", body=b"a")]
+)
+@pytest.mark.parametrize("behind", [b"more", get()])
+def test_what_follows_the_last_request_is_ignored(last: bytes, behind: bytes) -> None:
+    assert statuses(asyncio.run(converse(echo, [last + behind]))) == [b"200"]
 
 
 @pytest.mark.parametrize("protocol", [b"h2c", b"websocket"])

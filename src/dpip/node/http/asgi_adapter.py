@@ -38,6 +38,8 @@ _TARGET = re.compile(
     r"(?:(?i:https?)://(?P<host>[^/?#]*)|(?=/))(?P<path>[^?#]*)\??(?P<query>[^#]*)"
 )
 _HOST = re.compile(rb"(?:\[[0-9A-Fa-f:.]+\]|[\w.~-]+)(?::[0-9]{0,5})?")
+_RTSP = re.compile(rb"\s*[A-Z_]+ +\S+ +RTSP/")
+"""aiohttp's parser takes this protocol for HTTP."""
 
 
 class InvalidRequest(Exception):
@@ -50,7 +52,7 @@ async def answer(application: Application, request: web.BaseRequest) -> web.Stre
     if not connection.is_admitted:
         return _error(503, "busy", "too many connections")
     try:
-        scope = _scope(request)
+        scope = _scope(request, connection)
     except InvalidRequest as error:
         return _error(400, "bad-request", str(error))
     exchange = _Exchange(request, connection)
@@ -83,10 +85,12 @@ def _error(status: int, slug: str, message: str) -> web.Response:
     return response
 
 
-def _scope(request: web.BaseRequest) -> Scope:
+def _scope(request: web.BaseRequest, connection: Connection) -> Scope:
     """Return the ASGI scope of a request. Raises InvalidRequest."""
-    if request.version not in {HttpVersion10, HttpVersion11}:
+    if request.version not in {HttpVersion10, HttpVersion11} or _RTSP.match(connection.first_bytes):
         raise InvalidRequest("only HTTP/1.1 and HTTP/1.0 are supported")
+    if request.content.exception() is not None:
+        raise InvalidRequest("invalid chunk")
     coding = request.headers.get("transfer-encoding")
     if coding is not None and (coding.lower() != "chunked" or request.version == HttpVersion10):
         raise InvalidRequest("unsupported transfer coding")
@@ -148,6 +152,9 @@ class _Exchange:
         try:
             body = await content.readany()
         except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
+            is_invalid = not isinstance(error, OSError)
+            if is_invalid and self.response is None and transport is not None:
+                transport.write(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
             self._connection.force_close()
             raise ConnectionResetError("the body of the request is incomplete") from error
         finally:

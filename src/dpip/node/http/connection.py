@@ -17,6 +17,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, cast
 
 from aiohttp import web
+from aiohttp.http import RawRequestMessage
 
 if TYPE_CHECKING:
     import ssl
@@ -53,6 +54,8 @@ class Connection(web.RequestHandler):
         self.request_ended = asyncio.Event()
         """Set when the current request has been answered, or the client is gone."""
         self.request_ended.set()
+        self.first_bytes = b""
+        """The beginning of the next request, unless it was sent before the last one had ended."""
         self._clients = clients
         self._now = asyncio.get_running_loop().time
         self._is_stopping = False
@@ -80,6 +83,25 @@ class Connection(web.RequestHandler):
         """Begin to read requests."""
         self._wire = cast("asyncio.Transport", transport)
         super().connection_made(transport)
+
+    def data_received(self, data: bytes) -> None:
+        """Parse requests, and tell the one that is waiting for its body if that is invalid."""
+        if self.request_ended.is_set():
+            self.first_bytes += data[: self.limits.line - len(self.first_bytes)]
+            # After an error aiohttp drops all that it has parsed in that call, and to it, bytes
+            # behind "Connection: close" are one. So it gets the head alone.
+            head, blank_line, rest = data.partition(b"\r\n\r\n")
+            if rest:
+                super().data_received(head + blank_line)
+                data = rest
+        super().data_received(data)
+        if self._messages and not isinstance(self._messages[-1][0], RawRequestMessage):
+            # aiohttp queues an error behind the request whose chunk it is about, which would wait
+            # for the rest of its body for ever.
+            current = [self._current_request.content] if self._current_request else []
+            for body in (*current, *(body for _, body in self._messages)):
+                if not body.is_eof():
+                    body.set_exception(web.RequestPayloadError("invalid chunk"))
 
     def connection_lost(self, exc: BaseException | None) -> None:
         """Wake everything that waits for this client."""
@@ -109,6 +131,7 @@ class Connection(web.RequestHandler):
 
     def begin_request(self) -> None:
         """Record that the headers of a request have arrived."""
+        self.first_bytes = b""
         if not self.is_lost:
             self.request_ended = asyncio.Event()
             self.wait_for_response()
