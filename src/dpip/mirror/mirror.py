@@ -39,9 +39,8 @@ from dpip.published.followed import open_followed_indexes
 from dpip.published.kubo import KuboUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store import content_store
-from dpip.store.content_store import open_archives
 from dpip.store.databases import Databases
-from dpip.store.owner_files import Audience, OwnerFiles, ReaderFiles
+from dpip.store.owner_files import Audience, OwnerFiles
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
@@ -252,7 +251,9 @@ async def _sync_here(
     upstream, traffic = ConfiguredUpstream(settings), Traffic()
     catalog, routes = databases.catalog, databases.routes()
     async with contextlib.AsyncExitStack() as until_done:
-        archives = open_archives(settings.home)
+        contents = until_done.enter_context(content_store.opened(settings.home))
+        catalog.check_against(contents.has)
+        archives = contents.files
         until_done.push_async_callback(upstream.aclose)
         following = _with_followed(settings, upstream, databases)
         pages, origin = await until_done.enter_async_context(following)
@@ -329,24 +330,15 @@ async def _with_followed(
     if not settings.followed_indexes:
         yield upstream, upstream
         return
-    catalog, routes = databases.catalog, databases.routes()
-
-    def is_private(name: str) -> bool:
-        return routes.source_of(name) != DEFAULT_SOURCE
-
     with content_store.opened(settings.home) as contents:
-        private = PrivateFiles(
-            catalog, contents, is_private, OwnerFiles(settings.home), ReaderFiles(settings.home)
-        )
-        private.add(databases.private.all_hashes())
-        private.add_routes(routes)
+        private = PrivateFiles.of(databases, contents)
         following = open_followed_indexes(settings, private.blocks_for_indexes(contents))
         try:
             # Pages that were stored before this time do not count.
             following.closed_since()
             if not settings.offline:
                 await following.refresh()
-            yield following.wrap(upstream, upstream, catalog)
+            yield following.wrap(upstream, upstream, databases.catalog)
         finally:
             await following.aclose()
 

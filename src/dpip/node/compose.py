@@ -66,7 +66,7 @@ from dpip.published import ipfs_content
 from dpip.published.kubo import KuboConnection
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.legacy_json import LegacyJsonApplication, PackagesApplication
-from dpip.store.catalog.totals import totals
+from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import rebuild_archive
 from dpip.store.owner_files import Audience
 from dpip.store.stores import Stores, save_index_url
@@ -438,7 +438,9 @@ def _build_monitoring(
         guarding=core.guarding,
         readiness=readiness,
     )
-    maintenance = StoreMaintenance(settings, partial(totals, core.stored.catalog))
+    maintenance = StoreMaintenance(
+        settings, partial(totals, core.stored.catalog), partial(additions, core.stored.catalog)
+    )
     site = WebSite(
         settings,
         core.stored,
@@ -487,6 +489,7 @@ def _build_admin(
         "settings": live.in_force,
         "upstream": sync.upstream,
         "refusal": refusals.latest,
+        "withheld": refusals.withheld,
         "store": partial(asyncio.to_thread, monitoring.maintenance.use),
         **about_guard.questions,
         **team_questions(core.koi_node, core.membership, core.stored.state),
