@@ -15,7 +15,8 @@ The node's own index answers (`as_upstream.py`) only where a rule of the user's 
 name that has another source, and for the public index if the user has put something in its place.
 
 A response is stored under the URL of its index, for the owner alone. That of upstream goes into the
-node's own index instead, if the node itself would have made the same request.
+node's own index instead, if the node itself would have made the same request. The same holds
+for files: a tool's login never fetches one for the node's own index, which others can read.
 """
 
 from __future__ import annotations
@@ -495,7 +496,8 @@ class Relay:
         await self._writes.finish(name)
         listed = await self._listed(request, name)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
-        for page in [] if listed else await self._pages_listing(request, name):
+        needs_page = listed is None or self._needs_page_with_login(request, listed[0])
+        for page in await self._pages_listing(request, name) if needs_page else []:
             with contextlib.suppress(DpipError):
                 async with self._hosts.turn_for_lookup(lookup := request.for_page(page.url)):
                     response = await self._current(lookup, page)
@@ -530,6 +532,24 @@ class Relay:
                 return
         await self._send_file(request, found, receive, send)
 
+    def _has_other_login(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether a tool may get a file of the node's own index that the node would not."""
+        if file.index_url != OWN_INDEX:
+            return False
+        upstream = self._index.upstream
+        is_at_upstream = origin(request.url) == origin(upstream.root)
+        is_the_nodes = is_at_upstream and upstream.identity() == request.identity(upstream.root)
+        # A page may sign its links only for those who have logged in.
+        has_signature = request.url.partition("?")[2] not in {"", file.url.partition("?")[2]}
+        has_password = request.has_login and not is_the_nodes
+        return has_password or has_signature or self._hosts.has_session(request)
+
+    def _needs_page_with_login(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether to fetch the tool's own page, under which a file is kept for the owner."""
+        if not self._has_other_login(request, file) or self._hosts.is_down(request):
+            return False
+        return not (file.sha256 and self._indexes.own.catalog.archive(file.sha256))
+
     def _has_own_pages(self, file: FileRecord) -> bool:
         """Return whether tools may get the node's pages for a file, which offer all metadata."""
         hosts = self._upstream_hosts
@@ -553,9 +573,11 @@ class Relay:
             await send(message)
 
         cache = self._indexes.get(file.index_url)
+        # Others can read the node's own index, so it must not get what needs the tool's login.
+        as_node = self._has_other_login(request, file)
         files = cache.files.for_file(
             file,
-            self._hosts.files(request),
+            self._index.files if as_node else self._hosts.files(request),
             download=download,
             relays_metadata=file.sidecar and not self._has_own_pages(file),
         )
@@ -566,17 +588,29 @@ class Relay:
         self, request: ToolRequest, name: str
     ) -> tuple[FileRecord, FileDecision] | None:
         """Return the file that a stored page lists at the URL of a request, and how to use it."""
-        catalog = self._indexes.own.catalog
+        catalog, root = self._indexes.own.catalog, self._index.upstream.root
+
+        async def listed_by(url: str) -> tuple[FileRecord, FileDecision] | None:
+            files = await asyncio.to_thread(
+                catalog.for_index(url).files_named, name, request.archive_name, listed=False
+            )
+            return self._believed(request, files)
+
         urls = catalog.indexes(name)
         if not self._index.is_private(name):
             urls.insert(0, OWN_INDEX)
         # The indexes of this command come first.
         for url in sorted(urls, key=lambda url: url not in request.context.indexes):
-            files = await asyncio.to_thread(
-                catalog.for_index(url).files_named, name, request.archive_name, listed=False
-            )
-            if found := self._believed(request, files):
-                return found
+            if (found := await listed_by(url)) is None:
+                continue
+            if url == OWN_INDEX and root in urls:
+                # Upstream's page has also come with a login, and what was downloaded with that
+                # is kept under it. If upstream lists no hash, only that page knows the file.
+                with_login = await listed_by(root)
+                knows_more = with_login and with_login[0].sha256 and not found[0].sha256
+                if knows_more or self._has_other_login(request, found[0]):
+                    return with_login or found
+            return found
         return None
 
     def _believed(
