@@ -28,7 +28,7 @@ from dpip.ipfs.unixfs.dag import children, get
 from dpip.simple.render import with_content
 from dpip.simple.routing import SupportsValidator
 from dpip.simple.server.asgi import send_error
-from dpip.simple.server.file_responses import METADATA_SUFFIX, requested_file
+from dpip.simple.server.file_responses import METADATA_SUFFIX, NEEDS_HASH, requested_file
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
@@ -246,7 +246,7 @@ class GuardedFiles:
             await send(message)
 
         try:
-            await self._serve(scope, receive, sending)
+            await self._serve({**scope, NEEDS_HASH: True}, receive, sending)
         except PackageBlocked as error:
             if not start:
                 raise

@@ -326,6 +326,9 @@ class _ToolFiles(Upstream):
         return await super().read_tail(self._as_requested(url), length)
 
     async def read_range(self, url: str, offset: int, length: int) -> Range:
+        if time.monotonic() < self.host.silent_until:
+            # Peers may have the file, and the tool must not wait for a time-out first.
+            raise NoResponse(f"{origin(self.requested)[1]} does not respond", retry_after=0)
         return await super().read_range(self._as_requested(url), offset, length)
 
     @contextlib.asynccontextmanager

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Protocol, runtime_checkable
 from dpip.errors import DpipError
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Awaitable, Callable
 
     from dpip.ipfs.disk.archive_store import StoredArchive
     from dpip.simple.model import ProjectEntry
@@ -191,6 +191,30 @@ class ArrivingFile:
     sha256: str
     edition: int = 0
     resumable: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteFile:
+    """A file that is neither stored nor being downloaded, as its host describes it.
+
+    `read(offset, count)` returns some of its bytes, which no hash has verified. It is None if the
+    host does not support ranges.
+    """
+
+    size: int
+    read: Callable[[int, int], Awaitable[bytes]] | None
+
+
+@runtime_checkable
+class ReadsRemotely(Protocol):
+    """A FileSource that can read parts of a file without downloading it."""
+
+    async def remote(self, sha256: str, filename: str, *, must_ask: bool) -> RemoteFile | None:
+        """Return None for a file that `open` should handle. Raises the errors of the host.
+
+        Unless `must_ask`, the host is asked only if the size is not known.
+        """
+        ...
 
 
 @runtime_checkable

@@ -120,6 +120,11 @@ class Downloader:
         """Return whether there is room on the disk for a file of that size."""
         return shutil.disk_usage(self._archives.scratch).free > (size or 0) + SPARE
 
+    def has_begun(self, record: FileRecord) -> bool:
+        """Return whether clients may have the beginning of a file from a download."""
+        is_running = _download_id(record) in self._running
+        return is_running or self.editions.get(record.key) > 0 or self._part(record).exists()
+
     def _part(self, record: FileRecord) -> Path:
         """Return where the bytes of an arriving file are collected, also after a restart."""
         return self._archives.scratch / f"{_download_id(record)}.part"

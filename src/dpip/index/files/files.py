@@ -8,7 +8,10 @@ import copy
 import hashlib
 import logging
 import time
+from functools import partial
 from typing import TYPE_CHECKING
+
+from cachetools import LRUCache
 
 from dpip.errors import DiskFull, DpipError, HomeNotWritable
 from dpip.index.files.archive_metadata import (
@@ -28,6 +31,7 @@ from dpip.simple.repository import (
     FileNotFound,
     FileNotListed,
     FileUnreadable,
+    RemoteFile,
     UpstreamInvalid,
     UpstreamUnavailable,
     WholeFile,
@@ -53,6 +57,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 MAX_CACHED = 100_000
 """Files whose size or verification is cached in memory."""
+MAX_REMOTE = 1000
+"""Files that are not stored, and whose size is cached in memory."""
 STORE_TIMEOUT = 5.0
 """Seconds for a remote store to respond, which leaves time to ask upstream."""
 STORE_PAUSE = 30.0
@@ -92,6 +98,8 @@ class Files:
         self._must_download = self._relays_metadata = False
         self._store_paused_until = 0.0
         self._sizes: dict[str, int] = {}
+        self._remote_sizes: LRUCache[str, int] = LRUCache(MAX_REMOTE)
+        """By URL."""
         self._verified: set[str] = set()
         """Keys of wheels whose metadata is verified: by the hash on their page, or by the wheel."""
         self._metadata: dict[str, asyncio.Task[bytes]] = {}
@@ -208,6 +216,56 @@ class Files:
         if stored is None:
             return ArrivingFile(download.chunks(), download.size, key, download.edition)
         return self._edition(key, stored)
+
+    async def remote(self, key: str, filename: str, *, must_ask: bool) -> RemoteFile | None:
+        """Return a file that only a download could bring, to read parts of it from its host."""
+        record = self._find(key, filename)
+        if record is None or self._offline or not record.url.startswith(("http://", "https://")):
+            return None
+        # Whoever resumes a download must get bytes that fit its beginning, or an error.
+        if self._downloader.has_begun(record) or self._find_stored(key, filename):
+            return None
+        if await self._rebuild(record) is not None:
+            return None
+        host = fetcher_for(self._upstream, record)
+        size = None if must_ask else self._remote_sizes.get(record.url, record.size)
+        if size is None:
+            try:
+                # Not HEAD, for which signed links are not valid.
+                size = (await host.read_range(record.url, 0, 1)).size
+            except UpstreamInvalid:
+                if not must_ask:
+                    raise
+                size = record.size or await _announced_size(host, record.url)
+                return None if size is None else RemoteFile(size, None)
+        if size is None:
+            return None
+        self._remote_sizes[record.url] = size
+        return RemoteFile(size, partial(self._read_part, record, size))
+
+    async def _read_part(self, record: FileRecord, size: int, offset: int, count: int) -> bytes:
+        """Return a range from the host. Raises UpstreamInvalid if it sends anything else."""
+
+        async def read(start: int, length: int) -> bytes:
+            sent = await fetcher_for(self._upstream, record).read_range(record.url, start, length)
+            if (sent.offset, len(sent.data), sent.size) != (start, min(length, size - start), size):
+                self._remote_sizes.pop(record.url, None)
+                raise UpstreamInvalid(f"{record.filename}: the index has sent another range")
+            return sent.data
+
+        data = await read(offset, count)
+
+        async def read_again(start: int, length: int) -> bytes:
+            is_at_hand = start >= offset
+            return data[start - offset :][:length] if is_at_hand else await read(start, length)
+
+        # Whoever reads the end of a wheel is after its metadata, and will want that offline too.
+        is_for_metadata = record.filename.endswith(".whl") and offset + count == size
+        if is_for_metadata and not record.sidecar and self._catalog.metadata(record.key) is None:
+            with contextlib.suppress(DpipError):
+                body = await read_remote_metadata(record.filename, size, read_again)
+                await self._store_metadata(record.key, body)
+        return data
 
     async def _open_remote(
         self, key: str, filename: str, whole: WholeFile
@@ -495,6 +553,12 @@ class Files:
     async def _metadata_from_file(self, record: FileRecord) -> bytes:
         whole = await self._rebuild(record) or await self._fetch(record).wait_finished()
         return await asyncio.to_thread(read_wheel_metadata, record.filename, whole)
+
+
+async def _announced_size(host: FileFetcher, url: str) -> int | None:
+    """Return the size in the headers of a file, and hang up."""
+    async with host.open_file(url) as stream:
+        return stream.size
 
 
 def _is_of(body: bytes, sha256: str | None) -> bool:

@@ -7,7 +7,8 @@ status and bytes. On the way it keeps pages and files, for outages and for the n
     a page     is relayed and then stored. It is rewritten only for a rule or an outage,
                and pip's lacks wheels that it cannot install.
     a file     that a stored page lists at this URL comes from the store, else from peers or the
-               host, and is verified. `file_claims.py` decides which page is believed.
+               host, and is verified. `file_claims.py` decides which page is believed. HEAD and
+               small ranges start no download (`simple/server/file_responses.py`).
     the rest   gets the status PASS_THROUGH: the proxy asks the host itself. So does a file that the
                host refuses, so that the tool sees the real response. Blocked files never do.
 
@@ -516,8 +517,7 @@ class Relay:
             raise NotForPackages(f"no stored page lists {request.filename}")
         found, decision = listed
         is_metadata = request.filename.endswith(METADATA_SUFFIX)
-        is_offered = found.sidecar or self._has_own_pages(found)
-        if is_metadata and not is_offered and not self._hosts.is_down(request):
+        if is_metadata and not self._may_offer_metadata(request, found):
             raise NotForPackages("the index offers no metadata file")
         if not is_metadata and decision is not FileDecision.USE:
             has_fallback = decision is FileDecision.REVALIDATE
@@ -550,6 +550,13 @@ class Relay:
             return False
         return not (file.sha256 and self._indexes.own.catalog.archive(file.sha256))
 
+    def _may_offer_metadata(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether a page may have offered a metadata file: the index's, or the node's."""
+        if file.sidecar or self._has_own_pages(file) or self._hosts.is_down(request):
+            return True
+        # Pages offer this during an outage, which may not have shown yet on the host of files.
+        return self._indexes.get(file.index_url).catalog.metadata(file.key) is not None
+
     def _has_own_pages(self, file: FileRecord) -> bool:
         """Return whether tools may get the node's pages for a file, which offer all metadata."""
         hosts = self._upstream_hosts
@@ -575,11 +582,12 @@ class Relay:
         cache = self._indexes.get(file.index_url)
         # Others can read the node's own index, so it must not get what needs the tool's login.
         as_node = self._has_other_login(request, file)
+        asks_host = file.sidecar or not self._hosts.is_down(request)
         files = cache.files.for_file(
             file,
             self._index.files if as_node else self._hosts.files(request),
             download=download,
-            relays_metadata=file.sidecar and not self._has_own_pages(file),
+            relays_metadata=asks_host and not self._has_own_pages(file),
         )
         scope = {**request.scope, "path": f"/files/{file.key}/{request.filename}"}
         await self._counted(cache.application(files))(scope, receive, sending)

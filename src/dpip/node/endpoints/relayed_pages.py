@@ -15,7 +15,7 @@ from dpip.guard.rules import NoticeKind, version_of
 from dpip.ipc.relay_protocol import ROUTED, WITHHELD_RELEASES
 from dpip.node.guarding import WITHHELD
 from dpip.simple import html_codec, json_codec
-from dpip.simple.render import render
+from dpip.simple.render import file_key, render
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.response import PageResponse
 from dpip.simple.server.asgi import header, send_whole
@@ -75,9 +75,11 @@ async def rewritten(
     if page.complete is not None and locks_all_files(request.scope):
         page = await asyncio.to_thread(with_all_files, page, cache.catalog.metadata)
     is_json = request.accepts_json and (response is None or response.is_json)
-    if response is not None and page.etag == complete.etag and is_json == response.is_json:
+    offering = await asyncio.to_thread(_offering_metadata, project, cache) if outage else project
+    is_same = page.etag == complete.etag and offering.files == project.files
+    if response is not None and is_same and is_json == response.is_json:
         return response
-    body = await asyncio.to_thread(_encode, project, page, is_json=is_json)
+    body = await asyncio.to_thread(_encode, offering, page, is_json=is_json)
     headers = {
         "content-type": (PageFormat.JSON if is_json else PageFormat.TEXT_HTML).value,
         "etag": f'"dpip-{hashlib.sha256(body).hexdigest()[:24]}"',
@@ -85,6 +87,24 @@ async def rewritten(
     return PageResponse(
         request.url, 200, headers, body, cookies=response.cookies if response else ()
     )
+
+
+def _offering_metadata(project: Project, cache: CachedIndex) -> Project:
+    """Return a page that offers a metadata file for the wheels of which nothing else is stored.
+
+    Tools have read that metadata by ranges, which only the host can answer.
+    """
+    catalog = cache.catalog
+    keys = [
+        file_key(file) for file in project.files if file.is_wheel and file.core_metadata is None
+    ]
+    described = set(filter(catalog.metadata, keys))
+    described -= catalog.stored_keys(described)
+    files = (
+        msgspec.structs.replace(file, core_metadata={}) if file_key(file) in described else file
+        for file in project.files
+    )
+    return replace(project, files=tuple(files)) if described else project
 
 
 def _encode(project: Project, shown: StoredPage, *, is_json: bool) -> bytes:

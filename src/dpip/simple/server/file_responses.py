@@ -3,6 +3,9 @@
 Complete files are sent by the ASGI zero-copy extension if the server has it. Files that are being
 downloaded are passed on with a delay of one chunk: the last chunk is sent only after the hash was
 verified, so a wrong file is never a complete response.
+
+Tools read the metadata of a wheel with HEAD and a few ranges, also of releases that they then
+reject. These requests start no download: the host is asked for the same bytes.
 """
 
 from __future__ import annotations
@@ -15,7 +18,16 @@ from typing import TYPE_CHECKING
 
 from dpip.simple.model import is_valid_filename
 from dpip.simple.render import is_file_key
-from dpip.simple.repository import FileNotFound, FileUnreadable, Vouching, WholeFile
+from dpip.simple.repository import (
+    AccessDenied,
+    FileNotFound,
+    FileUnreadable,
+    ReadsRemotely,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+    Vouching,
+    WholeFile,
+)
 from dpip.simple.server.asgi import BadRequest, CannotResume, header, send_file, send_whole
 from dpip.simple.server.conditions import (
     Span,
@@ -39,6 +51,11 @@ RANGES = (b"accept-ranges", b"bytes")
 FOREVER = (b"cache-control", b"public, max-age=365000000, immutable")
 UNSURE = (b"cache-control", b"no-cache")
 BRIEFLY = (b"cache-control", b"max-age=600")
+NEVER = (b"cache-control", b"no-store")
+MAX_REMOTE_RANGE = 8 * 2**20
+"""Bytes of a range that are held in memory. Whoever wants more is downloading the file."""
+NEEDS_HASH = "dpip.needs_hash"
+"""Key in the scope of a request that must get no bytes of a file without its download."""
 
 
 def requested_file(scope: Scope) -> tuple[str, str]:
@@ -70,11 +87,47 @@ class FileResponses:
         if is_remote and ONLY_STORED not in (header(scope, b"cache-control") or ""):
             # The store may be down; `open` then looks for another source.
             whole = None
+        if whole is None and await self._answer_without_download(scope, send, key, filename):
+            return
         found = whole or await self._files.open(key, filename)
         if isinstance(found, WholeFile):
             await _send_whole_file(scope, send, found, key)
         else:
             await _send_arriving(scope, send, found, key)
+
+    async def _answer_without_download(
+        self, scope: Scope, send: Send, key: str, filename: str
+    ) -> bool:
+        """Answer HEAD, or a request for a small range, from the host; return whether it is done."""
+        is_head, wanted = scope["method"] == "HEAD", header(scope, b"range")
+        # With If-Range, the client resumes a download, and needs the rest of those very bytes.
+        is_for_part = wanted and not (header(scope, b"if-range") or scope.get(NEEDS_HASH))
+        if not (is_head or is_for_part) or not isinstance(self._files, ReadsRemotely):
+            return False
+        try:
+            remote = await self._files.remote(key, filename, must_ask=is_head)
+            if remote is None:
+                return False
+            span = parse_range(wanted, remote.size) if remote.read else None
+            if is_head:
+                body = b""
+            elif remote.read and span and span.length < min(remote.size, MAX_REMOTE_RANGE):
+                body = await remote.read(span.start, span.length)
+            else:
+                return False
+        except Unsatisfiable:
+            assert remote is not None, "its size was compared"
+            await _send_unsatisfiable(send, [NEVER], remote.size)
+            return True
+        except AccessDenied:
+            raise
+        except (FileNotFound, UpstreamInvalid, UpstreamUnavailable):
+            # The host may lack ranges, or be down. A download also asks peers and the team.
+            return False
+        # Without a validator, no cache joins these unverified bytes with those of the real file.
+        await _start(send, [NEVER, RANGES] if remote.read else [NEVER], span, remote.size)
+        await send({"type": "http.response.body", "body": body})
+        return True
 
     async def _metadata(self, scope: Scope, send: Send, key: str, filename: str) -> None:
         body = await self._files.metadata(key, filename)
@@ -123,9 +176,22 @@ async def _begin(
     try:
         span = _span(scope, etag, size, checked=found.edition > 0)
     except Unsatisfiable:
-        headers += ((b"content-range", b"bytes */%d" % size), (b"content-length", b"0"))
-        await send_whole(send, 416, headers)
+        await _send_unsatisfiable(send, headers, size)
         return None
+    sent = await _start(send, headers, span, size)
+    if scope["method"] == "HEAD" or sent.length == 0:
+        await send({"type": "http.response.body"})
+        return None
+    return sent
+
+
+async def _send_unsatisfiable(send: Send, headers: Headers, size: int) -> None:
+    headers += ((b"content-range", b"bytes */%d" % size), (b"content-length", b"0"))
+    await send_whole(send, 416, headers)
+
+
+async def _start(send: Send, headers: Headers, span: Span | None, size: int) -> Span:
+    """Send the status and headers for a range, or for the complete file; return what follows."""
     status, sent = 200, Span(0, size)
     if span is not None:
         status, sent = 206, span
@@ -133,9 +199,6 @@ async def _begin(
         headers.append((b"content-range", value))
     headers += (BINARY, (b"content-length", b"%d" % sent.length))
     await send({"type": "http.response.start", "status": status, "headers": headers})
-    if scope["method"] == "HEAD" or sent.length == 0:
-        await send({"type": "http.response.body"})
-        return None
     return sent
 
 
