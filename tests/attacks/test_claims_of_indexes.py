@@ -159,7 +159,7 @@ def test_readers_get_no_metadata_of_a_file_of_the_owner_whose_hash_upstream_list
         f"/upstream/{host}/pypi/lamp/1.0/json",
         "/project/lamp/",
     ):
-        assert b"secret-plan" not in world.get(path, {})[1], path
+        assert b"secret-plan" not in world.get(path, {"User-Agent": "poetry/2"})[1], path
     resolved = dpip("resolve", "--no-cache", "--node", world.node.url, "lamp")
     assert "secret-plan" not in resolved.stdout + resolved.stderr
 

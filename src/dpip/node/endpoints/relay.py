@@ -9,6 +9,7 @@ status and bytes. On the way it keeps pages and files, for outages and for the n
     a file     that a stored page lists at this URL comes from the store, else from peers or the
                host, and is verified. `file_claims.py` decides which page is believed. HEAD and
                small ranges start no download (`simple/server/file_responses.py`).
+    JSON API   is the host's, see `relayed_json.py`.
     the rest   gets the status PASS_THROUGH: the proxy asks the host itself. So does a file that the
                host refuses, so that the tool sees the real response. Blocked files never do.
 
@@ -51,6 +52,7 @@ from dpip.node.endpoints.as_upstream import (
 )
 from dpip.node.endpoints.file_claims import FileDecision, PageClaim, WantedFile, decide
 from dpip.node.endpoints.from_snapshots import stand_in_files
+from dpip.node.endpoints.relayed_json import RelayedJson
 from dpip.node.endpoints.relayed_pages import (
     files_in,
     naming_routed,
@@ -158,6 +160,9 @@ class Relay:
         self._counted = counted
         self._hosts = Hosts(settings)
         self._writes = writes
+        self._json = RelayedJson(
+            index, guards.main, self._hosts, upstream_hosts, own=own, offline=settings.offline
+        )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -245,14 +250,14 @@ class Relay:
             # A member answers for its team's node: it has the token, the rules and stored files.
             own = self._counted(self._indexes.own.application())
             await own({**request.scope, "path": path.partition("?")[0]}, receive, send)
+        elif page is None and (project := project_in_json_api(location)):
+            await self._json.answer(request, project, receive, _raising_pass_through(send))
         elif self._is_for_own_index(request, location, name, page):
             if page is not None:
                 send = naming_withheld(send, self._guards.main, page.name)
             await self._own(request.scope, receive, _raising_pass_through(send))
         elif name is not None:
             await self._file(request, name, receive, send)
-        elif page is None and self._is_private_on_public_index(location):
-            await send_error(send, ProjectNotFound("this project has another source"))
         elif page is None:
             raise NotForPackages(f"{location[:200]!r} is neither a page nor a package")
         elif await self._may_ask(request, page.root, page.name):
@@ -298,8 +303,7 @@ class Relay:
         if page is not None:
             return self._is_default(page.root) and hosts.replaces(page.root)
         if name is None:
-            # The JSON API lists files too, and tools need it during an outage.
-            return hosts.is_json_api(location)
+            return False
         if FOLLOWED_FILES in location or (
             self._index.is_private(name) and not request.context.indexes
         ):
@@ -307,12 +311,6 @@ class Relay:
         # Other indexes may have their files on the same host.
         is_theirs = any(request.url.startswith(url) for url in request.context.indexes)
         return not is_theirs and hosts.replaces_file(location)
-
-    def _is_private_on_public_index(self, location: str) -> bool:
-        """Return whether a request is for a private name in the public index's JSON API."""
-        name = project_in_json_api(location)
-        is_public = self._upstream_hosts.is_public(location)
-        return is_public and name is not None and self._index.is_private(name)
 
     async def _may_ask(self, request: ToolRequest, root: str, name: str) -> bool:
         """Return whether an index may be asked for a name: a stranger may own it there."""

@@ -4,6 +4,9 @@ Contains what mirroring programs need: names, versions, the serial, and files wi
 upload times and yanked status; for a single version also what poetry needs of its metadata. File
 URLs start with `/packages/`, because bandersnatch accepts no others; the files are the same as
 under `/files/`.
+
+The public index also lists vulnerabilities here. The node does not know them, and no answer may
+look as if there were none.
 """
 
 from __future__ import annotations
@@ -15,13 +18,15 @@ from urllib.parse import quote
 import msgspec
 from packaging.version import InvalidVersion, Version
 
+from dpip.errors import DpipError
 from dpip.simple import json_codec
 from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
 from dpip.simple.render import file_key
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvalid
-from dpip.simple.server.asgi import PUBLIC_URL, header, send_whole
+from dpip.simple.server.asgi import PUBLIC_URL, header, send_error, send_whole
+from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.routes import Router
 
 if TYPE_CHECKING:
@@ -37,6 +42,15 @@ if TYPE_CHECKING:
 
 UNKNOWN_TIME = "1970-01-01T00:00:00Z"
 """Used if the upload time is unknown, because clients require one."""
+UNKNOWN_VULNERABILITIES = "unknown: this answer is from dpip, not from the index"
+"""Not a list, so that a program which looks for vulnerabilities fails, and others are unharmed."""
+
+
+class NoVulnerabilityData(DpipError):
+    """A program asks about a release, and may take the node's answer for "no vulnerabilities"."""
+
+    slug = "no-vulnerability-data"
+    default_hint = "ask the index itself, or the node's OSV API; see docs/how-to/bad-releases.md"
 
 
 class LegacyJsonApplication(Router):
@@ -55,13 +69,18 @@ class LegacyJsonApplication(Router):
         self._pages = pages
         self._read_metadata = read_metadata
         self._view = view
-        versions = {"GET /pypi/{name}/{version}/json": self._answer} if read_metadata else {}
-        super().__init__({"GET /pypi/{name}/json": self._answer, **versions})
+        paths = "GET /pypi/{name}/json", "GET /pypi/{name}/{version}/json"
+        super().__init__(dict.fromkeys(paths, self._answer))
 
     async def _answer(
         self, scope: Scope, _receive: Receive, send: Send, name: str, version: str = ""
     ) -> None:
         """Raises the errors of PageSource.page."""
+        if version and not (self._read_metadata and locks_all_files(scope)):
+            # Not 404, after which pip-audit skips a package and reports no vulnerabilities.
+            error = NoVulnerabilityData("this node does not know all about a release")
+            await send_error(send, error, status=403)
+            return
         if not is_valid_name(name):
             raise ProjectNotFound(f"invalid project name {name[:200]!r}")
         page = await self._pages.page(normalize(name))
@@ -104,7 +123,7 @@ class LegacyJsonApplication(Router):
                 file.upload_time or "",
             ),
         )
-        assert self._read_metadata is not None, "otherwise there is no such route"
+        assert self._read_metadata is not None, "otherwise the request was refused"
         try:
             body = await self._read_metadata(file_key(found), found.filename)
             raw = await asyncio.to_thread(parse_metadata, body)
@@ -152,6 +171,7 @@ def legacy(project: Project, origin: str, serial: int | None) -> dict[str, Any]:
         "last_serial": serial or 0,
         "releases": releases,
         "urls": releases.get(newest, []),
+        "vulnerabilities": UNKNOWN_VULNERABILITIES,
     }
 
 
