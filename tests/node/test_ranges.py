@@ -78,7 +78,10 @@ def test_head_and_ranges_download_nothing(running: NodeProcess, index: FixtureIn
         for wanted, part in parts.items():
             response, body = ask(running, "GET", path, headers | {"Range": f"bytes={wanted}"})
             assert (response.status, body) == (206, LAMP.content[part])
-            assert response.headers["Cache-Control"] == "no-store"
+            assert (response.headers["Cache-Control"], response.headers["ETag"]) == (
+                "no-cache",
+                None,
+            )
         assert ask(running, "GET", path, headers | {"Range": f"bytes={size}-"})[0].status == 416
     assert downloads(index) == []
     # The node has kept the metadata, but only an outage makes it offer what the host lacks.
@@ -140,12 +143,12 @@ def test_a_lock_downloads_no_wheel_and_can_be_repeated_in_an_outage(
         url = "{index.url}"
     """)
 
-    def lock(attempt: str) -> str:
+    def lock(cache: str, *options: str) -> str:
         variables = {"UV_PYTHON": sys.executable, "POETRY_VIRTUALENVS_CREATE": "false"}
-        variables |= dict.fromkeys(("UV_CACHE_DIR", "POETRY_CACHE_DIR"), str(tmp_path / attempt))
+        variables |= dict.fromkeys(("UV_CACHE_DIR", "POETRY_CACHE_DIR"), str(tmp_path / cache))
         variables |= {"POETRY_KEYRING_ENABLED": "false", "HOME": str(tmp_path)}
         with contextlib.chdir(tmp_path):
-            done = dpip("run", "--", str(require(tool)), "lock", **variables)
+            done = dpip("run", "--", str(require(tool)), "lock", *options, **variables)
         assert done.returncode == 0, done.stderr
         assert "not cached" not in done.stderr
         written = (tmp_path / f"{tool}.lock").read_text()
@@ -157,3 +160,6 @@ def test_a_lock_downloads_no_wheel_and_can_be_repeated_in_an_outage(
     assert downloads(index) == []
     index.switches.status = 503
     assert lock("outage") == online
+    if tool == "uv":
+        # uv keeps what it has read by ranges, unless the answer to HEAD forbids that.
+        assert lock("online", "--offline") == online

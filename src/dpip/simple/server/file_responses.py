@@ -51,7 +51,6 @@ RANGES = (b"accept-ranges", b"bytes")
 FOREVER = (b"cache-control", b"public, max-age=365000000, immutable")
 UNSURE = (b"cache-control", b"no-cache")
 BRIEFLY = (b"cache-control", b"max-age=600")
-NEVER = (b"cache-control", b"no-store")
 MAX_REMOTE_RANGE = 8 * 2**20
 """Bytes of a range that are held in memory. Whoever wants more is downloading the file."""
 NEEDS_HASH = "dpip.needs_hash"
@@ -117,7 +116,7 @@ class FileResponses:
                 return False
         except Unsatisfiable:
             assert remote is not None, "its size was compared"
-            await _send_unsatisfiable(send, [NEVER], remote.size)
+            await _send_unsatisfiable(send, [UNSURE], remote.size)
             return True
         except AccessDenied:
             raise
@@ -125,7 +124,8 @@ class FileResponses:
             # The host may lack ranges, or be down. A download also asks peers and the team.
             return False
         # Without a validator, no cache joins these unverified bytes with those of the real file.
-        await _start(send, [NEVER, RANGES] if remote.read else [NEVER], span, remote.size)
+        # Not `no-store`: uv would not keep the metadata, which `uv lock --offline` needs.
+        await _start(send, [UNSURE, RANGES] if remote.read else [UNSURE], span, remote.size)
         await send({"type": "http.response.body", "body": body})
         return True
 
