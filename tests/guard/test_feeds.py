@@ -99,6 +99,9 @@ def test_feeds_are_followed_and_block_malware_only(running: NodeProcess, tmp_pat
     found = {"id": "MAL-2026-1", "modified": RECORDS[0]["modified"]}
     assert json.loads(body) == {"results": [{}, {"vulns": [found]}]}
     assert ask(f"{running.url}/osv/v1/query", {"package": 1})[0] == 400
+    # An empty answer would mean "no vulnerabilities".
+    for unknown in ({"package": {"purl": "pkg:npm/demo@1.0"}}, {"commit": "a" * 40}):
+        assert ask(f"{running.url}/osv/v1/query", unknown)[0] == 400
 
     url = f"{running.url}/osv/PyPI/all.zip"
     flags = ("--index-url", running.simple)

@@ -33,7 +33,6 @@ MAX_QUERIES = 1000
 class _Query(msgspec.Struct):
     package: OsvPackage = OsvPackage()
     version: str | None = None
-    commit: str | None = None
 
 
 class _Batch(msgspec.Struct):
@@ -109,10 +108,9 @@ class AuditApplication:
             if not kind.startswith("pkg:") or (version and in_purl):
                 raise BadRequest("invalid purl, or two versions")
             ecosystem, version = kind.removeprefix("pkg:"), version or in_purl
-        if not name and not query.commit:
-            raise BadRequest("a query needs a package")
-        if ecosystem.lower() not in {ECOSYSTEM.lower(), ""}:
-            return []
+        if not name or ecosystem.lower() not in {ECOSYSTEM.lower(), ""}:
+            # An empty answer would mean "no vulnerabilities".
+            raise BadRequest(f"this node answers only queries that name a package of {ECOSYSTEM}")
         name = normalize(name)
         found = self._advisories.about(name)
         return [pair for pair in found if not version or pair[0].affects(name, version)]
