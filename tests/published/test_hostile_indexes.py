@@ -23,6 +23,7 @@ from dpip.ipfs.unixfs.directory import Directory
 from dpip.published import tree
 from dpip.published.indexes import Subscription
 from dpip.simple.model import File, Project
+from dpip.simple.server.page_responses import STALE_MARK
 from dpip.store.content_store import opened
 
 OURS, THEIRS = wheel("acme", "1.0"), wheel("acme", "99.0")
@@ -51,7 +52,10 @@ async def from_dead_index(office: Office, index: str, name: str) -> list[str] | 
     page = f"{await office.listen(node.application)}/upstream/{url.removeprefix('http://')}{name}/"
     async with office.session.get(page, headers=headers) as response:
         body: Any = await response.json(content_type=None)
-    return [file["filename"] for file in body["files"]] if response.status == 200 else None
+    if response.status != 200:
+        return None
+    assert STALE_MARK in response.headers, "the user must learn that the host has not answered"
+    return [file["filename"] for file in body["files"]]
 
 
 @in_office()

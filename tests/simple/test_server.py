@@ -17,7 +17,9 @@ from msgspec import structs
 from tests.simple.fakes import Answer, FakeFiles, FakePages, application, ask
 
 from dpip.simple.model import File, Project
+from dpip.simple.render import render
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.server.page_responses import STALE_MARK
 
 PIP = (
     "application/vnd.pypi.simple.v1+json, "
@@ -453,3 +455,18 @@ def test_file_without_hash_is_cached_briefly(client: Client, files: FakeFiles) -
     answer = client.get(f"/files/url-{SHA}/a.whl")
     assert answer.status == 200
     assert "immutable" not in answer.headers["cache-control"]
+
+
+def test_the_metadata_of_another_wheel_is_marked_as_an_answer_in_an_outage(
+    tmp_path: Path,
+) -> None:
+    class Unreachable(FakeFiles):
+        async def metadata(self, sha256: str, filename: str) -> bytes:
+            if sha256 != SHA:
+                raise UpstreamUnavailable("no response")
+            return b"Name: demo"
+
+    served = application(FakePages(slow={"demo": render(DEMO)}), Unreachable(tmp_path))
+    path = f"/files/{'0' * 64}/demo-1.0-cp313-cp313-win_amd64.whl.metadata"
+    answer = asyncio.run(ask(served, path, {"User-Agent": "poetry/2"}))
+    assert (answer.body, STALE_MARK in answer.headers) == (b"Name: demo", True)

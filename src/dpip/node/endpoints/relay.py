@@ -79,6 +79,7 @@ from dpip.simple.response import PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.asgi import header, send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server.page_responses import naming_outage
 from dpip.store.catalog.catalog import PageRecord
 from dpip.store.catalog.file_records import OWN_INDEX
 
@@ -236,7 +237,8 @@ class Relay:
                 raise
             if not (self._hosts.is_down(request) or await self._hosts.is_unreachable(request)):
                 raise
-            await self._own({**request.scope, "path": path, STAND_IN: files}, receive, send)
+            scope = {**request.scope, "path": path, STAND_IN: files}
+            await self._own(scope, receive, naming_outage(send))
 
     async def _answer(self, request: ToolRequest, receive: Receive, send: Send) -> None:
         location = request.scope["path"].removeprefix(PREFIX)

@@ -13,18 +13,14 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.node.endpoints.as_upstream import NotForPackages
-from dpip.node.endpoints.relayed_pages import (
-    naming_outage,
-    naming_routed,
-    naming_withheld,
-    send_response,
-)
+from dpip.node.endpoints.relayed_pages import naming_routed, naming_withheld, send_response
 from dpip.node.guarding import WITHHELD
 from dpip.simple.client.upstream import TEMPORARY_STATUSES
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server.asgi import send_error
 from dpip.simple.server.legacy_json import NoVulnerabilityData
 from dpip.simple.server.lock_writers import locks_all_files
+from dpip.simple.server.page_responses import naming_outage
 
 if TYPE_CHECKING:
     from dpip.guard.policy import Guard

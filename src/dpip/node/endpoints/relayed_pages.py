@@ -141,17 +141,6 @@ def naming_routed(send: Send, name: str) -> Send:
     return sending
 
 
-def naming_outage(send: Send) -> Send:
-    """Return a `send` that says that the node has answered for a host that is down."""
-
-    async def sending(message: Message) -> None:
-        if message.get("status") == 200 and STALE[-1] not in message["headers"]:
-            message = {**message, "headers": [*message["headers"], *STALE]}
-        await send(message)
-
-    return sending
-
-
 def _with_note(message: Message, field: str, values: list[str]) -> Message:
     note = field.encode(), " ".join(map(quote, values)).encode()
     return {**message, "headers": [*message["headers"], note]} if values else message

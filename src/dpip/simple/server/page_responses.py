@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
     from dpip.simple.repository import PageSource, StoredPage
-    from dpip.simple.server.asgi import Scope, Send
+    from dpip.simple.server.asgi import Message, Scope, Send
     from dpip.simple.server.lock_writers import StoredMetadata
 
     View = Callable[[Scope, StoredPage], Awaitable[StoredPage]]
@@ -217,3 +217,14 @@ def _unknown(name: str) -> ProjectNotFound | BadRequest:
     if "/" in name or "\\" in name or "\0" in name or name in {"..", "."}:
         return BadRequest("a project name must not contain a path", path=name)
     return ProjectNotFound(f"invalid project name {name[:100]!r}", project=name)
+
+
+def naming_outage(send: Send) -> Send:
+    """Return a `send` that says that the node has answered for a host that is down."""
+
+    async def sending(message: Message) -> None:
+        if message.get("status") == 200 and STALE[-1] not in message["headers"]:
+            message = {**message, "headers": [*message["headers"], *STALE]}
+        await send(message)
+
+    return sending

@@ -23,7 +23,7 @@ from dpip.simple.repository import (
 from dpip.simple.server.asgi import BadRequest, send_error, send_whole
 from dpip.simple.server.file_responses import METADATA_SUFFIX, FileResponses, requested_file
 from dpip.simple.server.lock_writers import locks_all_files, same_release
-from dpip.simple.server.page_responses import PageResponses
+from dpip.simple.server.page_responses import PageResponses, naming_outage
 from dpip.simple.server.routes import Router
 
 if TYPE_CHECKING:
@@ -123,7 +123,7 @@ class SimpleApplication:
             other = await self._other_metadata(filename) if locks_all_files(scope) else None
             if other is None:
                 raise
-            await self._files.answer(scope, send, *other)
+            await self._files.answer(scope, naming_outage(send), *other)
 
     async def _other_metadata(self, filename: str) -> tuple[str, str] | None:
         """Return the key and name of a stored metadata file that can replace a missing one."""
