@@ -194,7 +194,7 @@ class ArrivingFile:
 
 
 @dataclass(frozen=True, slots=True)
-class RemoteFile:
+class UnstoredFile:
     """A file that is neither stored nor being downloaded, as its host describes it.
 
     `read(offset, count)` returns some of its bytes, which no hash has verified. It is None if the
@@ -206,10 +206,10 @@ class RemoteFile:
 
 
 @runtime_checkable
-class ReadsRemotely(Protocol):
+class ReadsParts(Protocol):
     """A FileSource that can read parts of a file without downloading it."""
 
-    async def remote(self, sha256: str, filename: str, *, must_ask: bool) -> RemoteFile | None:
+    async def unstored(self, sha256: str, filename: str, *, must_ask: bool) -> UnstoredFile | None:
         """Return None for a file that `open` should handle. Raises the errors of the host.
 
         Unless `must_ask`, the host is asked only if the size is not known.

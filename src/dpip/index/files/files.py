@@ -31,7 +31,7 @@ from dpip.simple.repository import (
     FileNotFound,
     FileNotListed,
     FileUnreadable,
-    RemoteFile,
+    UnstoredFile,
     UpstreamInvalid,
     UpstreamUnavailable,
     WholeFile,
@@ -57,7 +57,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 MAX_CACHED = 100_000
 """Files whose size or verification is cached in memory."""
-MAX_REMOTE = 1000
+MAX_UNSTORED = 1000
 """Files that are not stored, and whose size is cached in memory."""
 STORE_TIMEOUT = 5.0
 """Seconds for a remote store to respond, which leaves time to ask upstream."""
@@ -98,7 +98,7 @@ class Files:
         self._must_download = self._relays_metadata = False
         self._store_paused_until = 0.0
         self._sizes: dict[str, int] = {}
-        self._remote_sizes: LRUCache[str, int] = LRUCache(MAX_REMOTE)
+        self._unstored_sizes: LRUCache[str, int] = LRUCache(MAX_UNSTORED)
         """By URL."""
         self._verified: set[str] = set()
         """Keys of wheels whose metadata is verified: by the hash on their page, or by the wheel."""
@@ -217,7 +217,7 @@ class Files:
             return ArrivingFile(download.chunks(), download.size, key, download.edition)
         return self._edition(key, stored)
 
-    async def remote(self, key: str, filename: str, *, must_ask: bool) -> RemoteFile | None:
+    async def unstored(self, key: str, filename: str, *, must_ask: bool) -> UnstoredFile | None:
         """Return a file that only a download could bring, to read parts of it from its host."""
         record = self._find(key, filename)
         if record is None or self._offline or not record.url.startswith(("http://", "https://")):
@@ -228,7 +228,7 @@ class Files:
         if await self._rebuild(record) is not None:
             return None
         host = fetcher_for(self._upstream, record)
-        size = None if must_ask else self._remote_sizes.get(record.url, record.size)
+        size = None if must_ask else self._unstored_sizes.get(record.url, record.size)
         if size is None:
             try:
                 # Not HEAD, for which signed links are not valid.
@@ -237,11 +237,11 @@ class Files:
                 if not must_ask:
                     raise
                 size = record.size or await _announced_size(host, record.url)
-                return None if size is None else RemoteFile(size, None)
+                return None if size is None else UnstoredFile(size, None)
         if size is None:
             return None
-        self._remote_sizes[record.url] = size
-        return RemoteFile(size, partial(self._read_part, record, size))
+        self._unstored_sizes[record.url] = size
+        return UnstoredFile(size, partial(self._read_part, record, size))
 
     async def _read_part(self, record: FileRecord, size: int, offset: int, count: int) -> bytes:
         """Return a range from the host. Raises UpstreamInvalid if it sends anything else."""
@@ -249,7 +249,7 @@ class Files:
         async def read(start: int, length: int) -> bytes:
             sent = await fetcher_for(self._upstream, record).read_range(record.url, start, length)
             if (sent.offset, len(sent.data), sent.size) != (start, min(length, size - start), size):
-                self._remote_sizes.pop(record.url, None)
+                self._unstored_sizes.pop(record.url, None)
                 raise UpstreamInvalid(f"{record.filename}: the index has sent another range")
             return sent.data
 

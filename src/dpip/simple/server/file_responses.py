@@ -22,7 +22,7 @@ from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
     FileUnreadable,
-    ReadsRemotely,
+    ReadsParts,
     UpstreamInvalid,
     UpstreamUnavailable,
     Vouching,
@@ -51,7 +51,7 @@ RANGES = (b"accept-ranges", b"bytes")
 FOREVER = (b"cache-control", b"public, max-age=365000000, immutable")
 UNSURE = (b"cache-control", b"no-cache")
 BRIEFLY = (b"cache-control", b"max-age=600")
-MAX_REMOTE_RANGE = 8 * 2**20
+MAX_PART = 8 * 2**20
 """Bytes of a range that are held in memory. Whoever wants more is downloading the file."""
 NEEDS_HASH = "dpip.needs_hash"
 """Key in the scope of a request that must get no bytes of a file without its download."""
@@ -101,22 +101,22 @@ class FileResponses:
         is_head, wanted = scope["method"] == "HEAD", header(scope, b"range")
         # With If-Range, the client resumes a download, and needs the rest of those very bytes.
         is_for_part = wanted and not (header(scope, b"if-range") or scope.get(NEEDS_HASH))
-        if not (is_head or is_for_part) or not isinstance(self._files, ReadsRemotely):
+        if not (is_head or is_for_part) or not isinstance(self._files, ReadsParts):
             return False
         try:
-            remote = await self._files.remote(key, filename, must_ask=is_head)
-            if remote is None:
+            file = await self._files.unstored(key, filename, must_ask=is_head)
+            if file is None:
                 return False
-            span = parse_range(wanted, remote.size) if remote.read else None
+            span = parse_range(wanted, file.size) if file.read else None
             if is_head:
                 body = b""
-            elif remote.read and span and span.length < min(remote.size, MAX_REMOTE_RANGE):
-                body = await remote.read(span.start, span.length)
+            elif file.read and span and span.length < min(file.size, MAX_PART):
+                body = await file.read(span.start, span.length)
             else:
                 return False
         except Unsatisfiable:
-            assert remote is not None, "its size was compared"
-            await _send_unsatisfiable(send, [UNSURE], remote.size)
+            assert file is not None, "its size was compared"
+            await _send_unsatisfiable(send, [UNSURE], file.size)
             return True
         except AccessDenied:
             raise
@@ -125,7 +125,7 @@ class FileResponses:
             return False
         # Without a validator, no cache joins these unverified bytes with those of the real file.
         # Not `no-store`: uv would not keep the metadata, which `uv lock --offline` needs.
-        await _start(send, [UNSURE, RANGES] if remote.read else [UNSURE], span, remote.size)
+        await _start(send, [UNSURE, RANGES] if file.read else [UNSURE], span, file.size)
         await send({"type": "http.response.body", "body": body})
         return True
 
