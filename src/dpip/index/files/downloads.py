@@ -123,6 +123,11 @@ class Downloader:
         except FileNotFoundError:
             return False  # not even for the folder
 
+    def has_begun(self, record: FileRecord) -> bool:
+        """Return whether clients may have the beginning of a file from a download."""
+        is_running = _download_id(record) in self._running
+        return is_running or self.editions.get(record.key) > 0 or self._part(record).exists()
+
     def _part(self, record: FileRecord) -> Path:
         """Return where the bytes of an arriving file are collected, also after a restart."""
         return self._archives.scratch / f"{_download_id(record)}.part"

@@ -7,7 +7,9 @@ status and bytes. On the way it keeps pages and files, for outages and for the n
     a page     is relayed and then stored. It is rewritten only for a rule or an outage,
                and pip's lacks wheels that it cannot install.
     a file     that a stored page lists at this URL comes from the store, else from peers or the
-               host, and is verified. `file_claims.py` decides which page is believed.
+               host, and is verified. `file_claims.py` decides which page is believed. HEAD and
+               small ranges start no download (`simple/server/file_responses.py`).
+    JSON API   is the host's, see `relayed_json.py`.
     the rest   gets the status PASS_THROUGH: the proxy asks the host itself. So does a file that the
                host refuses, so that the tool sees the real response. Blocked files never do.
 
@@ -15,7 +17,8 @@ The node's own index answers (`as_upstream.py`) only where a rule of the user's 
 name that has another source, and for the public index if the user has put something in its place.
 
 A response is stored under the URL of its index, for the owner alone. That of upstream goes into the
-node's own index instead, if the node itself would have made the same request.
+node's own index instead, if the node itself would have made the same request. The same holds
+for files: a tool's login never fetches one for the node's own index, which others can read.
 """
 
 from __future__ import annotations
@@ -49,6 +52,7 @@ from dpip.node.endpoints.as_upstream import (
 )
 from dpip.node.endpoints.file_claims import FileDecision, PageClaim, WantedFile, decide
 from dpip.node.endpoints.from_snapshots import stand_in_files
+from dpip.node.endpoints.relayed_json import RelayedJson
 from dpip.node.endpoints.relayed_pages import (
     files_in,
     naming_routed,
@@ -75,6 +79,7 @@ from dpip.simple.response import PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.asgi import header, send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server.page_responses import naming_outage
 from dpip.store.catalog.catalog import PageRecord
 from dpip.store.catalog.file_records import OWN_INDEX
 
@@ -156,6 +161,9 @@ class Relay:
         self._counted = counted
         self._hosts = Hosts(settings)
         self._writes = writes
+        self._json = RelayedJson(
+            index, guards.main, self._hosts, upstream_hosts, own=own, offline=settings.offline
+        )
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -229,7 +237,8 @@ class Relay:
                 raise
             if not (self._hosts.is_down(request) or await self._hosts.is_unreachable(request)):
                 raise
-            await self._own({**request.scope, "path": path, STAND_IN: files}, receive, send)
+            scope = {**request.scope, "path": path, STAND_IN: files}
+            await self._own(scope, receive, naming_outage(send))
 
     async def _answer(self, request: ToolRequest, receive: Receive, send: Send) -> None:
         location = request.scope["path"].removeprefix(PREFIX)
@@ -243,14 +252,14 @@ class Relay:
             # A member answers for its team's node: it has the token, the rules and stored files.
             own = self._counted(self._indexes.own.application())
             await own({**request.scope, "path": path.partition("?")[0]}, receive, send)
+        elif page is None and (project := project_in_json_api(location)):
+            await self._json.answer(request, project, receive, _raising_pass_through(send))
         elif self._is_for_own_index(request, location, name, page):
             if page is not None:
                 send = naming_withheld(send, self._guards.main, page.name)
             await self._own(request.scope, receive, _raising_pass_through(send))
         elif name is not None:
             await self._file(request, name, receive, send)
-        elif page is None and self._is_private_on_public_index(location):
-            await send_error(send, ProjectNotFound("this project has another source"))
         elif page is None:
             raise NotForPackages(f"{location[:200]!r} is neither a page nor a package")
         elif await self._may_ask(request, page.root, page.name):
@@ -296,8 +305,7 @@ class Relay:
         if page is not None:
             return self._is_default(page.root) and hosts.replaces(page.root)
         if name is None:
-            # The JSON API lists files too, and tools need it during an outage.
-            return hosts.is_json_api(location)
+            return False
         if FOLLOWED_FILES in location or (
             self._index.is_private(name) and not request.context.indexes
         ):
@@ -305,12 +313,6 @@ class Relay:
         # Other indexes may have their files on the same host.
         is_theirs = any(request.url.startswith(url) for url in request.context.indexes)
         return not is_theirs and hosts.replaces_file(location)
-
-    def _is_private_on_public_index(self, location: str) -> bool:
-        """Return whether a request is for a private name in the public index's JSON API."""
-        name = project_in_json_api(location)
-        is_public = self._upstream_hosts.is_public(location)
-        return is_public and name is not None and self._index.is_private(name)
 
     async def _may_ask(self, request: ToolRequest, root: str, name: str) -> bool:
         """Return whether an index may be asked for a name: a stranger may own it there."""
@@ -495,7 +497,8 @@ class Relay:
         await self._writes.finish(name)
         listed = await self._listed(request, name)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
-        for page in [] if listed else await self._pages_listing(request, name):
+        needs_page = listed is None or self._needs_page_with_login(request, listed[0])
+        for page in await self._pages_listing(request, name) if needs_page else []:
             with contextlib.suppress(DpipError):
                 async with self._hosts.turn_for_lookup(lookup := request.for_page(page.url)):
                     response = await self._current(lookup, page)
@@ -514,8 +517,7 @@ class Relay:
             raise NotForPackages(f"no stored page lists {request.filename}")
         found, decision = listed
         is_metadata = request.filename.endswith(METADATA_SUFFIX)
-        is_offered = found.sidecar or self._has_own_pages(found)
-        if is_metadata and not is_offered and not self._hosts.is_down(request):
+        if is_metadata and not self._may_offer_metadata(request, found):
             raise NotForPackages("the index offers no metadata file")
         if not is_metadata and decision is not FileDecision.USE:
             has_fallback = decision is FileDecision.REVALIDATE
@@ -529,6 +531,31 @@ class Relay:
             else:
                 return
         await self._send_file(request, found, receive, send)
+
+    def _has_other_login(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether a tool may get a file of the node's own index that the node would not."""
+        if file.index_url != OWN_INDEX:
+            return False
+        upstream = self._index.upstream
+        is_at_upstream = origin(request.url) == origin(upstream.root)
+        is_the_nodes = is_at_upstream and upstream.identity() == request.identity(upstream.root)
+        # A page may sign its links only for those who have logged in.
+        has_signature = request.url.partition("?")[2] not in {"", file.url.partition("?")[2]}
+        has_password = request.has_login and not is_the_nodes
+        return has_password or has_signature or self._hosts.has_session(request)
+
+    def _needs_page_with_login(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether to fetch the tool's own page, under which a file is kept for the owner."""
+        if not self._has_other_login(request, file) or self._hosts.is_down(request):
+            return False
+        return not (file.sha256 and self._indexes.own.catalog.archive(file.sha256))
+
+    def _may_offer_metadata(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether a page may have offered a metadata file: the index's, or the node's."""
+        if file.sidecar or self._has_own_pages(file) or self._hosts.is_down(request):
+            return True
+        # Pages offer this during an outage, which may not have shown yet on the host of files.
+        return self._indexes.get(file.index_url).catalog.metadata(file.key) is not None
 
     def _has_own_pages(self, file: FileRecord) -> bool:
         """Return whether tools may get the node's pages for a file, which offer all metadata."""
@@ -553,11 +580,14 @@ class Relay:
             await send(message)
 
         cache = self._indexes.get(file.index_url)
+        # Others can read the node's own index, so it must not get what needs the tool's login.
+        as_node = self._has_other_login(request, file)
+        asks_host = file.sidecar or not self._hosts.is_down(request)
         files = cache.files.for_file(
             file,
-            self._hosts.files(request),
+            self._index.files if as_node else self._hosts.files(request),
             download=download,
-            relays_metadata=file.sidecar and not self._has_own_pages(file),
+            relays_metadata=asks_host and not self._has_own_pages(file),
         )
         scope = {**request.scope, "path": f"/files/{file.key}/{request.filename}"}
         await self._counted(cache.application(files))(scope, receive, sending)
@@ -566,17 +596,29 @@ class Relay:
         self, request: ToolRequest, name: str
     ) -> tuple[FileRecord, FileDecision] | None:
         """Return the file that a stored page lists at the URL of a request, and how to use it."""
-        catalog = self._indexes.own.catalog
+        catalog, root = self._indexes.own.catalog, self._index.upstream.root
+
+        async def listed_by(url: str) -> tuple[FileRecord, FileDecision] | None:
+            files = await asyncio.to_thread(
+                catalog.for_index(url).files_named, name, request.archive_name, listed=False
+            )
+            return self._believed(request, files)
+
         urls = catalog.indexes(name)
         if not self._index.is_private(name):
             urls.insert(0, OWN_INDEX)
         # The indexes of this command come first.
         for url in sorted(urls, key=lambda url: url not in request.context.indexes):
-            files = await asyncio.to_thread(
-                catalog.for_index(url).files_named, name, request.archive_name, listed=False
-            )
-            if found := self._believed(request, files):
-                return found
+            if (found := await listed_by(url)) is None:
+                continue
+            if url == OWN_INDEX and root in urls:
+                # Upstream's page has also come with a login, and what was downloaded with that
+                # is kept under it. If upstream lists no hash, only that page knows the file.
+                with_login = await listed_by(root)
+                knows_more = with_login and with_login[0].sha256 and not found[0].sha256
+                if knows_more or self._has_other_login(request, found[0]):
+                    return with_login or found
+            return found
         return None
 
     def _believed(
