@@ -45,7 +45,15 @@ from dpip.http.node_proof import NotOurNode
 from dpip.http.pip_config import NETWORK_VARIABLES, user_environment
 from dpip.ipc.admin import Admin, connect, http_connection
 from dpip.ipc.owner import Owner
-from dpip.ipc.process import STARTED_WITH, RunningNode, read_record
+from dpip.ipc.process import (
+    STARTED_WITH,
+    RunningNode,
+    is_alive,
+    is_locked,
+    may_signal,
+    read_record,
+    this_process,
+)
 from dpip.settings import ENVIRONMENT_PREFIX, Settings, comparable, names, saved
 from dpip.system.locks import try_lock
 from dpip.system.processes import DETACHED, START_TIMEOUT, request_stop, start_time
@@ -370,15 +378,24 @@ def relaunch(home: Path, admin: Admin) -> Callable[[], RunningNode]:
 def stop(home: Path) -> RunningNode:
     """Stop the node of a home and wait until it has ended. Raises NotRunning and StopFailed."""
     found = running(home)
-    request_stop(found.pid)
+    if may_signal(home, found):
+        request_stop(found.pid)
+    else:
+        # The ID may be that of another process. On a connection, the node proves who it is.
+        Admin(home, found).post("stop")
     deadline = time.monotonic() + STOP_TIMEOUT
-    while start_time(found.pid) == found.started:
+    while not _has_ended(home, found):
         if time.monotonic() > deadline:
             raise StopFailed(
                 f"process {found.pid} did not stop in time", hint="it may still be sending files"
             )
         time.sleep(0.02)
     return found
+
+
+def _has_ended(home: Path, node: RunningNode) -> bool:
+    has_start_times = node.started and this_process()[1]
+    return not (is_alive(node) if has_start_times else is_locked(home))
 
 
 def health(url: str, home: Path | None = None, timeout: float = HEALTH_TIMEOUT) -> dict[str, Any]:

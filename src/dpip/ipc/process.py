@@ -1,7 +1,7 @@
 """The node's process: the lock of its home, and `node.json`, by which commands find it.
 
 `node.json` has the process ID, the start time of the process (IDs are reused) and the address. Only
-the lock decides whether a node runs.
+the lock decides whether a node runs. On Linux without /proc, start times are unknown.
 """
 
 from __future__ import annotations
@@ -100,10 +100,7 @@ def node_record(home: Path, url: str) -> Iterator[None]:
 
 def read_record(home: Path) -> RunningNode | None:
     """Return the node of a home if it is running."""
-    places = [home]
-    if is_read_only(home) and is_own_directory(temporary_home(home)):
-        places.append(temporary_home(home))
-    for place in places:
+    for place in _places(home):
         try:
             with open_shared(Home(place).node_record) as file:
                 found = json.load(file)
@@ -111,9 +108,29 @@ def read_record(home: Path) -> RunningNode | None:
             record = RunningNode(*(found.get(field.name) for field in fields(RunningNode)))
         except (AttributeError, OSError, ValueError):
             continue
-        if record.pid and record.started and start_time(record.pid) == record.started:
+        if is_alive(record):
+            return record
+        # Without start times, only the lock tells that a killed node has not left this record.
+        if record.pid and not (record.started and this_process()[1]) and is_locked(place):
             return record
     return None
+
+
+def is_alive(node: RunningNode) -> bool:
+    """Return whether the process with the ID of a record is known to be the one that it names."""
+    return bool(node.pid and node.started) and start_time(node.pid) == node.started
+
+
+def may_signal(home: Path, node: RunningNode) -> bool:
+    """Return whether the process of a record is certain to be the node of a home."""
+    # A record may have been copied from another home, or have come with a repository.
+    return is_alive(node) and any(map(is_locked, _places(home)))
+
+
+def _places(home: Path) -> list[Path]:
+    """Return where the node of a home may have its record and its lock."""
+    has_copy = is_read_only(home) and is_own_directory(temporary_home(home))
+    return [home, temporary_home(home)] if has_copy else [home]
 
 
 def temporary_home(home: Path) -> Path:

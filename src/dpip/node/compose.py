@@ -474,6 +474,10 @@ def _build_admin(
         traffic=core.traffic,
     )
     about_guard = GuardQuestions(guarding, downloads.provenances)
+
+    async def stop() -> None:
+        core.stop.set()
+
     questions: Operations = {
         "launch": live.launch,
         "settings": live.in_force,
@@ -485,6 +489,7 @@ def _build_admin(
     }
     changes: Operations = {
         "reload_settings": live.reload_settings,
+        "stop": stop,
         "sync": sync.sync,
         "blocked_among": about_guard.blocked_among,  # too long for a GET
         "set_locked_hashes": guarding.set_locked_hashes,

@@ -15,8 +15,8 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control, node_log
 from dpip.errors import AlreadyRunning, NotRunning
-from dpip.ipc.admin import Admin
-from dpip.ipc.process import read_record
+from dpip.ipc.admin import Admin, NodeUnreachable
+from dpip.ipc.process import is_locked, read_record
 from dpip.units import counted, format_size
 
 POLL_INTERVAL = 0.2
@@ -172,9 +172,14 @@ def _restart(config: settings.Settings, *, as_json: bool) -> int:
 
 
 def _stop(home: Path, as_json: bool) -> int:
+    if read_record(home) is None:
+        Admin.find(home)  # waits for a node that is starting, and fails for one in a container
     try:
         node = control.stop(home)
     except NotRunning:
+        if is_locked(home):
+            # It could not be asked to stop, so "No node runs" would be false.
+            raise NodeUnreachable(f"a node is using {home}, but cannot be reached") from None
         print_result({"stopped": None}, f"No node runs on {home}", as_json=as_json)
     else:
         text = f"Stopped {node.url} (process {node.pid})"

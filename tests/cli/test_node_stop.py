@@ -1,0 +1,78 @@
+"""A node is stopped whatever its state, and no other process ever is."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.node.nodes import dpip
+
+from dpip import settings
+from dpip.home import Home, prepare
+from dpip.ipc.process import home_lock, is_locked
+from dpip.system.processes import start_time
+
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.skipif(sys.platform == "win32", reason="it needs signals"),
+]
+
+
+@pytest.fixture
+def home(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    monkeypatch.setenv("DPIP_PORT", "0")
+    yield settings.find_home()
+    dpip("node", "stop")
+
+
+@contextlib.contextmanager
+def process(code: str, *words: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Run some Python, and keep its process waiting afterwards."""
+    command = [sys.executable, "-c", f"{code}\nprint(flush=True); input()", *words]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+        assert child.stdout is not None
+        child.stdout.readline()
+        try:
+            yield child
+        finally:
+            child.kill()
+
+
+def test_a_node_is_found_and_stopped_without_proc(home: Path) -> None:
+    script = """
+        mount -t tmpfs none /proc
+        "$0" -m dpip node start && "$0" -m dpip status && "$0" -m dpip node stop
+    """
+    unshare = ["unshare", "--map-root-user", "--mount"]
+    if sys.platform != "linux" or subprocess.run([*unshare, "true"], check=False).returncode:
+        pytest.skip("it needs Linux with namespaces")
+    done = subprocess.run(
+        [*unshare, "sh", "-c", script, sys.executable], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    assert "Stopped http" in done.stdout
+    assert not is_locked(home)
+
+
+def test_stop_fails_for_a_node_that_it_cannot_reach(home: Path) -> None:
+    with home_lock(home), process("") as other:
+        record = {"pid": other.pid, "started": "", "url": "http://127.0.0.1:9"}
+        Home(home).node_record.write_text(json.dumps(record))
+        assert dpip("node", "stop").returncode == 6
+        assert other.poll() is None
+
+
+@pytest.mark.parametrize("started", ["its own", "1", ""])
+def test_the_process_of_a_false_record_is_left_alone(home: Path, started: str) -> None:
+    prepare(home)
+    with process("") as other:
+        time = start_time(other.pid) if started == "its own" else started
+        record = {"pid": other.pid, "started": time, "url": "http://127.0.0.1:9"}
+        Home(home).node_record.write_text(json.dumps(record))
+        assert dpip("node", "stop").stdout.startswith("No node runs")
+        assert other.poll() is None
