@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -11,11 +13,13 @@ from pathlib import Path
 
 import pytest
 from tests.node.nodes import dpip
+from tests.peers.processes import until
 
 from dpip import settings
+from dpip.client import control
 from dpip.home import Home, prepare
 from dpip.ipc.process import home_lock, is_locked
-from dpip.system.processes import start_time
+from dpip.system.processes import is_suspended, start_time
 
 pytestmark = [
     pytest.mark.process,
@@ -76,3 +80,47 @@ def test_the_process_of_a_false_record_is_left_alone(home: Path, started: str) -
         Home(home).node_record.write_text(json.dumps(record))
         assert dpip("node", "stop").stdout.startswith("No node runs")
         assert other.poll() is None
+
+
+def test_commands_do_not_wait_for_a_suspended_node(home: Path) -> None:
+    pid = control.start(settings.load(), ["--offline"]).pid
+
+    def while_suspended(*words: str) -> subprocess.CompletedProcess[str]:
+        os.kill(pid, signal.SIGSTOP)
+        until(lambda: is_suspended(pid))
+        return dpip(*words)
+
+    status, doctor = while_suspended("status"), while_suspended("doctor")
+    assert (status.returncode, doctor.returncode) == (6, 1)
+    assert "is suspended" in status.stderr
+    assert "is suspended" in doctor.stdout
+    assert is_suspended(pid), "they only look"
+    block = ("block", "lamp", "--why", "it steals")
+    for words in (block, ("run", "--", sys.executable, "-c", ""), ("node", "stop")):
+        done = while_suspended(*words)
+        assert (done.returncode, "was suspended" in done.stderr) == (0, True), done.stderr
+    assert Home(home).log.read_text().endswith(": stopped\n"), "it was not killed"
+
+
+def test_a_node_that_does_not_stop_is_killed(home: Path) -> None:
+    hanging = """
+import contextlib, pathlib, signal, sys
+from dpip.ipc.process import home_lock, node_record
+signal.signal(signal.SIGTERM, signal.SIG_IGN)
+home, held = pathlib.Path(sys.argv[1]), contextlib.ExitStack()
+held.enter_context(home_lock(home))
+held.enter_context(node_record(home, "http://127.0.0.1:9"))
+"""
+    with process(hanging, str(home)) as node:
+        assert control.stop(home, grace=0).pid == node.pid
+        assert node.wait() == -signal.SIGKILL
+
+
+def test_a_node_that_cannot_be_asked_is_restarted_with_its_options(home: Path) -> None:
+    old = control.start(settings.load(), ["--offline"])
+    # The node refuses this command now, as one does that is too old for it.
+    Home(home).owner_key.unlink()
+    assert "run `dpip node restart`" in dpip("block", "lamp", "--why", "it steals").stderr
+    assert dpip("node", "restart").returncode == 0
+    status = json.loads(dpip("status", "--json").stdout)
+    assert (status["pid"] == old.pid, status["offline"]) == (False, True)

@@ -43,7 +43,7 @@ from dpip.errors import (
 from dpip.home import Home, prepare
 from dpip.http.node_proof import NotOurNode
 from dpip.http.pip_config import NETWORK_VARIABLES, user_environment
-from dpip.ipc.admin import Admin, connect, http_connection
+from dpip.ipc.admin import RESTART_HINT, Admin, connect, http_connection
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import (
     STARTED_WITH,
@@ -52,11 +52,20 @@ from dpip.ipc.process import (
     is_locked,
     may_signal,
     read_record,
+    resume_if_suspended,
     this_process,
 )
 from dpip.settings import ENVIRONMENT_PREFIX, Settings, comparable, names, saved
 from dpip.system.locks import try_lock
-from dpip.system.processes import DETACHED, START_TIMEOUT, request_stop, start_time
+from dpip.system.processes import (
+    DETACHED,
+    START_TIMEOUT,
+    is_suspended,
+    kill,
+    launch_of,
+    request_stop,
+    start_time,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -67,8 +76,11 @@ _KNOWN: dict[str, type[DpipError]] = {
 }
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 STOP_TIMEOUT = 15.0
+"""Seconds after which a node that was asked to stop is killed. It gives its clients ten."""
 HEALTH_TIMEOUT = 20.0
 """Seconds after which a node counts as silent: on a busy machine, it may stall for several."""
+_RUN = ["-P", "-m", "dpip", "node", "run", "--json"]
+"""How `start` has always begun the arguments of a node."""
 _HARMLESS = frozenset({"home", "port", "name", "log_level", "trusted_root", "cache_extra_indexes"})
 """Settings that do not change what the node serves, and to whom."""
 _LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
@@ -318,8 +330,7 @@ def start(
     `flags` are additional arguments of `dpip node run`; `environ` is the node's environment.
     Raises the error that the node reported, or StartFailed.
     """
-    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json", "--background"]
-    command += ["--home", str(settings.home), *flags]
+    command = [sys.executable, *_RUN, "--background", "--home", str(settings.home), *flags]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(
             command,
@@ -365,37 +376,80 @@ def relaunch(home: Path, admin: Admin) -> Callable[[], RunningNode]:
 
     Raises NotRestartable, and UsageError if the settings are invalid.
     """
-    if (launch := admin.get("launch")) is None:
-        raise NotRestartable(
-            f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
-        )
+    try:
+        launch = admin.get("launch")
+    except NotRunning:
+        # A node that hangs, or is too old for the question, needs a restart most of all.
+        return _relaunch_process(home, admin.node)
+    if launch is None:
+        raise _not_in_background(admin.node)
     # Commands that are running know the node by its port.
     port = {"port": urlsplit(admin.node.url).port} if launch["any_port"] else {}
     flags = as_arguments(launch["flags"] | port)
     return partial(start, Settings(home=home), flags, launch["environ"])
 
 
-def stop(home: Path) -> RunningNode:
-    """Stop the node of a home and wait until it has ended. Raises NotRunning and StopFailed."""
+def _relaunch_process(home: Path, node: RunningNode) -> Callable[[], RunningNode]:
+    """Like `relaunch`, from what the system knows of the process."""
+    if (found := launch_of(node.pid) if may_signal(home, node) else None) is None:
+        raise NotRestartable(
+            f"the node (process {node.pid}) does not say how it was started",
+            hint="run `dpip node stop`, and start it as before",
+        )
+    (_, *words), environ = found
+    if words[: len(_RUN)] != _RUN or "--home" not in words:
+        raise _not_in_background(node)
+    return partial(start, Settings(home=home), words[words.index("--home") + 2 :], environ)
+
+
+def _not_in_background(node: RunningNode) -> NotRestartable:
+    return NotRestartable(
+        f"the node (process {node.pid}) runs in a terminal or under a service manager"
+    )
+
+
+def stop(home: Path, grace: float = STOP_TIMEOUT) -> RunningNode:
+    """Stop the node of a home and wait until it has ended; kill it after `grace` seconds.
+
+    Raises NotRunning and StopFailed.
+    """
     found = running(home)
     if may_signal(home, found):
+        resume_if_suspended(home, found)
         request_stop(found.pid)
     else:
         # The ID may be that of another process. On a connection, the node proves who it is.
         Admin(home, found).post("stop")
-    deadline = time.monotonic() + STOP_TIMEOUT
-    while not _has_ended(home, found):
-        if time.monotonic() > deadline:
-            raise StopFailed(
-                f"process {found.pid} did not stop in time", hint="it may still be sending files"
-            )
-        time.sleep(0.02)
-    return found
+    if _ends_within(grace, home, found):
+        return found
+    if may_signal(home, found):
+        # Nothing is lost by that: a home is made to survive a crash.
+        sys.stderr.write(f"dpip: the node (process {found.pid}) does not stop, so it is killed\n")
+        kill(found.pid)
+        if _ends_within(STOP_TIMEOUT, home, found):
+            return found
+    raise StopFailed(
+        f"the node (process {found.pid}) did not stop in time",
+        hint="check that this process is the node, and end it yourself",
+    )
 
 
-def _has_ended(home: Path, node: RunningNode) -> bool:
+def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:
+    deadline = time.monotonic() + seconds
     has_start_times = node.started and this_process()[1]
-    return not (is_alive(node) if has_start_times else is_locked(home))
+    while is_alive(node) if has_start_times else is_locked(home):
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(0.02)
+    return True
+
+
+def health_of(home: Path, node: RunningNode) -> dict[str, Any]:
+    """Return `health` for the owner, and leave a suspended node as it is. Raises NotRunning."""
+    if is_alive(node) and is_suspended(node.pid):
+        hint = f"the next install lets it go on; or {RESTART_HINT}"
+        raise NotRunning(f"the node (process {node.pid}) is suspended", hint=hint)
+    return health(node.url, home)
 
 
 def health(url: str, home: Path | None = None, timeout: float = HEALTH_TIMEOUT) -> dict[str, Any]:
@@ -440,7 +494,7 @@ def _get(
         connection.request("GET", path, headers=login)
         found = json.loads(connection.getresponse().read())
     except (OSError, ValueError, http.client.HTTPException) as error:
-        raise NotRunning(f"{url} does not answer: {error}") from None
+        raise NotRunning(f"{url} does not answer: {error}", hint=RESTART_HINT) from None
     finally:
         connection.close()
     return dict(found)
@@ -461,10 +515,13 @@ def _settled(home: Path) -> RunningNode | None:
     """
     deadline = time.monotonic() + STOP_TIMEOUT
     while (recorded := read_record(home)) is not None:
+        resume_if_suspended(home, recorded)
         if (found := _answering(home)) is not None:
             return found
         if time.monotonic() > deadline:
-            raise NotRunning(f"the node (process {recorded.pid}) does not answer", hint="stop it")
+            raise NotRunning(
+                f"the node (process {recorded.pid}) does not answer", hint=RESTART_HINT
+            )
         time.sleep(0.05)
     return None
 

@@ -18,7 +18,7 @@ from urllib.parse import urlencode, urlsplit
 from dpip.errors import DpipError, NotRunning
 from dpip.http.node_proof import NotOurNode, require_proof
 from dpip.ipc.owner import Owner
-from dpip.ipc.process import is_locked, read_record
+from dpip.ipc.process import is_locked, read_record, resume_if_suspended
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 TIMEOUT = 60.0
 """Seconds to wait for an answer. `who-has` waits up to 30 for peers."""
 SETTLE_TIMEOUT = 15.0
-"""Seconds to wait for a node that is starting or stopping."""
+"""Seconds to wait for a node that is starting or stopping, or to hear from it at all."""
+RESTART_HINT = "run `dpip node restart`"
 
 
 class NodeUnreachable(DpipError):
@@ -45,6 +46,7 @@ class Admin:
 
     def __init__(self, home: Path, node: RunningNode) -> None:
         self.node = node
+        self._home = home
         self._owner = Owner(home)
 
     @classmethod
@@ -88,17 +90,22 @@ class Admin:
         self, method: str, path: str, body: str | None, timeout: float | None
     ) -> Iterator[http.client.HTTPResponse]:
         node = self.node
+        resume_if_suspended(self._home, node)
         headers = {"Authorization": f"Bearer {self._owner.admin_token(node.pid, node.started)}"}
         with contextlib.closing(http_connection(node.url, timeout)) as connection:
             try:
-                connection.sock = connect(node.url, self._owner.token(), timeout=timeout)
+                # An operation may take long, but a node that works proves itself at once.
+                connection.sock = connect(node.url, self._owner.token(), timeout=SETTLE_TIMEOUT)
+                connection.sock.settimeout(timeout)
                 connection.request(method, f"/admin/{path}", body, headers)
                 with connection.getresponse() as response:
                     if response.status != 200:
                         raise _error(json.load(response))
                     yield response
             except (OSError, ValueError, http.client.HTTPException) as error:
-                raise NotRunning(f"{node.url} does not answer: {error}") from None
+                raise NotRunning(
+                    f"{node.url} does not answer: {error}", hint=RESTART_HINT
+                ) from None
 
 
 def connect(

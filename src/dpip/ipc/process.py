@@ -11,6 +11,7 @@ import functools
 import json
 import os
 import stat
+import sys
 import time
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
@@ -21,7 +22,7 @@ from dpip.errors import AlreadyRunning, DiskFull, HomeNotWritable
 from dpip.home import Home, prepare
 from dpip.system.files import is_private, is_read_only, open_shared, remove, replace, user_id
 from dpip.system.locks import try_lock
-from dpip.system.processes import start_time
+from dpip.system.processes import is_suspended, resume, start_time
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -125,6 +126,13 @@ def may_signal(home: Path, node: RunningNode) -> bool:
     """Return whether the process of a record is certain to be the node of a home."""
     # A record may have been copied from another home, or have come with a repository.
     return is_alive(node) and any(map(is_locked, _places(home)))
+
+
+def resume_if_suspended(home: Path, node: RunningNode) -> None:
+    """Let a suspended node go on. It accepts connections, so commands would wait in vain."""
+    if is_suspended(node.pid) and may_signal(home, node):
+        resume(node.pid)
+        sys.stderr.write(f"dpip: the node (process {node.pid}) was suspended; it now goes on\n")
 
 
 def _places(home: Path) -> list[Path]:

@@ -41,8 +41,7 @@ def start_time(pid: int) -> str | None:
     """Return the start time of a process as text that never changes; None if it has ended."""
     if HAS_PROC:
         with contextlib.suppress(OSError, IndexError):
-            # Field 22, counted after the command name, which may hold spaces.
-            fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].decode().split()
+            fields = _stat(pid)
             return None if fields[0] == "Z" else fields[19]
         return None
     import psutil
@@ -51,6 +50,50 @@ def start_time(pid: int) -> str | None:
         process = psutil.Process(pid)
         if os.name == "nt" or process.status() != psutil.STATUS_ZOMBIE:
             return f"{process.create_time():.3f}"
+    return None
+
+
+def is_suspended(pid: int) -> bool:
+    """Return whether a process is suspended, as by Ctrl-Z."""
+    if HAS_PROC:
+        with contextlib.suppress(OSError, IndexError):
+            return _stat(pid)[0] == "T"
+        return False
+    import psutil
+
+    with contextlib.suppress(OSError, psutil.Error):
+        return bool(psutil.Process(pid).status() == psutil.STATUS_STOPPED)
+    return False
+
+
+def _stat(pid: int) -> list[str]:
+    """Return the fields of /proc/PID/stat after the command name, which may hold spaces."""
+    return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].decode().split()
+
+
+def resume(pid: int) -> None:
+    """Let a suspended process go on."""
+    import psutil
+
+    with contextlib.suppress(psutil.Error):
+        psutil.Process(pid).resume()
+
+
+def kill(pid: int) -> None:
+    """End a process at once, unless it has ended or belongs to another user."""
+    import psutil
+
+    with contextlib.suppress(psutil.Error):
+        psutil.Process(pid).kill()
+
+
+def launch_of(pid: int) -> tuple[list[str], dict[str, str]] | None:
+    """Return the command line and the variables of a process; None if they cannot be read."""
+    import psutil
+
+    with contextlib.suppress(OSError, psutil.Error):
+        process = psutil.Process(pid)
+        return process.cmdline(), process.environ()
     return None
 
 

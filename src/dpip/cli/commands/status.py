@@ -34,7 +34,7 @@ def run(args: argparse.Namespace) -> int:
     # Only its own node can tell a member about the team.
     is_needed = loaded.team and read_record(home) is None
     node = control.ensure_running(loaded) if is_needed else control.running(home)
-    health = control.health(node.url, home)
+    health = control.health_of(home, node)
     facts = {"url": node.url, "pid": node.pid, "home": str(home), **health}
     facts |= control.readiness(home, node.url)
     with contextlib.suppress(DpipError):

@@ -54,7 +54,7 @@ def run(args: argparse.Namespace) -> int:
     environment = None if is_active else project_environment(Path.cwd(), os.environ)
     python = environment.joinpath(*PYTHON) if environment else environment_python()
     team = _team(config)
-    node_url, upstream = _node(config)
+    node_url, upstream, problem = _node(config)
     record = SetupRecord.of(config.home)
     used = record.node or node_url or config.url
     uv = uv_documents(Path.cwd(), os.environ)
@@ -75,10 +75,11 @@ def run(args: argparse.Namespace) -> int:
     failed = any(finding.bypasses for finding in findings) or any(
         not tool.uses_node for tool in tools if tool.tool in set_up
     )
-    failed = failed or bool(team and team["problem"])
+    failed = failed or bool(team and team["problem"]) or bool(problem)
     if args.json:
         report = {
             "node": node_url,
+            "node_problem": problem,
             "team": team,
             "python": str(python),
             "home": str(config.home),
@@ -90,7 +91,7 @@ def run(args: argparse.Namespace) -> int:
         sys.stdout.write(json.dumps(report) + "\n")
         return int(failed)
     start = "run `dpip node start`" if record.port else "it starts with the first install"
-    node = node_url or f"not running ({start})"
+    node = node_url or problem or f"not running ({start})"
     lines = [f"node:    {node}", f"python:  {python}", f"home:    {config.home}"]
     if (running := read_record(config.home)) and (warning := control.outdated_warning(running)):
         lines.append(f"warning: {warning}")
@@ -158,13 +159,14 @@ def _offline(statuses: dict[str, OfflineStatus]) -> Iterator[str]:
         yield f"    {project}: {status}, see `dpip prefetch --check`"
 
 
-def _node(config: settings.Settings) -> tuple[str | None, str]:
-    """Return the URL of the running node, if any, and its upstream."""
+def _node(config: settings.Settings) -> tuple[str | None, str, str]:
+    """Return the URL of the node if it answers, its upstream, and what is wrong with it."""
+    if (node := read_record(config.home)) is None:
+        return None, config.index_url or "", ""
     try:
-        node = control.running(config.home)
-        return node.url, control.health(node.url, config.home).get("upstream", "")
-    except NotRunning:
-        return None, config.index_url or ""
+        return node.url, control.health_of(config.home, node).get("upstream", ""), ""
+    except NotRunning as error:
+        return None, config.index_url or "", f"{error.message}: {error.hint}"
 
 
 def _lines(given: list[Path] | None) -> dict[str, list[str]]:
