@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -158,9 +159,31 @@ def test_an_outdated_node_is_restarted(index: FixtureIndex, flags: list[str] | N
 def test_an_outdated_node_that_dpip_cannot_restart_is_reported(index: FixtureIndex) -> None:
     with node(home()):
         make_outdated()
-        warning = f"warning: the node still runs dpip 0.0.0.dev0, not {__version__}: restart it"
+        warning = f"warning: the node still runs dpip 0.0.0.dev0, not {__version__}"
+        warning += ": run `dpip node restart`"
         assert dpip("run", "--", sys.executable, "-c", "").stderr == f"dpip: {warning}\n"
         assert warning in dpip("doctor").stdout
+
+
+def test_other_code_of_the_same_version_is_outdated(index: FixtureIndex, tmp_path: Path) -> None:
+    copy = tmp_path / "other" / "dpip"
+    shutil.copytree(Path(settings.__file__).parent, copy)
+    control.start(settings.load(), ["--offline"], {**os.environ, "PYTHONPATH": str(copy.parent)})
+    assert "status: ok" in dpip("status").stdout, "another installation of the same code"
+    control.stop(home())
+    with (copy / "units.py").open("a") as file:
+        file.write("# An edit.\n")
+    environ = {**os.environ, "PYTHONPATH": str(copy.parent)}
+    old = control.start(settings.load(), ["--offline"], environ)
+    status, doctor = dpip("status").stdout, dpip("doctor")
+    assert "status: outdated" in status
+    assert "hint: run `dpip node restart`" in status
+    assert (doctor.returncode, "another build of dpip" in doctor.stdout) == (1, True)
+    # As an upgrade does, so that the next node has the code of the commands.
+    shutil.copy(Path(settings.__file__).with_name("units.py"), copy)
+    assert dpip("block", "lamp", "--why", "it steals").returncode == 0
+    new = json.loads(dpip("status", "--json").stdout)
+    assert (new["pid"] == old.pid, new["offline"], new["status"]) == (False, True, "ok")
 
 
 LEAVE_BEHIND = {

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.client.control import restart_if_outdated
 from dpip.errors import UsageError
 from dpip.guard.rules import Ruling
 from dpip.guard.store import RulingLog
@@ -32,6 +33,8 @@ def change(home: Path, function: Callable[..., Any], /, **arguments: object) -> 
 
     Raises the errors of the function, of `Admin` and of `Databases`.
     """
+    # Older code may not know this change, or may not enforce it as this code promises.
+    restart_if_outdated(home)
     if (admin := Admin.find(home)) is not None:
         return admin.post(function.__name__, **arguments)
     with Databases(home) as databases:

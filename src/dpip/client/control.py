@@ -9,8 +9,8 @@ using it.
 A node that the user has started, or that plain pip and uv use after `dpip setup`, is shared and
 keeps its settings. A command whose `DPIP_*` variables differ from them is refused.
 
-A node of another version is restarted too, unless it is in use. A shared one only if it is older,
-and runs in the background.
+A node with other code is restarted too, unless it is in use. A shared one only if it runs in the
+background, and is not of a later version.
 """
 
 from __future__ import annotations
@@ -152,7 +152,7 @@ def ensure_running(settings: Settings) -> RunningNode:
         if found and found.variables is None:
             return _shared(settings, found, may_restart=not has_other_users)
         is_same = found is not None and found.variables == variables
-        if found and is_same and (found.version == __version__ or has_other_users):
+        if found and is_same and (has_other_users or found.has_our_code()):
             return found
         if needs_port(home):
             _require_same(settings, lambda: comparable(saved(home)))
@@ -168,20 +168,38 @@ def ensure_running(settings: Settings) -> RunningNode:
 
 def _shared(settings: Settings, node: RunningNode, *, may_restart: bool) -> RunningNode:
     """Return a shared node, or its successor if it is outdated."""
-    api = Admin(settings.home, node)
     if may_restart and is_outdated(node):
-        with contextlib.suppress(NotRestartable):
-            start_again = relaunch(settings.home, api)
-            stop(settings.home)
-            api = Admin(settings.home, start_again())
-    _require_same(settings, partial(api.get, "settings"))
-    return api.node
+        node = _successor(settings.home, node)
+    _require_same(settings, partial(Admin(settings.home, node).get, "settings"))
+    return node
+
+
+def _successor(home: Path, node: RunningNode) -> RunningNode:
+    """Restart a node and return the new one; the same one if dpip cannot restart it."""
+    try:
+        start_again = relaunch(home, Admin(home, node))
+    except NotRestartable:
+        return node
+    stop(home)
+    return start_again()
+
+
+def restart_if_outdated(home: Path) -> None:
+    """Restart an outdated node, or warn if it is in use or not dpip's to restart."""
+    if (node := read_record(home)) is None or not is_outdated(node):
+        return
+    with using(home), _as_user(home) as has_other_users:
+        # Another command may have replaced it while this one waited for its turn.
+        if not has_other_users and read_record(home) == node:
+            node = _successor(home, node)
+    if warning := outdated_warning(read_record(home) or node):
+        sys.stderr.write(f"warning: {warning}\n")
 
 
 def is_outdated(node: RunningNode) -> bool:
-    """Return whether a node runs an earlier version of dpip than this process."""
+    """Return whether a node runs an earlier version of dpip, or other code of this version."""
     if node.version == __version__:
-        return False
+        return not node.has_our_code()
     from packaging.version import Version
 
     return Version(node.version or "0") < Version(__version__)
@@ -189,8 +207,11 @@ def is_outdated(node: RunningNode) -> bool:
 
 def outdated_warning(node: RunningNode) -> str:
     """Return what to tell the user about an outdated node; "" if it is not."""
-    text = f"the node still runs dpip {node.version}, not {__version__}: restart it"
-    return text if is_outdated(node) else ""
+    if not is_outdated(node):
+        return ""
+    if node.version == __version__:
+        return f"the node still runs another build of dpip {__version__}: {RESTART_HINT}"
+    return f"the node still runs dpip {node.version}, not {__version__}: {RESTART_HINT}"
 
 
 def _require_same(settings: Settings, of_node: Callable[[], Mapping[str, str]]) -> None:
@@ -468,7 +489,7 @@ def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> d
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
     found = _get(url, "/upstream/", 30.0, home, headers)
     if ("has_rules" if headers else "urls") not in found:
-        hint = "if it is of an earlier version, run `dpip node stop`"
+        hint = f"if it is of an earlier version, {RESTART_HINT}"
         raise NotRunning(
             f"the node does not know its index: {found.get('message', 'no answer')}", hint=hint
         )

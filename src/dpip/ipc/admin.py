@@ -143,7 +143,7 @@ def _is_listening(url: str) -> bool:
 def _error(answer: dict[str, Any]) -> DpipError:
     """Return the error that the node has reported, with its slug and exit code."""
     if "exit_code" not in answer:
-        hint = "if it is of another version, run `dpip node stop`"
+        hint = f"if it is of another version, {RESTART_HINT}"
         return NotRunning(f"the node cannot answer: {answer.get('message')}", hint=hint)
     error = DpipError(answer["message"], hint=answer["hint"], **answer["context"])
     vars(error).update(slug=answer["error"], exit_code=answer["exit_code"], side=answer["side"])

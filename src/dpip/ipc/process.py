@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from dpip import __version__
 from dpip.errors import AlreadyRunning, DiskFull, HomeNotWritable
 from dpip.home import Home, prepare
+from dpip.ipc.code import code_digest, code_state
 from dpip.system.files import is_private, is_read_only, open_shared, remove, replace, user_id
 from dpip.system.locks import try_lock
 from dpip.system.processes import is_suspended, resume, start_time
@@ -43,6 +44,14 @@ class RunningNode:
     url: str
     version: str = __version__
     variables: dict[str, str] | None = None
+    code_state: str | None = None
+    code_digest: str | None = None
+
+    def has_our_code(self) -> bool:
+        """Return whether the node runs the same code as this process."""
+        if self.version != __version__:
+            return False
+        return self.code_state == code_state() or self.code_digest == code_digest()
 
 
 @contextlib.contextmanager
@@ -83,7 +92,7 @@ def node_record(home: Path, url: str) -> Iterator[None]:
     """Write `node.json`, and delete it at the end."""
     path = Home(home).node_record
     variables = json.loads(os.environ.get(STARTED_WITH, "null"))
-    record = RunningNode(*this_process(), url, variables=variables)
+    record = RunningNode(*this_process(), url, __version__, variables, code_state(), code_digest())
     temporary = path.with_suffix(".tmp")
     try:
         temporary.write_text(json.dumps(asdict(record)) + "\n")

@@ -37,6 +37,10 @@ def run(args: argparse.Namespace) -> int:
     health = control.health_of(home, node)
     facts = {"url": node.url, "pid": node.pid, "home": str(home), **health}
     facts |= control.readiness(home, node.url)
+    if warning := control.outdated_warning(node):
+        message, _, hint = warning.rpartition(": ")
+        problem = {"part": "node", "message": message, "hint": hint}
+        facts |= {"status": "outdated", "problems": [problem, *facts.get("problems", ())]}
     with contextlib.suppress(DpipError):
         facts["team"] = control.admin(home).get("team")
         facts |= control.admin(home).get("guard_status")

@@ -48,7 +48,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Print the findings; returns 1 if something bypasses the node, or a node does not answer."""
+    """Print the findings; returns 1 if something bypasses the node, or the node has a problem."""
     config = settings.load()
     is_active = os.environ.get("VIRTUAL_ENV")
     environment = None if is_active else project_environment(Path.cwd(), os.environ)
@@ -93,8 +93,8 @@ def run(args: argparse.Namespace) -> int:
     start = "run `dpip node start`" if record.port else "it starts with the first install"
     node = node_url or problem or f"not running ({start})"
     lines = [f"node:    {node}", f"python:  {python}", f"home:    {config.home}"]
-    if (running := read_record(config.home)) and (warning := control.outdated_warning(running)):
-        lines.append(f"warning: {warning}")
+    if node_url and problem:
+        lines.append(f"warning: {problem}")
     if advice := service.advice(config.home):
         lines.append(f"note:    {advice}")
     shipped = ", ".join(settings.default_index())
@@ -164,9 +164,10 @@ def _node(config: settings.Settings) -> tuple[str | None, str, str]:
     if (node := read_record(config.home)) is None:
         return None, config.index_url or "", ""
     try:
-        return node.url, control.health_of(config.home, node).get("upstream", ""), ""
+        upstream = control.health_of(config.home, node).get("upstream", "")
     except NotRunning as error:
         return None, config.index_url or "", f"{error.message}: {error.hint}"
+    return node.url, upstream, control.outdated_warning(node)
 
 
 def _lines(given: list[Path] | None) -> dict[str, list[str]]:
