@@ -208,6 +208,23 @@ def test_the_users_own_index_becomes_the_nodes_upstream(user: Path, index: Publi
     assert config.read_text() == PIP.format(url=index.url)
 
 
+def test_an_index_that_a_variable_names_becomes_the_upstream(user: Path) -> None:
+    url = "https://repo.invalid/simple/"
+    assert f"index:   {url}" in dpip("setup", "--dry-run", PIP_INDEX_URL=url).stdout
+    (user / "company.conf").write_text(f"[install]\nindex-url = {url}\n")
+    done = dpip("setup", "--dry-run", PIP_CONFIG_FILE=str(user / "company.conf"))
+    assert f"index:   {url}" in done.stdout, done.stderr
+    assert "not set up: pip: with PIP_CONFIG_FILE" in done.stdout
+
+
+def test_the_index_of_a_project_is_not_replaced_by_another_one(user: Path) -> None:
+    environment = user / "project" / ".venv"
+    assert run(sys.executable, "-m", "venv", "--without-pip", str(environment)).returncode == 0
+    (next(environment.glob("lib/*/site-packages")) / "pip").mkdir()
+    (environment / "pip.conf").write_text("[global]\nindex-url = https://repo.invalid/simple/\n")
+    assert "names another index than the node's" in dpip("setup", "--project", "--dry-run").stdout
+
+
 def test_variables_of_one_command_never_reach_plain_pip(user: Path, index: PublicIndex) -> None:
     with FixtureIndex() as stranger:
         stranger.add("demo", wheel("demo", "9.0"))

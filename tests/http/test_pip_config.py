@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from dpip.config_lines import add
 from dpip.http import pip_config
 from dpip.http.pip_config import (
     PipMissing,
@@ -65,6 +66,28 @@ def test_the_node_is_not_its_own_upstream(tmp_path: Path) -> None:
     config = "[global]\nindex-url = http://a.invalid/simple\n"
     environ = with_config(tmp_path, config, PIP_INDEX_URL=f"{OWN}/simple/")
     assert pip_indexes(OWN, environ).index_url == "http://a.invalid/simple"
+
+
+def test_the_node_is_known_by_its_other_names(tmp_path: Path) -> None:
+    config = "[global]\nindex-url = http://a.invalid/simple\n"
+    environ = with_config(tmp_path, config, PIP_INDEX_URL="http://localhost:4747/simple/")
+    for own in ("http://127.0.0.1:4747", "http://0.0.0.0:4747"):
+        assert pip_indexes(own, environ).index_url == "http://a.invalid/simple"
+
+
+def test_the_index_is_that_of_installs(tmp_path: Path) -> None:
+    config = "[global]\nindex-url = http://a.invalid/\n[download]\nindex-url = http://b.invalid/\n"
+    assert pip_indexes(OWN, with_config(tmp_path, config)).index_url == "http://a.invalid/"
+    config += "[install]\nindex-url = http://c.invalid/\n"
+    assert pip_indexes(OWN, with_config(tmp_path, config)).index_url == "http://c.invalid/"
+
+
+def test_a_node_finds_the_index_that_it_has_replaced(tmp_path: Path) -> None:
+    url = OWN.replace("://", "://__token__:secret@") + "/simple/"
+    config = add("[global]\nindex-url = http://a.invalid/\n", "global", {"index-url": url})
+    environ = with_config(tmp_path, config)
+    assert pip_indexes(OWN, environ).index_url == "http://a.invalid/"
+    assert pip_indexes(OWN[:-1], environ).index_url == url, "for a node on another port"
 
 
 def test_indexes_and_connection_settings_of_pip(tmp_path: Path) -> None:

@@ -37,7 +37,7 @@ from dpip.guard.rules import NoticeKind
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.credentials import basic
 from dpip.http.errors import HttpFailure
-from dpip.http.pip_config import PipMissing, public_index, settings_on, user_environment
+from dpip.http.pip_config import PipMissing, pip_index, public_index, user_environment
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root, origin, without_credentials
 from dpip.ipc.owner import Owner
@@ -309,7 +309,7 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
 def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
     """Return the indexes for which a node answers with the pages of upstream."""
     # As the node does, this ignores the variables of the command.
-    mirror = settings_on(["index-url"], user_environment(os.environ)).get("index-url")
+    mirror = pip_index(settings.url, user_environment(os.environ))
     records = (catalog.page_record(name) for name, *_ in catalog.page_names()[:MAX_PAGES])
     urls = [settings.index_url or mirror, *(record.origin for record in records if record)]
     # A mirror stands in for the public index only if dpip has been told so, and not just pip.

@@ -21,12 +21,13 @@ from dpip.home import Home
 from dpip.http import pip_config
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.pip_config import (
-    command_index,
     connection_settings,
     environment_python,
     extra_index_urls,
     find_links,
+    pip_index,
     upstream_of,
+    user_environment,
 )
 from dpip.http.transport import Transport, get
 from dpip.http.urls import without_credentials
@@ -406,7 +407,9 @@ def _configured_index(options: ResolveOptions) -> DefaultIndex:
     loaded = settings.load()
     extra, links = extra_index_urls(loaded.url, os.environ), find_links(os.environ)
     # A node has the user's index as its upstream, not that of one command.
-    own = None if loaded.index_url else command_index(loaded.url, os.environ)
+    own = not loaded.index_url and pip_index(loaded.url, os.environ) != pip_index(
+        loaded.url, user_environment(os.environ)
+    )
     # The node would not use these connection settings.
     direct = bool(options.proxy or options.cert)
     may_use_node = not own and (not direct or _needs_node(loaded))

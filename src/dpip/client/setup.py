@@ -20,7 +20,6 @@ from urllib.parse import urlsplit
 import platformdirs
 
 from dpip import output
-from dpip.client.config_lines import add, add_line, add_more, is_changed, restore
 from dpip.client.plain_tools import (
     FIRST_UV_TEXT,
     PlainTool,
@@ -33,15 +32,17 @@ from dpip.client.plain_tools import (
 )
 from dpip.client.project_indexes import INDEX_FOR_LOCKS, read_toml, table, uv_documents, uv_file
 from dpip.client.target_environment import is_ours
+from dpip.config_lines import add, add_line, add_more, restore
 from dpip.errors import UsageError
 from dpip.http.pip_config import (
     PipSettings,
     ask_pip,
     environment_python,
+    pip_files,
     pip_of,
     public_index,
-    run_pip,
 )
+from dpip.http.urls import index_root
 from dpip.system.places import PIP_FILE, environment_program
 from dpip.system.programs import find_program
 
@@ -68,7 +69,7 @@ class ConfigChange:
 
 
 def changes(
-    scope: str, folder: Path, environ: Mapping[str, str], url: str
+    scope: str, folder: Path, environ: Mapping[str, str], url: str, upstream: str
 ) -> Iterator[ConfigChange]:
     """Yield what has to change for a user, the project in `folder`, or all users ("global").
 
@@ -76,7 +77,7 @@ def changes(
     """
     if problem := proxy_problem(environ, url):
         raise UsageError(problem, hint="`dpip install` and `dpip run` work without this")
-    found = [_for_pip(scope, folder, environ, url), *_for_uv(scope, folder, environ, url)]
+    found = [_for_pip(scope, folder, environ, url, upstream), *_for_uv(scope, folder, environ, url)]
     if scope == "user":
         found += _for_poetry(environ, url)
     for each in found:
@@ -89,19 +90,31 @@ def changes(
             yield each
 
 
-def _for_pip(scope: str, folder: Path, environ: Mapping[str, str], url: str) -> ConfigChange:
+def _for_pip(
+    scope: str, folder: Path, environ: Mapping[str, str], url: str, upstream: str
+) -> ConfigChange:
     if scope == "project":
         environment = project_environment(folder, environ)
         if environment is None:
             return ConfigChange("pip", reason="there is no .venv with pip here")
         path = environment / PIP_FILE
     else:
-        environment, path = None, pip_files(environment_python(environ))[scope][-1]
+        files = pip_files(environment_python(environ), environ)
+        if scope not in files:
+            # The file that it names may be shared with others, who cannot reach this node.
+            reason = "with PIP_CONFIG_FILE, it ignores your own file; use `dpip install`"
+            return ConfigChange("pip", reason=reason)
+        environment, path = None, files[scope][-1]
     before, parser = restore(read(path)), configparser.RawConfigParser()
     try:
         parser.read_string(before)
     except configparser.Error as error:
         return ConfigChange("pip", reason=f"{path} is invalid: {str(error).splitlines()[0]}")
+    replaced = parser.get("global", "index-url", fallback=upstream)
+    if scope == "project" and index_root(replaced) != index_root(upstream):
+        # The node serves all projects, so it does not take its upstream from this one.
+        reason = f"{path} names another index than the node's; use `dpip install`"
+        return ConfigChange("pip", reason=reason)
     if problem := proxy_problem(environ, url, pip_settings(environment, environ)):
         return ConfigChange("pip", reason=problem)
     values = {"index-url": f"{url}/simple/"}
@@ -111,21 +124,6 @@ def _for_pip(scope: str, folder: Path, environ: Mapping[str, str], url: str) -> 
         values["trusted-host"] = " ".join(dict.fromkeys([*trusted, urlsplit(url).hostname or ""]))
     text = add_more(add(before, "global", values), "lock", {"index-url": url + INDEX_FOR_LOCKS})
     return ConfigChange("pip", path, text)
-
-
-def index_without_node(environ: Mapping[str, str]) -> str:
-    """Return the index that the user's pip uses, or used before a node was set up.
-
-    The configuration may still name the node of a home that was deleted.
-    """
-    python = environment_python(environ)
-    found = ask_pip(python, environ).get("index-url")
-    for path in reversed([path for paths in pip_files(python).values() for path in paths]):
-        if found and is_changed(text := read(path)) and found in text:
-            parser = configparser.RawConfigParser()
-            parser.read_string(restore(text))
-            found = parser.get("global", "index-url", fallback=None)
-    return found or public_index().url
 
 
 def project_environment(folder: Path, environ: Mapping[str, str]) -> Path | None:
@@ -157,18 +155,6 @@ def pip_settings(environment: Path | None, environ: Mapping[str, str]) -> PipSet
             for key, value in parser.items(section):
                 values.setdefault(section, {})[key.replace("_", "-").removeprefix("--")] = value
     return PipSettings(values)
-
-
-def pip_files(python: Path) -> dict[str, list[Path]]:
-    """Return the possible configuration files of pip by kind; pip edits the last of each."""
-    found: dict[str, list[Path]] = {}
-    kind = ""
-    for line in run_pip(python, "config", "debug").splitlines():
-        if not line.startswith(" "):
-            kind = line.rstrip(":")
-        elif (path := line.rpartition(", exists: ")[0].strip()) and not line.startswith("   "):
-            found.setdefault(kind, []).append(Path(path))
-    return found
 
 
 def _for_uv(

@@ -7,10 +7,12 @@ module. dpip itself contains no index URL.
 from __future__ import annotations
 
 import ast
+import configparser
 import contextlib
 import importlib.util
 import json
 import os
+import socket
 import subprocess
 import sys
 from dataclasses import dataclass, field
@@ -19,8 +21,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.cache_directory import default_directory, replace, state
+from dpip.config_lines import is_changed, restore
 from dpip.errors import DpipError
 from dpip.http.connection_settings import ConnectionSettings, from_environment
+from dpip.http.urls import index_root, origin
 from dpip.safe_path import with_safe_path
 from dpip.system.places import PIP_FILE, environment_of, environment_program, pip_configuration
 from dpip.system.programs import find_program
@@ -68,21 +72,12 @@ class PipSettings:
     def get(self, key: str) -> str | None:
         """Return the value that `pip install` would use."""
         for section in _SECTIONS:
+            # How `pip download` connects is of use, but its indexes are not those of installs.
+            if section == "download" and key.endswith("index-url"):
+                continue
             if value := self.values.get(section, {}).get(key):
                 return value
         return None
-
-
-def command_index(own_url: str, environ: Mapping[str, str]) -> str | None:
-    """Return the index that a variable or the active environment names in place of the user's."""
-
-    def named(environ: Mapping[str, str]) -> str | None:
-        return environ.get("PIP_INDEX_URL") or settings_on(["index-url"], environ).get("index-url")
-
-    found = named(environ)
-    if found is None or found.startswith(own_url):
-        return None
-    return None if found == named(user_environment(environ)) else found
 
 
 def environment_python(environ: Mapping[str, str] | None = None) -> Path:
@@ -156,21 +151,67 @@ def upstream_of(settings: Settings) -> PipIndexes:
 
 
 def pip_indexes(own_url: str, environ: Mapping[str, str] | None = None) -> PipIndexes:
-    """Return the indexes that the user's pip uses without dpip.
+    """Return `pip_index`, else the public index, with pip's other settings."""
+    environ = os.environ if environ is None else environ
+    url = pip_index(own_url, environ) or public_index(environment_python(environ)).url
+    return PipIndexes(url, connection_settings(environ), find_links(environ))
 
-    `own_url` is the URL of this node, which must not become its own upstream.
+
+def pip_index(own_url: str, environ: Mapping[str, str], *, undo_setup: bool = False) -> str | None:
+    """Return the index that `pip install` uses without dpip, with its login; None for the default.
+
+    Every command gets it from here. The node at `own_url` must not become its own upstream, so if
+    pip names it, this is the index that pip had before. With `undo_setup`, that holds for any node
+    that `dpip setup` has named, such as that of a deleted home.
     """
-    environ = dict(os.environ if environ is None else environ)
+    if (named := environ.get("PIP_INDEX_URL")) and not is_on_node(named, own_url):
+        return named
+    environ = {name: value for name, value in environ.items() if name != "PIP_INDEX_URL"}
+    found = settings_on(["index-url"], environ).get("index-url")
+    if found and (undo_setup or is_on_node(found, own_url)):
+        found = _before_setup(found, environ)
+    return None if found is None or is_on_node(found, own_url) else found
+
+
+def is_on_node(url: str, node_url: str) -> bool:
+    """Return whether a URL leads to a node of this machine, under any of its usual names."""
+    if not (node_url and index_root(url)):
+        return False
+    (_, host, port), (_, own_host, own_port) = origin(url), origin(node_url)
+    local = {"127.0.0.1", "::1", "localhost"}
+    if own_host in {"0.0.0.0", "::"}:
+        local |= {own_host, socket.gethostname().lower()}
+    return port == own_port and (host == own_host or {host, own_host} <= local)
+
+
+def _before_setup(url: str, environ: Mapping[str, str]) -> str | None:
+    """Return the index that `dpip setup` has replaced by a URL; that URL if the user wrote it."""
     python = environment_python(environ)
-    pip = ask_pip(python, environ)
-    configured = pip.get("index-url")
-    if configured is not None and configured.startswith(own_url):
-        environ.pop("PIP_INDEX_URL", None)
-        pip = ask_pip(python, environ)
-        configured = pip.get("index-url")
-    if configured is None or configured.startswith(own_url):
-        configured = public_index(python).url
-    return PipIndexes(configured, _connection(pip, environ), _words(pip, "find-links"))
+    paths = [path for kind in pip_files(python, environ).values() for path in kind]
+    # The last file has priority.
+    texts = [_text(path) for path in reversed(paths)]
+    if not any(is_changed(text) and url in text and url not in restore(text) for text in texts):
+        return url
+    for text in texts:
+        parser = configparser.RawConfigParser()
+        with contextlib.suppress(configparser.Error):
+            parser.read_string(restore(text))
+        for key in ("index-url", "index_url"):
+            if before := parser.get("global", key, fallback=""):
+                return before
+    return None
+
+
+def pip_files(python: Path, environ: Mapping[str, str]) -> dict[str, list[Path]]:
+    """Return the configuration files that pip looks for, by kind; pip edits the last of each."""
+    found: dict[str, list[Path]] = {}
+    kind = ""
+    for line in _pip(python, "config", "debug", environ=environ).splitlines():
+        if not line.startswith(" "):
+            kind = line.rstrip(":")
+        elif (path := line.rpartition(", exists: ")[0].strip()) and not line.startswith("   "):
+            found.setdefault(kind, []).append(Path(path))
+    return found
 
 
 def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...]:
@@ -178,7 +219,7 @@ def extra_index_urls(own_url: str, environ: Mapping[str, str]) -> tuple[str, ...
     urls = environ.get("PIP_EXTRA_INDEX_URL", "").split() or _words(
         settings_on(["extra-index-url"], environ), "extra-index-url"
     )
-    return tuple(url for url in urls if not url.startswith(own_url))
+    return tuple(url for url in urls if not is_on_node(url, own_url))
 
 
 def find_links(environ: Mapping[str, str]) -> tuple[str, ...]:
@@ -211,7 +252,8 @@ def settings_on(options: Iterable[str], environ: Mapping[str, str]) -> PipSettin
     if environ.get("PIP_CONFIG_FILE") != os.devnull:  # that turns all files off
         with contextlib.suppress(PipMissing):
             python = environment_python(environ)
-            texts = map(_text, configuration(python, environ))
+            paths = configuration(python, environ)
+            texts = (_text(path).lower().replace("_", "-") for path in paths)
             if any(key in text for text in texts for key in unknown):
                 return ask_pip(python, environ)
     return PipSettings()
@@ -224,7 +266,7 @@ def _connection(pip: PipSettings, environ: Mapping[str, str]) -> ConnectionSetti
 
 def _text(path: Path) -> str:
     try:
-        return path.read_text("utf-8", "replace").lower().replace("_", "-")
+        return path.read_text("utf-8", "replace")
     except OSError:
         return ""
 

@@ -22,13 +22,13 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.commands.config import change
 from dpip.cli.output import print_result
 from dpip.client import control, service, setup
-from dpip.client.config_lines import restore
 from dpip.client.control import SETUP_HINT
 from dpip.client.plain_tools import FIRST_UV_TEXT
-from dpip.client.setup import index_without_node, read, write
+from dpip.client.setup import read, write
+from dpip.config_lines import restore
 from dpip.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.home import Home, prepare
-from dpip.http.pip_config import user_environment
+from dpip.http.pip_config import pip_index, public_index, user_environment
 from dpip.http.urls import without_credentials
 from dpip.ipc.owner import Owner, readable_url
 from dpip.ipc.process import read_record
@@ -97,7 +97,7 @@ def set_up(
     config = replace(config, **own)
     require_port(config)
     node = _url(config, scope)
-    planned = list(setup.changes(scope, Path.cwd(), os.environ, node))
+    planned = list(setup.changes(scope, Path.cwd(), os.environ, node, own["index_url"]))
     files = {each.path: each for each in planned if each.path}
     answer: dict[str, Any] = {
         "node": without_credentials(node),
@@ -156,7 +156,8 @@ def _own_settings(config: Settings, port: int | None) -> dict[str, Any]:
         "port": port or found.get("port") or _free_port(config.home),
         "index_url": found.get("index_url")
         or config.index_url
-        or index_without_node(user_environment(os.environ)),
+        or pip_index(config.url, os.environ, undo_setup=True)
+        or public_index().url,
     }
 
 

@@ -6,7 +6,7 @@ import tomllib
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from dpip.client.config_lines import add, is_changed, restore
+from dpip.config_lines import add, is_changed, restore
 
 NODE = {"index-url": "http://127.0.0.1:24747/simple/"}
 PIP = """\
