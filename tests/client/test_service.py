@@ -45,6 +45,19 @@ def test_a_service_is_installed_and_removed(manager: Path, tmp_path: Path) -> No
 
 
 @pytest.mark.process
+def test_a_service_has_the_index_of_the_shell(
+    manager: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "pip.conf").touch()
+    same = {"PIP_INDEX_URL": "https://me:pw@repo.example/", "VIRTUAL_ENV": str(tmp_path)}
+    paths = {"PIP_CONFIG_FILE": "company.conf", "PIP_CLIENT_CERT": "me.pem", "NETRC": "netrc"}
+    text = service.install(tmp_path / "home", same | paths).read_text()
+    for name, value in (same | {name: tmp_path / path for name, path in paths.items()}).items():
+        assert f'Environment="{name}={value}"' in text
+
+
+@pytest.mark.process
 @pytest.mark.parametrize(("root", "exposure"), [(True, 35), (False, 65)])
 def test_systemd_reads_the_file_and_rates_its_sandbox(
     root: bool, exposure: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -1,10 +1,10 @@
 """Start, find and stop the node from another process.
 
-What a command installs must not depend on which command happened to start the node. So a node never
-inherits the settings of package tools, nor the active environment: it reads the user's own files.
-It does inherit `DPIP_*` settings, proxies, certificates and the location of those files, and
-remembers their digests. A command that has others restarts the node, unless another command is
-using it.
+What a command installs must not depend on which command happened to start the node. So a node that
+starts by itself inherits neither the settings of package tools nor the active environment: it reads
+the user's own files. It does inherit `DPIP_*` settings, proxies, certificates and the location of
+those files, and remembers their digests. A command that has others restarts the node, unless
+another command is using it.
 
 A node that the user has started, or that plain pip and uv use after `dpip setup`, is shared and
 keeps its settings. A command whose `DPIP_*` variables differ from them is refused.
@@ -42,7 +42,7 @@ from dpip.errors import (
 )
 from dpip.home import Home, prepare
 from dpip.http.node_proof import NotOurNode
-from dpip.http.pip_config import NETWORK_VARIABLES, user_environment
+from dpip.http.pip_config import NETWORK_VARIABLES, user_environment, with_absolute_paths
 from dpip.ipc.admin import RESTART_HINT, Admin, connect, http_connection
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import (
@@ -229,7 +229,7 @@ def _require_same(settings: Settings, of_node: Callable[[], Mapping[str, str]]) 
 def _inherited(environ: Mapping[str, str]) -> dict[str, str]:
     """Return digests of the variables that change what a node serves; they may hold secrets."""
     own = [ENVIRONMENT_PREFIX + name.upper() for name in names() if name not in _HARMLESS]
-    environ = user_environment(environ)
+    environ = with_absolute_paths(user_environment(environ))
     return {
         name: sha256(os.fsencode(environ[name])).hexdigest()
         for name in (*own, *NETWORK_VARIABLES, *_LOCATIONS)
@@ -348,7 +348,8 @@ def start(
 ) -> RunningNode:
     """Start a node in the background and return once it answers.
 
-    `flags` are additional arguments of `dpip node run`; `environ` is the node's environment.
+    `flags` are additional arguments of `dpip node run`; `environ` is the node's environment, by
+    default that of this process, so that it has the same index as with `dpip node run`.
     Raises the error that the node reported, or StartFailed.
     """
     command = [sys.executable, *_RUN, "--background", "--home", str(settings.home), *flags]
@@ -359,7 +360,7 @@ def start(
             stdout=subprocess.PIPE,
             stderr=errors,
             cwd=settings.home.anchor or None,
-            env=user_environment(os.environ) if environ is None else environ,
+            env=with_absolute_paths(os.environ if environ is None else environ),
             **DETACHED,
         )
         ready = _line(child, START_TIMEOUT)

@@ -7,22 +7,26 @@ import os
 import re
 import sys
 from hashlib import sha256
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import output
 from dpip.client.control import stop
 from dpip.errors import DpipError, NotRunning
 from dpip.home import prepare
+from dpip.http.pip_config import with_absolute_paths
 from dpip.ipc.process import read_record
 from dpip.system import services
-from dpip.system.places import default_home
+from dpip.system.places import PIP_FILE, default_home
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
-    from pathlib import Path
 
-_KEPT = re.compile(r"(?i).*_proxy|SSL_CERT_(FILE|DIR)|REQUESTS_CA_BUNDLE|PIP_(\w*CERT|PROXY)")
-"""Variables that the node needs to reach its index; a service does not see those of a shell."""
+_KEPT = re.compile(
+    r"(?i).*_proxy|SSL_CERT_(FILE|DIR)|REQUESTS_CA_BUNDLE|NETRC|XDG_CONFIG_(HOME|DIRS)"
+    r"|PIP_(\w*CERT|TRUSTED_HOST|INDEX_URL|CONFIG_FILE)"
+)
+"""Variables that say which index is pip's, and how to reach it. A service sees no shell."""
 
 
 class NoServiceManager(DpipError):
@@ -42,21 +46,30 @@ def install(home: Path, environ: Mapping[str, str]) -> Path:
     with _manager_errors():
         services.require_manager(path)
     command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--home", str(home.absolute())]
-    kept = {name: value for name, value in sorted(environ.items()) if _KEPT.fullmatch(name)}
     # The sandbox would not let the node create it.
     if not home.is_dir():
         prepare(home)
-    text = services.describe(path, command, kept, home.resolve())
+    text = services.describe(path, command, _variables(environ), home.resolve())
     if path.is_file() and path.read_text("utf-8") == text and read_record(home):
         return path
     with contextlib.suppress(NotRunning):
         stop(home)
     path.parent.mkdir(parents=True, exist_ok=True)
-    # Proxies may have passwords.
+    # Proxies and the index may have passwords.
     output.write(path, text.encode(), private=True)
     with _manager_errors():
         services.enable(path)
     return path
+
+
+def _variables(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables with which a service has the same index as `dpip node run`."""
+    kept = {name: value for name, value in sorted(environ.items()) if _KEPT.fullmatch(name)}
+    for name in ("VIRTUAL_ENV", "CONDA_PREFIX"):
+        # The service outlasts the environment, so it depends on it only if that configures pip.
+        if environ.get(name) and Path(environ[name], PIP_FILE).is_file():
+            kept[name] = environ[name]
+    return with_absolute_paths(kept)
 
 
 def uninstall(home: Path) -> Path | None:

@@ -52,6 +52,11 @@ NETWORK_VARIABLES = (
     "PIP_CERT", "SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE",
 )  # fmt: skip
 """Variables without which some machines reach no index at all."""
+_FILES = frozenset(
+    {"PIP_CONFIG_FILE", "PIP_CERT", "PIP_CLIENT_CERT", "NETRC"}
+    | {"SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"}
+)
+"""Variables that name a file."""
 _OF_ONE_COMMAND = ("PIP_", "UV_", "POETRY_", "PDM_", "VIRTUAL_ENV", "CONDA_PREFIX")
 
 
@@ -395,4 +400,12 @@ def user_environment(environ: Mapping[str, str]) -> dict[str, str]:
         if name in NETWORK_VARIABLES
         or not name.startswith(_OF_ONE_COMMAND)
         or (name, value) == ("PIP_CONFIG_FILE", os.devnull)
+    }
+
+
+def with_absolute_paths(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return `environ` for a node, which has another working directory."""
+    return {
+        name: _absolute(value) if name in _FILES and value != os.devnull else value
+        for name, value in environ.items()
     }

@@ -28,7 +28,7 @@ from dpip.client.setup import read, write
 from dpip.config_lines import restore
 from dpip.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.home import Home, prepare
-from dpip.http.pip_config import pip_index, public_index, user_environment
+from dpip.http.pip_config import pip_index, public_index
 from dpip.http.urls import without_credentials
 from dpip.ipc.owner import Owner, readable_url
 from dpip.ipc.process import read_record
@@ -209,7 +209,7 @@ def _start(config: Settings, *, as_service: bool) -> str | None:
             control.stop(config.home)
         # The node outlives this command, so it has only the saved settings.
         own = {settings.ENVIRONMENT_PREFIX + name.upper() for name in settings.SELECT_PACKAGES}
-        environ = {k: v for k, v in user_environment(os.environ).items() if k not in own}
+        environ = {k: v for k, v in os.environ.items() if k not in own}
         control.start(config, ["--port", str(config.port)], environ)
     return None
 
