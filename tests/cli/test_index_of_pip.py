@@ -5,13 +5,14 @@ The public index has a stranger's lamp 9.0, and the company's index the right la
 
 from __future__ import annotations
 
+import contextlib
 import json
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
+from tests.node.nodes import dpip, node
 from tests.peers.processes import filenames
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
@@ -52,3 +53,53 @@ def test_a_node_that_is_started_by_hand(company: FixtureIndex, variable: str) ->
     value = company.url if variable == "PIP_INDEX_URL" else "company.conf"
     assert served("node", "start", **{variable: value}) == [OURS.filename]
     assert served("node", "restart") == [OURS.filename]
+
+
+def resolved(*words: str, **variables: str) -> str:
+    done = dpip("resolve", "--no-cache", "--no-annotate", *words, **variables)
+    return done.stdout.strip() or done.stderr
+
+
+def test_resolve_does_not_use_the_index_of_another_shell(company: FixtureIndex) -> None:
+    assert dpip("node", "start", PIP_INDEX_URL=company.url).returncode == 0
+    assert resolved("lamp") == "lamp==9.0"
+    assert resolved("lamp", PIP_INDEX_URL=company.url) == "lamp==1.0"
+
+
+def test_resolve_has_what_an_install_has_stored(company: FixtureIndex) -> None:
+    company.switches.credentials = ("me", "secret")
+    pip = {"PIP_INDEX_URL": company.url}
+    assert dpip("download", "--no-cache-dir", "lamp", **pip).returncode == 0
+    lock = resolved("--format", "pylock", "lamp", **pip)
+    assert f'url = "{company.origin}/packages/' in lock
+    assert ("secret" in lock, "/extra/" in lock) == (False, False)
+    company.stop()
+    assert resolved("lamp", **pip) == "lamp==1.0"
+    assert resolved("--offline", "lamp", **pip) == "lamp==1.0"
+
+
+def test_resolve_has_the_names_with_another_source(
+    public: PublicIndex, company: FixtureIndex, tmp_path: Path
+) -> None:
+    public.add("bulb", wheel("bulb", "9.0"))
+    with other_sources(company, tmp_path):
+        pip = {"PIP_INDEX_URL": company.url}
+        found = resolved("lamp", "routed", "followed", **pip).split()
+        assert found == ["followed==1.0", "lamp==1.0", "routed==1.0"]
+        assert "no index has a project bulb" in resolved("bulb", **pip)
+
+
+@contextlib.contextmanager
+def other_sources(company: FixtureIndex, folder: Path) -> Iterator[None]:
+    """Have `routed` and `followed` 1.0 come from sources of their own."""
+    with FixtureIndex() as source:
+        for name in ("routed", "followed"):
+            source.add(name, wheel(name, "1.0"))
+            company.add(name, wheel(name, "9.0"))
+        other = {"DPIP_HOME": str(folder / "publisher"), "DPIP_INDEX_URL": source.url}
+        dpip("mirror", "init", "--allow", "followed", "--publish", "team", **other)
+        name = json.loads(dpip("mirror", "sync", "--json", **other).stdout)["published"]["name"]
+        with node(folder / "publisher", "--offline") as publisher:
+            assert dpip("index", "use", "--only", f"{name}@{publisher.url}").returncode == 0
+            assert dpip("rules", "route", "set", "routed", source.url).returncode == 0
+            yield

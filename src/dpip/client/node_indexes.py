@@ -13,7 +13,7 @@ from dpip.http.credentials import Credentials
 from dpip.http.transport import Transport, get
 from dpip.http.urls import index_root, without_credentials
 from dpip.ipc.owner import Owner
-from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, extra_path
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, OTHER_SOURCES, extra_path
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -51,12 +51,27 @@ class NodeIndexes:
         """
         if (root := index_root(index)) is None:
             raise UsageError(f"{without_credentials(index)!r} is not an index URL")
+        if not (self._has_rules or self._offline):
+            return (index,)
         base = self.as_owner + ("" if root in self._own else extra_path(root))
         if not self._has_rules:
             return f"{base}/simple/", index
         if root not in self._own:
             self._prepare(base, index)
         return (f"{base}/simple/",)
+
+    def urls_of_default(self, index: str) -> tuple[str, ...]:
+        """Like `urls_of`, for pip's index if it is not the node's upstream.
+
+        As in an install, the node caches it, and answers for the names that have another source.
+        """
+        if (root := index_root(index)) is None:
+            raise UsageError(f"{without_credentials(index)!r} is not an index URL")
+        base = self.as_owner + extra_path(root)
+        self._prepare(base, index)
+        # Offline, the resolver's own cache may have more.
+        cached = (index,) if self._offline and not self._has_rules else ()
+        return f"{base}/simple/", f"{self.as_owner}{OTHER_SOURCES}/simple/", *cached
 
     def log_in(self, url: str) -> bool:
         """Give the node the keyring's login for a URL; return whether it is of an extra index.

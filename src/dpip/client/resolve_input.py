@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from dpip import settings
+from dpip.client import control
 from dpip.client.node_indexes import NodeIndexes
 from dpip.client.target_environment import target_python
 from dpip.client.team import ensure_current
@@ -22,12 +23,14 @@ from dpip.http import pip_config
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.pip_config import (
     connection_settings,
+    connects_in_its_own_way,
     environment_python,
     extra_index_urls,
     find_links,
+    is_on_node,
+    is_upstream,
     pip_index,
     upstream_of,
-    user_environment,
 )
 from dpip.http.transport import Transport, get
 from dpip.http.urls import without_credentials
@@ -105,7 +108,10 @@ def read(options: ResolveOptions, where: DefaultIndex) -> CommandInputs:
     named = _places(options, inputs, where, node)
     if options.node:
         return CommandInputs(inputs, named, node, named.indexes)
-    places = _through_node(named, node, options.warn, has_sources=_may_have_sources(inputs))
+    cached_by = None if inputs.index_url or inputs.no_index else where.cached_by
+    places = _through_node(
+        named, node, options.warn, has_sources=_may_have_sources(inputs), cached_by=cached_by
+    )
     if places.home_node and (options.proxy or options.cert) and not options.offline:
         options.warn("the node applies your rules, and ignores --proxy and --cert")
     return CommandInputs(inputs, places, node, named.indexes)
@@ -288,30 +294,40 @@ def _places(
 
 
 def _through_node(
-    places: IndexConfig, node: str | None, warn: Callable[[str], object], *, has_sources: bool
+    places: IndexConfig,
+    node: str | None,
+    warn: Callable[[str], object],
+    *,
+    has_sources: bool,
+    cached_by: str | None,
 ) -> IndexConfig:
     """Read other indexes through the home's node too, if it has rules, or offline its store.
 
-    `node` is that node if it is the last index. `has_sources`: a package may have an index of its
-    own. Raises UsageError, and the errors of starting the node.
+    `node` is that node if it is the last index, `cached_by` if it only caches that one.
+    `has_sources`: a package may have an index of its own. Raises UsageError, and the errors of
+    starting the node.
     """
     loaded = settings.load()
-    others = places.indexes[:-1] if node else places.indexes
+    others = places.indexes[:-1] if node or cached_by else places.indexes
     has_others = has_sources or bool(others)
     # The resolver applies routes only to the default index. For any other, the node has to.
-    has_rules = has_others and (
+    has_rules = (has_others or bool(cached_by)) and (
         _needs_node(loaded) or (places.routes is None and routing_table.has_rules(loaded.home))
     )
-    if not (has_rules or (has_others and places.offline and Home(loaded.home).catalog.is_file())):
+    has_stored = has_others and places.offline and Home(loaded.home).catalog.is_file()
+    if not (has_rules or has_stored or cached_by):
         return msgspec.structs.replace(places, home_node=node or "")
-    if not (url := node or _optional_node(loaded, warn, is_needed=has_rules)):
+    if not (url := node or cached_by or _optional_node(loaded, warn, is_needed=has_rules)):
         return places
     logins = (*places.indexes, *places.logins)
     on_node = NodeIndexes(loaded, url, logins, has_rules=has_rules, offline=places.offline)
+    last = (
+        on_node.urls_of_default(places.indexes[-1]) if cached_by else places.indexes[len(others) :]
+    )
     indexes = [each for index in others for each in on_node.urls_of(index)]
     return msgspec.structs.replace(
         places,
-        indexes=(*indexes, *places.indexes[len(others) :]),
+        indexes=(*indexes, *last),
         logins=(on_node.as_owner, *logins),
         through=on_node,
         home_node=url,
@@ -370,8 +386,8 @@ def _checked_url(url: str) -> str:
     return url
 
 
-# The default index: that of `--node`, else of the home's node, else the configured one
-# (`index_url`), else pip's. pip's extra indexes, --find-links and connection settings are kept.
+# The default index: that of `--node`, else the configured one (`index_url`), else pip's; through
+# the home's node if there is one. pip's extra indexes, --find-links and connections are kept.
 
 
 class DefaultIndex(NamedTuple):
@@ -384,6 +400,8 @@ class DefaultIndex(NamedTuple):
     find_links: tuple[str, ...] = ()
     routes: Routes | None = None
     """The routing table of the home, if no node applies it."""
+    cached_by: str | None = None
+    """The home's node, if the index is read through it but is not its upstream."""
 
 
 def default_index(options: ResolveOptions) -> DefaultIndex:
@@ -406,17 +424,22 @@ def _index_of(node: str) -> DefaultIndex:
 def _configured_index(options: ResolveOptions) -> DefaultIndex:
     loaded = settings.load()
     extra, links = extra_index_urls(loaded.url, os.environ), find_links(os.environ)
-    # A node has the user's index as its upstream, not that of one command.
-    own = not loaded.index_url and pip_index(loaded.url, os.environ) != pip_index(
-        loaded.url, user_environment(os.environ)
-    )
+    named = loaded.index_url or pip_index(loaded.url, os.environ)
     # The node would not use these connection settings.
-    direct = bool(options.proxy or options.cert)
-    may_use_node = not own and (not direct or _needs_node(loaded))
-    if may_use_node and (node := _optional_node(loaded, options.warn)):
+    direct = bool(options.proxy or options.cert) or connects_in_its_own_way(named or "https:")
+    node = _optional_node(loaded, options.warn) if not direct or _needs_node(loaded) else None
+    if node and (loaded.index_url or is_on_node(named or "", node) or _has_pips_index(loaded)):
         return _index_of(node)._replace(extra_index_urls=extra, find_links=links)
     found = upstream_of(loaded)
-    return DefaultIndex(found.index_url, None, found.connection, extra, links, _home_routes())
+    where = DefaultIndex(found.index_url, None, found.connection, extra, links)
+    if node and loaded.cache_extra_indexes:
+        return where._replace(cached_by=node)
+    return where._replace(routes=_home_routes())
+
+
+def _has_pips_index(loaded: Settings) -> bool:
+    # A node that started by itself ignores PIP_INDEX_URL; any other has that of another shell.
+    return is_upstream(loaded.url, control.admin(loaded.home).get("upstream"))
 
 
 def _optional_node(

@@ -18,13 +18,13 @@ import sys
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.cache_directory import default_directory, replace, state
 from dpip.config_lines import is_changed, restore
 from dpip.errors import DpipError
-from dpip.http.connection_settings import ConnectionSettings, from_environment
-from dpip.http.urls import index_root, origin
+from dpip.http.connection_settings import ConnectionSettings, Identity, from_environment
+from dpip.http.urls import index_root, origin, split_credentials
 from dpip.safe_path import with_safe_path
 from dpip.system.places import PIP_FILE, environment_of, environment_program, pip_configuration
 from dpip.system.programs import find_program
@@ -187,6 +187,35 @@ def is_on_node(url: str, node_url: str) -> bool:
     if own_host in {"0.0.0.0", "::"}:
         local |= {own_host, socket.gethostname().lower()}
     return port == own_port and (host == own_host or {host, own_host} <= local)
+
+
+def is_of_one_command(own_url: str) -> bool:
+    """Return whether a variable or the active environment overrides the user's own index."""
+    return pip_index(own_url, os.environ) != pip_index(own_url, user_environment(os.environ))
+
+
+def is_upstream(own_url: str, node: Mapping[str, Any]) -> bool:
+    """Return whether a node has pip's index as its upstream, or one that the user put in its place.
+
+    `node` is its answer to the admin question "upstream".
+    """
+    if node["index_url"] and not is_of_one_command(own_url):
+        return True
+    ours, theirs = pip_indexes(own_url).index_url, node["url"]
+    # With another login, an index may show other packages.
+    has_same_login = split_credentials(ours)[1] == split_credentials(theirs)[1]
+    return index_root(ours) == index_root(theirs) and has_same_login
+
+
+def connects_in_its_own_way(url: str) -> bool:
+    """Return whether this command reaches an index by settings that a node does not inherit."""
+
+    def way(environ: Mapping[str, str]) -> tuple[object, ...]:
+        found = connection_settings(environ)
+        identity = Identity.of(None, found, url)
+        return identity, found.certificates, found.http_proxy, found.https_proxy
+
+    return way(os.environ) != way(user_environment(os.environ))
 
 
 def _before_setup(url: str, environ: Mapping[str, str]) -> str | None:

@@ -134,6 +134,11 @@ class ConfiguredUpstream:
         if self.exchange is not None:
             await self.exchange()
 
+    async def url_with_login(self) -> str:
+        """Return the URL of upstream as it is configured. Raises UpstreamUnavailable."""
+        await self.upstream()
+        return await asyncio.to_thread(self._current_url)
+
     async def read_login_again(self) -> None:
         """Use the login that is configured now, if the node has one."""
         if self._login is not None and self._login.find(self.url):

@@ -25,6 +25,13 @@ PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
 
 
+OTHER_SOURCES = "/extra/other-sources"
+"""Path of a node's index of the names that must not be requested from the index of a tool.
+
+Those are private and routed names, and those of a closed followed index.
+"""
+
+
 def extra_path(index: str) -> str:
     """Return the path below which a node serves an index, given by its `index_root`."""
     return f"/extra/{index.encode().hex()}"

@@ -45,8 +45,13 @@ class NodeSync:
         self._traffic = traffic
 
     async def upstream(self) -> dict[str, Any]:
-        """Return the node's settings `offline` and `index_url`."""
-        return {"offline": self._settings.offline, "index_url": self._settings.index_url}
+        """Return the node's settings `offline` and `index_url`, and the `url` that it uses."""
+        url = await self._index.upstream.url_with_login()
+        return {
+            "offline": self._settings.offline,
+            "index_url": self._settings.index_url,
+            "url": url,
+        }
 
     async def sync(self, workers: int, max_wait: float, recheck: float) -> AsyncIterator[Any]:
         """Sync once. Yields the `round` so far; the last report has `done`.

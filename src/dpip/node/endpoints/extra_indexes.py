@@ -10,13 +10,14 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.http.urls import index_root, without_credentials
-from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, OTHER_SOURCES
 from dpip.node.http.mounts import send_json
 from dpip.resolution.closure.protocol import ORIGINS_PATH, Origin
 from dpip.resolution.closure.server import ClosureApplication
+from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import AccessDenied, ProjectNotFound
-from dpip.simple.server.asgi import BadRequest, header
+from dpip.simple.server.asgi import BadRequest, header, send_whole
 
 if TYPE_CHECKING:
     from dpip.node.index import Index
@@ -34,6 +35,9 @@ class ExtraIndexes:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
+        if scope["path"].startswith(f"{OTHER_SOURCES}/simple/"):
+            await self._from_other_source(normalize(scope["path"].split("/")[4]), send)
+            return
         try:
             _, _, encoded, path = scope["path"].split("/", 3)
             url = bytes.fromhex(encoded).decode()
@@ -58,6 +62,14 @@ class ExtraIndexes:
         if name and not await self._index.may_ask(name, url):
             raise ProjectNotFound(f"{name!r} has another source, so it is not requested from {url}")
         await index.application()(scope, receive, _with_refusals(send))
+
+    async def _from_other_source(self, name: str, send: Send) -> None:
+        """Lead to the node's own page of a name, unless that is upstream's."""
+        # Upstream's package is a stranger's for a command that has another index.
+        if not is_valid_name(name) or await self._index.may_ask(name, ""):
+            raise ProjectNotFound(f"{name[:200]!r} has no other source")
+        headers = [(b"location", f"/simple/{name}/".encode()), (b"content-length", b"0")]
+        await send_whole(send, 307, headers)
 
 
 def _with_refusals(send: Send) -> Send:
