@@ -17,6 +17,9 @@ from tests.peers.processes import filenames
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
+from dpip import settings
+from dpip.home import Home
+
 pytestmark = pytest.mark.process
 OURS, THEIRS = wheel("lamp", "1.0"), wheel("lamp", "9.0")
 
@@ -103,3 +106,16 @@ def other_sources(company: FixtureIndex, folder: Path) -> Iterator[None]:
             assert dpip("index", "use", "--only", f"{name}@{publisher.url}").returncode == 0
             assert dpip("rules", "route", "set", "routed", source.url).returncode == 0
             yield
+
+
+def test_a_mirror_beside_a_node_that_has_started_by_itself(
+    public: PublicIndex, company: FixtureIndex
+) -> None:
+    assert dpip("run", "--", sys.executable, "-c", "").returncode == 0
+    assert dpip("mirror", "init", "--allow", "lamp").returncode == 0
+    assert dpip("mirror", "sync", PIP_INDEX_URL=company.url).returncode == 0
+    assert stored() == [OURS.filename]
+
+
+def stored() -> list[str]:
+    return sorted(path.name for path in Home(settings.find_home()).whole_archives.rglob("*.whl"))

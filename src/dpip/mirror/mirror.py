@@ -17,6 +17,7 @@ from filelock import FileLock, Timeout
 from dpip import toml_files
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.home import Home, prepare
+from dpip.http.pip_config import connects_in_its_own_way, is_of_one_command, is_upstream
 from dpip.index.files.downloads import Downloader
 from dpip.index.files.files import Files
 from dpip.index.files.provenance import ProvenanceStore
@@ -48,6 +49,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.index.protocols import FileFetcher, PageFetcher
+    from dpip.ipc.process import RunningNode
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.mirror.rules.config import MirrorConfig as Selection
     from dpip.mirror.rules.filters import Required
@@ -310,7 +312,7 @@ def _sync_in_node(
         if (admin := Admin.find(settings.home)) is None:
             return None
         node = admin.get("upstream")
-        if node["offline"] or settings.index_url not in {None, node["index_url"]}:
+        if node["offline"] or not _has_same_index(settings, admin.node, node):
             return None
         for report in admin.stream(
             "sync", workers=limits.workers, max_wait=limits.max_wait, recheck=limits.recheck
@@ -319,6 +321,16 @@ def _sync_in_node(
             if report["done"]:
                 return state
     return None
+
+
+def _has_same_index(settings: Settings, node: RunningNode, upstream: dict[str, Any]) -> bool:
+    """Return whether a node would mirror the index that this command means."""
+    if settings.index_url:
+        return bool(upstream["index_url"] == settings.index_url)
+    if node.variables is None and not is_of_one_command(settings.url):
+        # The user has started the node with its upstream, and this command names no other.
+        return True
+    return is_upstream(settings.url, upstream) and not connects_in_its_own_way(upstream["url"])
 
 
 @contextlib.asynccontextmanager
