@@ -119,3 +119,19 @@ def test_a_mirror_beside_a_node_that_has_started_by_itself(
 
 def stored() -> list[str]:
     return sorted(path.name for path in Home(settings.find_home()).whole_archives.rglob("*.whl"))
+
+
+def test_prefetch_asks_no_index_that_pip_would_not(
+    public: PublicIndex, company: FixtureIndex, tmp_path: Path
+) -> None:
+    public.add("bulb", wheel("bulb", "9.0"))
+    Path("pip.conf").write_text(f"[global]\nindex-url = {public.url}\n")
+    pip = {"PIP_INDEX_URL": company.url, "PIP_CONFIG_FILE": str(tmp_path / "pip.conf")}
+    with other_sources(company, tmp_path):
+        Path("requirements.txt").write_text("lamp\nrouted\nfollowed\n")
+        done = dpip("prefetch", **pip)
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert dpip("prefetch", "--check", **pip).returncode == 0
+        Path("requirements.txt").write_text("bulb\n")
+        assert dpip("prefetch", **pip).returncode == 1
+    assert [name.split("-")[1] for name in stored()] == ["1.0"] * 3

@@ -393,7 +393,7 @@ def test_only_pip_uses_the_mirror_of_pip(tmp_path: Path, monkeypatch: pytest.Mon
     write(tmp_path / "requirements.txt", "web")
     uv, pip = (task.needs for task in projects.read([tmp_path], ["3.12"]))
     assert (uv.indexes, uv.default_index) == ((), index_root(public_index().url))
-    assert (pip.indexes, pip.default_index) == (("https://mirror.example/simple/",), "")
+    assert (pip.indexes, pip.default_index) == ((), "https://mirror.example/simple/")
 
 
 def test_a_trial_does_not_give_the_sources_of_uv_to_pip(tmp_path: Path) -> None:

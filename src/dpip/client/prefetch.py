@@ -41,7 +41,7 @@ from dpip.http.pip_config import PipMissing, pip_index, public_index, user_envir
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root, origin, without_credentials
 from dpip.ipc.owner import Owner
-from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, extra_path
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, OTHER_SOURCES, extra_path
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolution.errors import BadMetadata
 from dpip.resolution.fetch import page_parser
@@ -65,6 +65,7 @@ from dpip.resolution.search.request import FormatControl, ResolveRequest, UserRe
 from dpip.resolution.search.result import Solution
 from dpip.simple.archive_metadata import read_source
 from dpip.simple.filenames import project_from_filename
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
 
@@ -101,6 +102,8 @@ _EXTRA_PATH = re.compile(r"/extra/([0-9a-f]+)/simple")
 
 def _path_of(index: str) -> str:
     """Return the path at which a node serves an index."""
+    if index == OTHER_SOURCES:
+        return f"{OTHER_SOURCES}/simple/"
     return "/simple/" if index == UPSTREAM else f"{extra_path(index)}/simple/"
 
 
@@ -150,6 +153,13 @@ class StoredIndex:
     def has_page(self, name: str) -> bool:
         """Return whether the page of a project is stored."""
         return self._page(name) is not None
+
+    def has_other_source(self, name: str) -> bool:
+        """Return whether a stored project is private, routed, or from a followed index."""
+        record = self._catalog.page_record(name)
+        if record is not None and record.source != DEFAULT_SOURCE:
+            return True
+        return any(url.startswith("ipfs://") for url in self._catalog.file_urls(name).values())
 
     def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
         """Import the files that pip's cache has; return their names."""
@@ -249,7 +259,9 @@ class StoredPackages:
 
     def for_project(self, name: str) -> StoredIndex:
         """Return the first index that has a project, else the last one."""
-        *first, last = (self.indexes[index] for index in self.order)
+        if OTHER_SOURCES in self.order and self.indexes[UPSTREAM].has_other_source(name):
+            return self.indexes[UPSTREAM]
+        *first, last = (self.indexes[index] for index in self.order if index != OTHER_SOURCES)
         return next((index for index in first if index.has_page(name)), last)
 
     def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
@@ -398,7 +410,8 @@ class Planner:
             return (root if root in known else UPSTREAM,)
         named = (*needs.indexes, *(needs.build_indexes if solved else ()))
         last = needs.default_index if needs.default_index in known else UPSTREAM
-        return (*dict.fromkeys(url for url in named if url in known and url != last), last)
+        order = (*dict.fromkeys(url for url in named if url in known and url != last), last)
+        return (*order, OTHER_SOURCES) if needs.is_for_pip and last != UPSTREAM else order
 
     def _pages(
         self, packages: Sequence[LockedPackage], needs: Needs

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from dpip.client.project_indexes import pdm_sources, read_toml, rows, table, uv_documents
-from dpip.http.pip_config import PipMissing, public_index, settings_on
+from dpip.http.pip_config import PipMissing, pip_index, public_index, settings_on
 from dpip.http.urls import index_root
 from dpip.resolution.formats.lock_summary import format_of
 from dpip.resolution.formats.pyproject import PROJECT_FILE
@@ -97,11 +97,11 @@ def working_directory(path: Path) -> Path:
 
 
 def default_index(tool: str, folder: Path, environ: Mapping[str, str]) -> str:
-    """Return the index that a tool asks last; "" for that of pip, which the others ignore."""
-    if tool == "pip":
-        return ""
+    """Return the index that a tool asks last."""
     named: list[Any] = []
-    if tool == "uv":
+    if tool == "pip":
+        named += [pip_index("", environ)]
+    elif tool == "uv":
         named += [environ.get("UV_DEFAULT_INDEX", "").rpartition("=")[2]]
         named += [environ.get("UV_INDEX_URL")]
         for document in uv_documents(folder.absolute(), environ).values():

@@ -28,7 +28,7 @@ from dpip.client.project_pythons import ENVIRONMENT, Pythons, minor
 from dpip.client.project_tools import PIPFILE, default_index, tool_of, unread_settings
 from dpip.client.target_environment import target_python
 from dpip.errors import DpipError, UsageError
-from dpip.http.pip_config import environment_python
+from dpip.http.pip_config import environment_python, extra_index_urls
 from dpip.http.urls import index_root, split_credentials, without_credentials
 from dpip.resolution.formats import pyproject, read_locks
 from dpip.resolution.formats.lock_summary import is_lock
@@ -102,6 +102,8 @@ class Needs:
     """The `requires-python` of a project whose tool resolves for all platforms and versions."""
     default_index: str = ""
     """The index that the tool asks last; empty: upstream."""
+    is_for_pip: bool = False
+    """Whichever index pip asks, the node answers for the names that have another source."""
     build_indexes: tuple[str, ...] = ()
     """Indexes to ask before that one for the requirements of builds."""
     indexes: tuple[str, ...] = ()
@@ -228,6 +230,12 @@ def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
         for each in configured
         if each.for_all_names and (tool in {"pip", "pipenv"} or each.read_by == tool)
     ]
+    if tool == "pip":
+        # Not all that its files name: pip never asks an index that another setting overrides.
+        of_others = [
+            each.url for each in configured if each.for_all_names and each.read_by != "pip"
+        ]
+        own, needs.is_for_pip = [*extra_index_urls("", os.environ), *of_others], True
     if not is_lock(project.path.name):
         needs.add_indexes(own)
     elif tool != "pip":
