@@ -81,7 +81,9 @@ def _in_pip(settings: PipSettings, node_url: str, upstream: str) -> Iterator[Fin
             effect, bypasses = _PIP_OPTIONS.get(key, ("", False))
             if not effect or value.startswith(node_url):
                 continue
-            if key == "index-url" and section == ":env:" and names_another_index(value, upstream):
+            if key == "index-url" and names_another_index(value, upstream):
+                if value != settings.get(key):
+                    continue  # installs do not use it
                 effect, bypasses = _ANOTHER
             where = f"PIP_{_variable(key)}" if section == ":env:" else f"pip config {section}.{key}"
             yield Finding(where, _shown(value), effect, bypasses)

@@ -8,6 +8,7 @@ import sys
 import time
 from dataclasses import asdict
 from pathlib import Path
+from typing import Any
 
 from dpip import output, settings
 from dpip.cli.arguments import add_home, add_json
@@ -15,6 +16,8 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control, node_log
 from dpip.errors import AlreadyRunning, NotRunning
+from dpip.http.pip_config import is_of_one_command, is_upstream
+from dpip.http.urls import without_credentials
 from dpip.ipc.admin import Admin, NodeUnreachable
 from dpip.ipc.process import is_locked, read_record
 from dpip.units import counted, format_size
@@ -167,8 +170,19 @@ def _restart(config: settings.Settings, *, as_json: bool) -> int:
     start_again = control.relaunch(config.home, admin)
     control.stop(config.home)
     node = start_again()
+    if not config.index_url and is_of_one_command(config.url):
+        _warn_of_other_index(config, Admin(config.home, node).get("upstream"))
     print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=as_json)
     return 0
+
+
+def _warn_of_other_index(config: settings.Settings, upstream: dict[str, Any]) -> None:
+    if not is_upstream(config.url, upstream):
+        url = without_credentials(upstream["url"])
+        sys.stderr.write(
+            f"warning: the node keeps its upstream {url}, while pip has another index here; to"
+            " change that, run `dpip node stop` and `dpip node start`\n"
+        )
 
 
 def _stop(home: Path, as_json: bool) -> int:

@@ -23,7 +23,7 @@ from dpip.client.setup import pip_settings, plain_tools, project_environment
 from dpip.client.team import team_lines
 from dpip.client.tool_settings import names_proxy
 from dpip.errors import NotRunning, PortTaken
-from dpip.http.pip_config import environment_python
+from dpip.http.pip_config import PipMissing, environment_python, pip_indexes, user_environment
 from dpip.ipc.admin import Admin
 from dpip.ipc.process import read_record
 from dpip.resolution.project.files import ProjectFiles
@@ -162,12 +162,23 @@ def _offline(statuses: dict[str, OfflineStatus]) -> Iterator[str]:
 def _node(config: settings.Settings) -> tuple[str | None, str, str]:
     """Return the URL of the node if it answers, its upstream, and what is wrong with it."""
     if (node := read_record(config.home)) is None:
-        return None, config.index_url or "", ""
+        return None, config.index_url or _next_upstream(config), ""
     try:
         upstream = control.health_of(config.home, node).get("upstream", "")
+        if not (upstream or control.is_outdated(node)):
+            # It has only just started.
+            upstream = control.indexes(config.home, node.url)["urls"][0]
     except NotRunning as error:
         return None, config.index_url or "", f"{error.message}: {error.hint}"
     return node.url, upstream, control.outdated_warning(node)
+
+
+def _next_upstream(config: settings.Settings) -> str:
+    """Return the upstream of the node that an install would start; "" if it is not known."""
+    try:
+        return pip_indexes(config.url, user_environment(os.environ)).index_url
+    except PipMissing:
+        return ""
 
 
 def _lines(given: list[Path] | None) -> dict[str, list[str]]:
