@@ -19,6 +19,7 @@ from dpip.client.resolve_options import ResolveOptions
 from dpip.client.team import ensure_current
 from dpip.errors import DpipError, UsageError
 from dpip.http.errors import HttpFailure
+from dpip.http.pip_config import is_of_one_command, is_upstream
 from dpip.http.urls import without_credentials
 from dpip.ipc.process import read_record
 from dpip.resolution import dates, download_pins
@@ -245,7 +246,8 @@ def running_node(home: StrPath | None = None) -> Iterator[NodeAddress]:
     """Have the node of a home running for the length of a `with` block.
 
     A node that runs already is used, and left running. Otherwise one is started in another process,
-    and stopped afterwards unless another command is using it by then.
+    and stopped afterwards unless another command is using it by then. Unless you have started the
+    node yourself, its upstream is the index that dpip or pip is configured with in this process.
 
     Args:
         home: The directory with the node's settings and data; it is created if necessary.
@@ -258,8 +260,19 @@ def running_node(home: StrPath | None = None) -> Iterator[NodeAddress]:
         {"home": settings.find_home(None if home is None else Path(home)).absolute()}
     )
     with control.using(loaded.home, stop_node=read_record(loaded.home) is None):
-        url = ensure_current(loaded).url
+        node = ensure_current(loaded)
+        if node.variables is not None and _has_own_index(loaded):
+            # The caller gives the node's URL to tools in place of pip's index.
+            node = control.restart_with_pips_index(loaded)
+        url = node.url
         yield NodeAddress(url, f"{resolve_input.running_node(loaded) or url}/simple/")
+
+
+def _has_own_index(loaded: settings.Settings) -> bool:
+    """Return whether pip has an index here that a node which has started by itself ignores."""
+    if loaded.index_url or not is_of_one_command(loaded.url):
+        return False
+    return not is_upstream(loaded.url, control.admin(loaded.home).get("upstream"))
 
 
 def _texts(items: Iterable[StrPath]) -> list[str]:

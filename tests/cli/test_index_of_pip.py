@@ -17,7 +17,7 @@ from tests.peers.processes import filenames
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 
-from dpip import settings
+from dpip import running_node, settings
 from dpip.home import Home
 
 pytestmark = pytest.mark.process
@@ -146,3 +146,11 @@ def test_doctor_and_restart_say_that_the_node_has_another_index(company: Fixture
     assert "pip has another index here" in dpip("node", "restart", **pip).stderr
     assert dpip("node", "stop").returncode == dpip("node", "start", **pip).returncode == 0
     assert claim in dpip("doctor", **pip).stdout
+
+
+def test_the_node_of_the_python_api(company: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PIP_INDEX_URL", company.url)
+    assert dpip("run", "--", sys.executable, "-c", "").returncode == 0
+    with running_node() as address:
+        assert filenames(address.url, "lamp") == [OURS.filename]
+    assert dpip("status").returncode == 6, "the index of this process does not outlive it"

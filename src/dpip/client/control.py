@@ -159,7 +159,7 @@ def ensure_running(settings: Settings) -> RunningNode:
         if found is None or not has_other_users:
             if found:
                 stop(home)
-            return _start_on_any_port(settings, variables)
+            return _start_on_any_port(settings, variables, user_environment(os.environ))
     differing = sorted({name for name, _ in (found.variables or {}).items() ^ variables.items()})
     own = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
     message = f"another command is using the node with another {', '.join(own or differing)}"
@@ -310,8 +310,22 @@ def _end_use(home: Path) -> None:
         (Home(home).node_users / f"{os.getpid()}.pid").unlink()
 
 
-def _start_on_any_port(settings: Settings, variables: dict[str, str]) -> RunningNode:
-    environ = {**user_environment(os.environ), STARTED_WITH: json.dumps(variables)}
+def restart_with_pips_index(settings: Settings) -> RunningNode:
+    """Replace a node that has started by itself by one with all variables of this process.
+
+    It is stopped at the end of the `using` block around this call. Raises NodeInUse.
+    """
+    with using(settings.home, stop_node=True), _as_user(settings.home) as has_other_users:
+        if has_other_users:
+            raise NodeInUse("another command is using the node with another index than pip's")
+        stop(settings.home)
+        return _start_on_any_port(settings, _inherited(os.environ), os.environ)
+
+
+def _start_on_any_port(
+    settings: Settings, variables: dict[str, str], environ: Mapping[str, str]
+) -> RunningNode:
+    environ = {**environ, STARTED_WITH: json.dumps(variables)}
     try:
         return start(settings, environ=environ)
     except PortTaken:
