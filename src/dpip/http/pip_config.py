@@ -201,7 +201,10 @@ def is_upstream(own_url: str, node: Mapping[str, Any]) -> bool:
     """
     if node["index_url"] and not is_of_one_command(own_url):
         return True
-    ours, theirs = pip_indexes(own_url).index_url, node["url"]
+    try:
+        ours, theirs = pip_indexes(own_url).index_url, node["url"]
+    except PipMissing:
+        return True  # without pip, there is no other index to prefer
     # With another login, an index may show other packages.
     has_same_login = split_credentials(ours)[1] == split_credentials(theirs)[1]
     return index_root(ours) == index_root(theirs) and has_same_login

@@ -135,8 +135,11 @@ class ConfiguredUpstream:
             await self.exchange()
 
     async def url_with_login(self) -> str:
-        """Return the URL of upstream as it is configured. Raises UpstreamUnavailable."""
-        await self.upstream()
+        """Return the URL of upstream as it is configured; "" if it cannot be found."""
+        try:
+            await self.upstream()
+        except UpstreamUnavailable:
+            return ""
         return await asyncio.to_thread(self._current_url)
 
     async def read_login_again(self) -> None:

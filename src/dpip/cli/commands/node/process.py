@@ -35,7 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     restart = commands.add_parser(
         "restart", help="Restart the node with the same options, to apply changed settings"
     )
-    stop = commands.add_parser("stop", help="Stop the node")
+    stop = commands.add_parser("stop", help="Stop the node; kill it if it hangs")
     logs = commands.add_parser("logs", help="Show the end of the node's log")
     logs.add_argument(
         "-n", "--lines", type=int, default=50, metavar="N", help="Number of lines (default: 50)"
