@@ -64,9 +64,18 @@ def resolved(*words: str, **variables: str) -> str:
 
 
 def test_resolve_does_not_use_the_index_of_another_shell(company: FixtureIndex) -> None:
-    assert dpip("node", "start", PIP_INDEX_URL=company.url).returncode == 0
+    url = dpip("node", "start", PIP_INDEX_URL=company.url).stdout.split()[1]
+    on_node = {"PIP_INDEX_URL": f"{url}/simple/", "DPIP_PORT": url.rpartition(":")[2]}
+    assert resolved("lamp", **on_node) == "lamp==1.0"
     assert resolved("lamp") == "lamp==9.0"
     assert resolved("lamp", PIP_INDEX_URL=company.url) == "lamp==1.0"
+
+
+def test_resolve_connects_as_pip_does(public: PublicIndex, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("SSL_CERT_FILE")
+    monkeypatch.delenv("REQUESTS_CA_BUNDLE")
+    assert dpip("run", "--", sys.executable, "-c", "").returncode == 0
+    assert resolved("lamp", PIP_TRUSTED_HOST=" ".join(public.hosts)) == "lamp==9.0"
 
 
 def test_resolve_has_what_an_install_has_stored(company: FixtureIndex) -> None:

@@ -23,12 +23,12 @@ from dpip.http import pip_config
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.pip_config import (
     connection_settings,
-    connects_in_its_own_way,
     environment_python,
     extra_index_urls,
     find_links,
     is_on_node,
     is_upstream,
+    lacks_connection,
     pip_index,
     upstream_of,
 )
@@ -424,22 +424,22 @@ def _index_of(node: str) -> DefaultIndex:
 def _configured_index(options: ResolveOptions) -> DefaultIndex:
     loaded = settings.load()
     extra, links = extra_index_urls(loaded.url, os.environ), find_links(os.environ)
-    named = loaded.index_url or pip_index(loaded.url, os.environ)
     # The node would not use these connection settings.
-    direct = bool(options.proxy or options.cert) or connects_in_its_own_way(named or "https:")
+    direct = bool(options.proxy or options.cert)
     node = _optional_node(loaded, options.warn) if not direct or _needs_node(loaded) else None
-    if node and (loaded.index_url or is_on_node(named or "", node) or _has_pips_index(loaded)):
-        return _index_of(node)._replace(extra_index_urls=extra, find_links=links)
+    if node:
+        # A node that started by itself ignores pip's variables; any other has another shell's.
+        upstream = control.admin(loaded.home).get("upstream")
+        named = loaded.index_url or pip_index("", os.environ) or ""
+        if lacks_connection(upstream, named or upstream["url"]) and not _needs_node(loaded):
+            node = None
+        elif loaded.index_url or is_on_node(named, node) or is_upstream(loaded.url, upstream):
+            return _index_of(node)._replace(extra_index_urls=extra, find_links=links)
     found = upstream_of(loaded)
     where = DefaultIndex(found.index_url, None, found.connection, extra, links)
     if node and loaded.cache_extra_indexes:
         return where._replace(cached_by=node)
     return where._replace(routes=_home_routes())
-
-
-def _has_pips_index(loaded: Settings) -> bool:
-    # A node that started by itself ignores PIP_INDEX_URL; any other has that of another shell.
-    return is_upstream(loaded.url, control.admin(loaded.home).get("upstream"))
 
 
 def _optional_node(

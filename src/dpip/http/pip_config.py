@@ -210,15 +210,19 @@ def is_upstream(own_url: str, node: Mapping[str, Any]) -> bool:
     return index_root(ours) == index_root(theirs) and has_same_login
 
 
-def connects_in_its_own_way(url: str) -> bool:
-    """Return whether this command reaches an index by settings that a node does not inherit."""
+def lacks_connection(node: Mapping[str, Any], url: str) -> bool:
+    """Return whether this command reaches an index by settings of its own, which a node lacks.
 
-    def way(environ: Mapping[str, str]) -> tuple[object, ...]:
-        found = connection_settings(environ)
-        identity = Identity.of(None, found, url)
-        return identity, found.certificates, found.http_proxy, found.https_proxy
+    `node` is its answer to the admin question "upstream".
+    """
 
-    return way(os.environ) != way(user_environment(os.environ))
+    def way(found: ConnectionSettings) -> tuple[object, ...]:
+        return Identity.of(None, found, url), *found.certificates, found.https_proxy
+
+    ours, inherited = connection_settings(), connection_settings(user_environment(os.environ))
+    if ours == inherited:
+        return False
+    return way(ours) not in {way(inherited), way(ConnectionSettings(*node["connection"]))}
 
 
 def _before_setup(url: str, environ: Mapping[str, str]) -> str | None:

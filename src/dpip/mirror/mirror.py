@@ -17,7 +17,7 @@ from filelock import FileLock, Timeout
 from dpip import toml_files
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.home import Home, prepare
-from dpip.http.pip_config import connects_in_its_own_way, is_of_one_command, is_upstream
+from dpip.http.pip_config import is_of_one_command, is_upstream, lacks_connection
 from dpip.index.files.downloads import Downloader
 from dpip.index.files.files import Files
 from dpip.index.files.provenance import ProvenanceStore
@@ -330,7 +330,7 @@ def _has_same_index(settings: Settings, node: RunningNode, upstream: dict[str, A
     if node.variables is None and not is_of_one_command(settings.url):
         # The user has started the node with its upstream, and this command names no other.
         return True
-    return is_upstream(settings.url, upstream) and not connects_in_its_own_way(upstream["url"])
+    return is_upstream(settings.url, upstream) and not lacks_connection(upstream, upstream["url"])
 
 
 @contextlib.asynccontextmanager

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any
 
+from dpip.http.pip_config import connection_settings
 from dpip.mirror import mirror
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.mirror.sync.sync import SyncLimits
@@ -45,12 +46,13 @@ class NodeSync:
         self._traffic = traffic
 
     async def upstream(self) -> dict[str, Any]:
-        """Return the node's settings `offline` and `index_url`, and the `url` that it uses."""
+        """Return the node's settings `offline` and `index_url`, and what it takes from pip."""
         url = await self._index.upstream.url_with_login()
         return {
             "offline": self._settings.offline,
             "index_url": self._settings.index_url,
             "url": url,
+            "connection": await asyncio.to_thread(connection_settings),
         }
 
     async def sync(self, workers: int, max_wait: float, recheck: float) -> AsyncIterator[Any]:
