@@ -1,16 +1,16 @@
 """Start, find and stop the node from another process.
 
-What a command installs must not depend on which command happened to start the node. So a node never
-inherits the settings of package tools, nor the active environment: it reads the user's own files.
-It does inherit `DPIP_*` settings, proxies, certificates and the location of those files, and
-remembers their digests. A command that has others restarts the node, unless another command is
-using it.
+What a command installs must not depend on which command happened to start the node. So a node that
+starts by itself inherits neither the settings of package tools nor the active environment: it reads
+the user's own files. It does inherit `DPIP_*` settings, proxies, certificates and the location of
+those files, and remembers their digests. A command that has others restarts the node, unless
+another command is using it.
 
 A node that the user has started, or that plain pip and uv use after `dpip setup`, is shared and
 keeps its settings. A command whose `DPIP_*` variables differ from them is refused.
 
-A node of another version is restarted too, unless it is in use. A shared one only if it is older,
-and runs in the background.
+A node with other code is restarted too, unless it is in use. A shared one only if it runs in the
+background, and is not of a later version.
 """
 
 from __future__ import annotations
@@ -42,13 +42,30 @@ from dpip.errors import (
 )
 from dpip.home import Home, prepare
 from dpip.http.node_proof import NotOurNode
-from dpip.http.pip_config import NETWORK_VARIABLES, user_environment
-from dpip.ipc.admin import Admin, connect, http_connection
+from dpip.http.pip_config import NETWORK_VARIABLES, user_environment, with_absolute_paths
+from dpip.ipc.admin import RESTART_HINT, Admin, connect, http_connection
 from dpip.ipc.owner import Owner
-from dpip.ipc.process import STARTED_WITH, RunningNode, read_record
+from dpip.ipc.process import (
+    STARTED_WITH,
+    RunningNode,
+    is_alive,
+    is_locked,
+    may_signal,
+    read_record,
+    resume_if_suspended,
+    this_process,
+)
 from dpip.settings import ENVIRONMENT_PREFIX, Settings, comparable, names, saved
 from dpip.system.locks import try_lock
-from dpip.system.processes import DETACHED, START_TIMEOUT, request_stop, start_time
+from dpip.system.processes import (
+    DETACHED,
+    START_TIMEOUT,
+    is_suspended,
+    kill,
+    launch_of,
+    request_stop,
+    start_time,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -59,8 +76,11 @@ _KNOWN: dict[str, type[DpipError]] = {
 }
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 STOP_TIMEOUT = 15.0
+"""Seconds after which a node that was asked to stop is killed. It gives its clients ten."""
 HEALTH_TIMEOUT = 20.0
 """Seconds after which a node counts as silent: on a busy machine, it may stall for several."""
+_RUN = ["-P", "-m", "dpip", "node", "run", "--json"]
+"""How `start` has always begun the arguments of a node."""
 _HARMLESS = frozenset({"home", "port", "name", "log_level", "trusted_root", "cache_extra_indexes"})
 """Settings that do not change what the node serves, and to whom."""
 _LOCATIONS = ("HOME", "APPDATA", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS", "PIP_CONFIG_FILE", "NETRC")
@@ -132,14 +152,14 @@ def ensure_running(settings: Settings) -> RunningNode:
         if found and found.variables is None:
             return _shared(settings, found, may_restart=not has_other_users)
         is_same = found is not None and found.variables == variables
-        if found and is_same and (found.version == __version__ or has_other_users):
+        if found and is_same and (has_other_users or found.has_our_code()):
             return found
         if needs_port(home):
             _require_same(settings, lambda: comparable(saved(home)))
         if found is None or not has_other_users:
             if found:
                 stop(home)
-            return _start_on_any_port(settings, variables)
+            return _start_on_any_port(settings, variables, user_environment(os.environ))
     differing = sorted({name for name, _ in (found.variables or {}).items() ^ variables.items()})
     own = [name for name in differing if name.startswith(ENVIRONMENT_PREFIX)]
     message = f"another command is using the node with another {', '.join(own or differing)}"
@@ -148,20 +168,38 @@ def ensure_running(settings: Settings) -> RunningNode:
 
 def _shared(settings: Settings, node: RunningNode, *, may_restart: bool) -> RunningNode:
     """Return a shared node, or its successor if it is outdated."""
-    api = Admin(settings.home, node)
     if may_restart and is_outdated(node):
-        with contextlib.suppress(NotRestartable):
-            start_again = relaunch(settings.home, api)
-            stop(settings.home)
-            api = Admin(settings.home, start_again())
-    _require_same(settings, partial(api.get, "settings"))
-    return api.node
+        node = _successor(settings.home, node)
+    _require_same(settings, partial(Admin(settings.home, node).get, "settings"))
+    return node
+
+
+def _successor(home: Path, node: RunningNode) -> RunningNode:
+    """Restart a node and return the new one; the same one if dpip cannot restart it."""
+    try:
+        start_again = relaunch(home, Admin(home, node))
+    except NotRestartable:
+        return node
+    stop(home)
+    return start_again()
+
+
+def restart_if_outdated(home: Path) -> None:
+    """Restart an outdated node, or warn if it is in use or not dpip's to restart."""
+    if (node := read_record(home)) is None or not is_outdated(node):
+        return
+    with using(home), _as_user(home) as has_other_users:
+        # Another command may have replaced it while this one waited for its turn.
+        if not has_other_users and read_record(home) == node:
+            node = _successor(home, node)
+    if warning := outdated_warning(read_record(home) or node):
+        sys.stderr.write(f"warning: {warning}\n")
 
 
 def is_outdated(node: RunningNode) -> bool:
-    """Return whether a node runs an earlier version of dpip than this process."""
+    """Return whether a node runs an earlier version of dpip, or other code of this version."""
     if node.version == __version__:
-        return False
+        return not node.has_our_code()
     from packaging.version import Version
 
     return Version(node.version or "0") < Version(__version__)
@@ -169,8 +207,11 @@ def is_outdated(node: RunningNode) -> bool:
 
 def outdated_warning(node: RunningNode) -> str:
     """Return what to tell the user about an outdated node; "" if it is not."""
-    text = f"the node still runs dpip {node.version}, not {__version__}: restart it"
-    return text if is_outdated(node) else ""
+    if not is_outdated(node):
+        return ""
+    if node.version == __version__:
+        return f"the node still runs another build of dpip {__version__}: {RESTART_HINT}"
+    return f"the node still runs dpip {node.version}, not {__version__}: {RESTART_HINT}"
 
 
 def _require_same(settings: Settings, of_node: Callable[[], Mapping[str, str]]) -> None:
@@ -188,7 +229,7 @@ def _require_same(settings: Settings, of_node: Callable[[], Mapping[str, str]]) 
 def _inherited(environ: Mapping[str, str]) -> dict[str, str]:
     """Return digests of the variables that change what a node serves; they may hold secrets."""
     own = [ENVIRONMENT_PREFIX + name.upper() for name in names() if name not in _HARMLESS]
-    environ = user_environment(environ)
+    environ = with_absolute_paths(user_environment(environ))
     return {
         name: sha256(os.fsencode(environ[name])).hexdigest()
         for name in (*own, *NETWORK_VARIABLES, *_LOCATIONS)
@@ -269,8 +310,22 @@ def _end_use(home: Path) -> None:
         (Home(home).node_users / f"{os.getpid()}.pid").unlink()
 
 
-def _start_on_any_port(settings: Settings, variables: dict[str, str]) -> RunningNode:
-    environ = {**user_environment(os.environ), STARTED_WITH: json.dumps(variables)}
+def restart_with_pips_index(settings: Settings) -> RunningNode:
+    """Replace a node that has started by itself by one with all variables of this process.
+
+    It is stopped at the end of the `using` block around this call. Raises NodeInUse.
+    """
+    with using(settings.home, stop_node=True), _as_user(settings.home) as has_other_users:
+        if has_other_users:
+            raise NodeInUse("another command is using the node with another index than pip's")
+        stop(settings.home)
+        return _start_on_any_port(settings, _inherited(os.environ), os.environ)
+
+
+def _start_on_any_port(
+    settings: Settings, variables: dict[str, str], environ: Mapping[str, str]
+) -> RunningNode:
+    environ = {**environ, STARTED_WITH: json.dumps(variables)}
     try:
         return start(settings, environ=environ)
     except PortTaken:
@@ -307,11 +362,11 @@ def start(
 ) -> RunningNode:
     """Start a node in the background and return once it answers.
 
-    `flags` are additional arguments of `dpip node run`; `environ` is the node's environment.
+    `flags` are additional arguments of `dpip node run`; `environ` is the node's environment, by
+    default that of this process, so that it has the same index as with `dpip node run`.
     Raises the error that the node reported, or StartFailed.
     """
-    command = [sys.executable, "-P", "-m", "dpip", "node", "run", "--json", "--background"]
-    command += ["--home", str(settings.home), *flags]
+    command = [sys.executable, *_RUN, "--background", "--home", str(settings.home), *flags]
     with tempfile.TemporaryFile() as errors:
         child = subprocess.Popen(
             command,
@@ -319,7 +374,7 @@ def start(
             stdout=subprocess.PIPE,
             stderr=errors,
             cwd=settings.home.anchor or None,
-            env=user_environment(os.environ) if environ is None else environ,
+            env=with_absolute_paths(os.environ if environ is None else environ),
             **DETACHED,
         )
         ready = _line(child, START_TIMEOUT)
@@ -357,28 +412,80 @@ def relaunch(home: Path, admin: Admin) -> Callable[[], RunningNode]:
 
     Raises NotRestartable, and UsageError if the settings are invalid.
     """
-    if (launch := admin.get("launch")) is None:
-        raise NotRestartable(
-            f"the node (process {admin.node.pid}) runs in a terminal or under a service manager"
-        )
+    try:
+        launch = admin.get("launch")
+    except NotRunning:
+        # A node that hangs, or is too old for the question, needs a restart most of all.
+        return _relaunch_process(home, admin.node)
+    if launch is None:
+        raise _not_in_background(admin.node)
     # Commands that are running know the node by its port.
     port = {"port": urlsplit(admin.node.url).port} if launch["any_port"] else {}
     flags = as_arguments(launch["flags"] | port)
     return partial(start, Settings(home=home), flags, launch["environ"])
 
 
-def stop(home: Path) -> RunningNode:
-    """Stop the node of a home and wait until it has ended. Raises NotRunning and StopFailed."""
+def _relaunch_process(home: Path, node: RunningNode) -> Callable[[], RunningNode]:
+    """Like `relaunch`, from what the system knows of the process."""
+    if (found := launch_of(node.pid) if may_signal(home, node) else None) is None:
+        raise NotRestartable(
+            f"the node (process {node.pid}) does not say how it was started",
+            hint="run `dpip node stop`, and start it as before",
+        )
+    (_, *words), environ = found
+    if words[: len(_RUN)] != _RUN or "--home" not in words:
+        raise _not_in_background(node)
+    return partial(start, Settings(home=home), words[words.index("--home") + 2 :], environ)
+
+
+def _not_in_background(node: RunningNode) -> NotRestartable:
+    return NotRestartable(
+        f"the node (process {node.pid}) runs in a terminal or under a service manager"
+    )
+
+
+def stop(home: Path, grace: float = STOP_TIMEOUT) -> RunningNode:
+    """Stop the node of a home and wait until it has ended; kill it after `grace` seconds.
+
+    Raises NotRunning and StopFailed.
+    """
     found = running(home)
-    request_stop(found.pid)
-    deadline = time.monotonic() + STOP_TIMEOUT
-    while start_time(found.pid) == found.started:
+    if may_signal(home, found):
+        resume_if_suspended(home, found)
+        request_stop(found.pid)
+    else:
+        # The ID may be that of another process. On a connection, the node proves who it is.
+        Admin(home, found).post("stop")
+    if _ends_within(grace, home, found):
+        return found
+    if may_signal(home, found):
+        # Nothing is lost by that: a home is made to survive a crash.
+        sys.stderr.write(f"dpip: the node (process {found.pid}) does not stop, so it is killed\n")
+        kill(found.pid)
+        if _ends_within(STOP_TIMEOUT, home, found):
+            return found
+    raise StopFailed(
+        f"the node (process {found.pid}) did not stop in time",
+        hint="check that this process is the node, and end it yourself",
+    )
+
+
+def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:
+    deadline = time.monotonic() + seconds
+    has_start_times = node.started and this_process()[1]
+    while is_alive(node) if has_start_times else is_locked(home):
         if time.monotonic() > deadline:
-            raise StopFailed(
-                f"process {found.pid} did not stop in time", hint="it may still be sending files"
-            )
+            return False
         time.sleep(0.02)
-    return found
+    return True
+
+
+def health_of(home: Path, node: RunningNode) -> dict[str, Any]:
+    """Return `health` for the owner, and leave a suspended node as it is. Raises NotRunning."""
+    if is_alive(node) and is_suspended(node.pid):
+        hint = f"the next install lets it go on; or {RESTART_HINT}"
+        raise NotRunning(f"the node (process {node.pid}) is suspended", hint=hint)
+    return health(node.url, home)
 
 
 def health(url: str, home: Path | None = None, timeout: float = HEALTH_TIMEOUT) -> dict[str, Any]:
@@ -397,7 +504,7 @@ def indexes(home: Path, url: str, headers: Mapping[str, str] | None = None) -> d
     """Return the JSON of `/upstream/`: for which indexes the node answers."""
     found = _get(url, "/upstream/", 30.0, home, headers)
     if ("has_rules" if headers else "urls") not in found:
-        hint = "if it is of an earlier version, run `dpip node stop`"
+        hint = f"if it is of an earlier version, {RESTART_HINT}"
         raise NotRunning(
             f"the node does not know its index: {found.get('message', 'no answer')}", hint=hint
         )
@@ -423,7 +530,7 @@ def _get(
         connection.request("GET", path, headers=login)
         found = json.loads(connection.getresponse().read())
     except (OSError, ValueError, http.client.HTTPException) as error:
-        raise NotRunning(f"{url} does not answer: {error}") from None
+        raise NotRunning(f"{url} does not answer: {error}", hint=RESTART_HINT) from None
     finally:
         connection.close()
     return dict(found)
@@ -444,10 +551,13 @@ def _settled(home: Path) -> RunningNode | None:
     """
     deadline = time.monotonic() + STOP_TIMEOUT
     while (recorded := read_record(home)) is not None:
+        resume_if_suspended(home, recorded)
         if (found := _answering(home)) is not None:
             return found
         if time.monotonic() > deadline:
-            raise NotRunning(f"the node (process {recorded.pid}) does not answer", hint="stop it")
+            raise NotRunning(
+                f"the node (process {recorded.pid}) does not answer", hint=RESTART_HINT
+            )
         time.sleep(0.05)
     return None
 

@@ -1,7 +1,7 @@
 """The node's process: the lock of its home, and `node.json`, by which commands find it.
 
 `node.json` has the process ID, the start time of the process (IDs are reused) and the address. Only
-the lock decides whether a node runs.
+the lock decides whether a node runs. On Linux without /proc, start times are unknown.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import functools
 import json
 import os
 import stat
+import sys
 import time
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
@@ -19,9 +20,10 @@ from typing import TYPE_CHECKING
 from dpip import __version__
 from dpip.errors import AlreadyRunning, DiskFull, HomeNotWritable
 from dpip.home import Home, prepare
+from dpip.ipc.code import code_digest, code_state
 from dpip.system.files import is_private, is_read_only, open_shared, remove, replace, user_id
 from dpip.system.locks import try_lock
-from dpip.system.processes import start_time
+from dpip.system.processes import is_suspended, resume, start_time
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -42,6 +44,14 @@ class RunningNode:
     url: str
     version: str = __version__
     variables: dict[str, str] | None = None
+    code_state: str | None = None
+    code_digest: str | None = None
+
+    def has_our_code(self) -> bool:
+        """Return whether the node runs the same code as this process."""
+        if self.version != __version__:
+            return False
+        return self.code_state == code_state() or self.code_digest == code_digest()
 
 
 @contextlib.contextmanager
@@ -82,7 +92,7 @@ def node_record(home: Path, url: str) -> Iterator[None]:
     """Write `node.json`, and delete it at the end."""
     path = Home(home).node_record
     variables = json.loads(os.environ.get(STARTED_WITH, "null"))
-    record = RunningNode(*this_process(), url, variables=variables)
+    record = RunningNode(*this_process(), url, __version__, variables, code_state(), code_digest())
     temporary = path.with_suffix(".tmp")
     try:
         temporary.write_text(json.dumps(asdict(record)) + "\n")
@@ -100,10 +110,7 @@ def node_record(home: Path, url: str) -> Iterator[None]:
 
 def read_record(home: Path) -> RunningNode | None:
     """Return the node of a home if it is running."""
-    places = [home]
-    if is_read_only(home) and is_own_directory(temporary_home(home)):
-        places.append(temporary_home(home))
-    for place in places:
+    for place in _places(home):
         try:
             with open_shared(Home(place).node_record) as file:
                 found = json.load(file)
@@ -111,9 +118,36 @@ def read_record(home: Path) -> RunningNode | None:
             record = RunningNode(*(found.get(field.name) for field in fields(RunningNode)))
         except (AttributeError, OSError, ValueError):
             continue
-        if record.pid and record.started and start_time(record.pid) == record.started:
+        if is_alive(record):
+            return record
+        # Without start times, only the lock tells that a killed node has not left this record.
+        if record.pid and not (record.started and this_process()[1]) and is_locked(place):
             return record
     return None
+
+
+def is_alive(node: RunningNode) -> bool:
+    """Return whether the process with the ID of a record is known to be the one that it names."""
+    return bool(node.pid and node.started) and start_time(node.pid) == node.started
+
+
+def may_signal(home: Path, node: RunningNode) -> bool:
+    """Return whether the process of a record is certain to be the node of a home."""
+    # A record may have been copied from another home, or have come with a repository.
+    return is_alive(node) and any(map(is_locked, _places(home)))
+
+
+def resume_if_suspended(home: Path, node: RunningNode) -> None:
+    """Let a suspended node go on. It accepts connections, so commands would wait in vain."""
+    if is_suspended(node.pid) and may_signal(home, node):
+        resume(node.pid)
+        sys.stderr.write(f"dpip: the node (process {node.pid}) was suspended; it now goes on\n")
+
+
+def _places(home: Path) -> list[Path]:
+    """Return where the node of a home may have its record and its lock."""
+    has_copy = is_read_only(home) and is_own_directory(temporary_home(home))
+    return [home, temporary_home(home)] if has_copy else [home]
 
 
 def temporary_home(home: Path) -> Path:

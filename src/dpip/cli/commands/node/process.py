@@ -16,8 +16,10 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control, node_log
 from dpip.errors import AlreadyRunning, NotRunning
-from dpip.ipc.admin import Admin
-from dpip.ipc.process import read_record
+from dpip.http.pip_config import is_of_one_command, is_upstream
+from dpip.http.urls import without_credentials
+from dpip.ipc.admin import Admin, NodeUnreachable
+from dpip.ipc.process import is_locked, read_record
 from dpip.units import counted, format_size
 
 POLL_INTERVAL = 0.2
@@ -33,7 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     restart = commands.add_parser(
         "restart", help="Restart the node with the same options, to apply changed settings"
     )
-    stop = commands.add_parser("stop", help="Stop the node")
+    stop = commands.add_parser("stop", help="Stop the node; kill it if it hangs")
     logs = commands.add_parser("logs", help="Show the end of the node's log")
     logs.add_argument(
         "-n", "--lines", type=int, default=50, metavar="N", help="Number of lines (default: 50)"
@@ -174,14 +176,30 @@ def _restart(config: settings.Settings, *, as_json: bool) -> int:
     start_again = control.relaunch(config.home, admin)
     control.stop(config.home)
     node = start_again()
+    if not config.index_url and is_of_one_command(config.url):
+        _warn_of_other_index(config, Admin(config.home, node).get("upstream"))
     print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=as_json)
     return 0
 
 
+def _warn_of_other_index(config: settings.Settings, upstream: dict[str, Any]) -> None:
+    if not is_upstream(config.url, upstream):
+        url = without_credentials(upstream["url"])
+        sys.stderr.write(
+            f"warning: the node keeps its upstream {url}, while pip has another index here; to"
+            " change that, run `dpip node stop` and `dpip node start`\n"
+        )
+
+
 def _stop(home: Path, as_json: bool) -> int:
+    if read_record(home) is None:
+        Admin.find(home)  # waits for a node that is starting, and fails for one in a container
     try:
         node = control.stop(home)
     except NotRunning:
+        if is_locked(home):
+            # It could not be asked to stop, so "No node runs" would be false.
+            raise NodeUnreachable(f"a node is using {home}, but cannot be reached") from None
         print_result({"stopped": None}, f"No node runs on {home}", as_json=as_json)
     else:
         text = f"Stopped {node.url} (process {node.pid})"

@@ -23,7 +23,7 @@ from dpip.client.setup import pip_settings, plain_tools, project_environment
 from dpip.client.team import team_lines
 from dpip.client.tool_settings import names_proxy
 from dpip.errors import NotRunning, PortTaken
-from dpip.http.pip_config import environment_python
+from dpip.http.pip_config import PipMissing, environment_python, pip_indexes, user_environment
 from dpip.ipc.admin import Admin
 from dpip.ipc.process import read_record
 from dpip.resolution.project.files import ProjectFiles
@@ -48,13 +48,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Print the findings; returns 1 if something bypasses the node, or a node does not answer."""
+    """Print the findings; returns 1 if something bypasses the node, or the node has a problem."""
     config = settings.load()
     is_active = os.environ.get("VIRTUAL_ENV")
     environment = None if is_active else project_environment(Path.cwd(), os.environ)
     python = environment.joinpath(*PYTHON) if environment else environment_python()
     team = _team(config)
-    node_url, upstream = _node(config)
+    node_url, upstream, problem = _node(config)
     record = SetupRecord.of(config.home)
     used = record.node or node_url or config.url
     uv = uv_documents(Path.cwd(), os.environ)
@@ -75,10 +75,11 @@ def run(args: argparse.Namespace) -> int:
     failed = any(finding.bypasses for finding in findings) or any(
         not tool.uses_node for tool in tools if tool.tool in set_up
     )
-    failed = failed or bool(team and team["problem"])
+    failed = failed or bool(team and team["problem"]) or bool(problem)
     if args.json:
         report = {
             "node": node_url,
+            "node_problem": problem,
             "team": team,
             "python": str(python),
             "home": str(config.home),
@@ -90,10 +91,10 @@ def run(args: argparse.Namespace) -> int:
         sys.stdout.write(json.dumps(report) + "\n")
         return int(failed)
     start = "run `dpip node start`" if record.port else "it starts with the first install"
-    node = node_url or f"not running ({start})"
+    node = node_url or problem or f"not running ({start})"
     lines = [f"node:    {node}", f"python:  {python}", f"home:    {config.home}"]
-    if (running := read_record(config.home)) and (warning := control.outdated_warning(running)):
-        lines.append(f"warning: {warning}")
+    if node_url and problem:
+        lines.append(f"warning: {problem}")
     if advice := service.advice(config.home):
         lines.append(f"note:    {advice}")
     shipped = ", ".join(settings.default_index())
@@ -158,13 +159,26 @@ def _offline(statuses: dict[str, OfflineStatus]) -> Iterator[str]:
         yield f"    {project}: {status}, see `dpip prefetch --check`"
 
 
-def _node(config: settings.Settings) -> tuple[str | None, str]:
-    """Return the URL of the running node, if any, and its upstream."""
+def _node(config: settings.Settings) -> tuple[str | None, str, str]:
+    """Return the URL of the node if it answers, its upstream, and what is wrong with it."""
+    if (node := read_record(config.home)) is None:
+        return None, config.index_url or _next_upstream(config), ""
     try:
-        node = control.running(config.home)
-        return node.url, control.health(node.url, config.home).get("upstream", "")
-    except NotRunning:
-        return None, config.index_url or ""
+        upstream = control.health_of(config.home, node).get("upstream", "")
+        if not (upstream or control.is_outdated(node)):
+            # It has only just started.
+            upstream = control.indexes(config.home, node.url)["urls"][0]
+    except NotRunning as error:
+        return None, config.index_url or "", f"{error.message}: {error.hint}"
+    return node.url, upstream, control.outdated_warning(node)
+
+
+def _next_upstream(config: settings.Settings) -> str:
+    """Return the upstream of the node that an install would start; "" if it is not known."""
+    try:
+        return pip_indexes(config.url, user_environment(os.environ)).index_url
+    except PipMissing:
+        return ""
 
 
 def _lines(given: list[Path] | None) -> dict[str, list[str]]:
