@@ -13,7 +13,7 @@ import pytest
 from tests.guard.records import command
 from tests.node.nodes import dpip, node
 from tests.parity.indexes import Index, Wheel
-from tests.parity.network import COMPANY, PUBLIC, STORE, Certificates, Network
+from tests.parity.network import COMPANY, PUBLIC, STORE, Certificates, Network, Response
 from tests.programs import require
 
 pytestmark = pytest.mark.process
@@ -74,6 +74,16 @@ def test_rules_hold_for_an_index_that_only_a_script_names(
     ]
     assert "dpip: routed to another source than the tool's index: lamp;" in done.stderr
     assert "dpip: hidden from the resolver: desk 2.0 (blocked)" in done.stderr
+
+
+def test_rules_hold_for_the_pip_of_dpip_on_a_host_that_dpip_has_not_found(network: Network) -> None:
+    blocked = dpip("download", f"https://{STORE}/packages/{DESKS[1].filename}")
+    assert (blocked.returncode, "steals" in blocked.stderr) == (1, True), blocked.stderr
+    # dpip reads no requirements file from a URL beforehand.
+    text = f"--extra-index-url https://{STORE}/simple/\nlamp\n"
+    network.hosts[PUBLIC] = Index([], replaced={"r.txt": Response(200, text.encode())})
+    done = dpip("download", "--no-deps", "-r", f"https://{PUBLIC}/r.txt")
+    assert [path.name for path in Path().glob("*.whl")] == [OURS.filename], done.stderr
 
 
 def test_other_programs_see_the_certificate_of_the_host_itself(network: Network) -> None:

@@ -11,7 +11,9 @@ import pytest
 from dpip.node.endpoints.file_claims import FileDecision, PageClaim, WantedFile, decide
 
 COMPANY, STRANGER = "https://company.example/simple/", "https://stranger.example/simple/"
+URL = "https://company.example/packages/lamp-1.0.tar.gz"
 CLAIM = PageClaim(
+    url=URL,
     index_url=COMPANY,
     is_verified=True,
     is_default=False,
@@ -20,38 +22,53 @@ CLAIM = PageClaim(
     was_downloaded=False,
 )
 WANTED = WantedFile(
-    url="https://company.example/packages/lamp-1.0.tar.gz",
+    url=URL,
     is_verified=True,
     has_login=False,
     indexes=(),
+    asked=(),
     is_at_default_host=False,
     may_revalidate=True,
 )
+OTHER_PORT, PLAIN = "https://company.example:444/simple/", "http://company.example/simple/"
 OTHER = {"index_url": STRANGER}
 DEFAULT = {"index_url": STRANGER, "is_default": True}
+CONFIRMED, IN_USE = {"was_downloaded": True}, {"indexes": (COMPANY,)}
 CASES: dict[str, tuple[dict[str, Any], dict[str, Any], str]] = {
-    "own host": ({}, {}, "USE"),
-    "own host, other port": ({"index_url": "https://company.example:444/simple/"}, {}, "IGNORE"),
-    "own host, without TLS": ({"index_url": "http://company.example/simple/"}, {}, "IGNORE"),
+    "own host": ({}, {}, "IGNORE"),
+    "own host, down": ({}, {"may_revalidate": False}, "IGNORE"),
+    "own host, index in use": ({}, IN_USE, "REVALIDATE"),
+    "own host, index in use, down": ({}, {**IN_USE, "may_revalidate": False}, "USE"),
+    "own host, index was asked": ({}, {"asked": (COMPANY,)}, "REVALIDATE"),
+    "own host, upstream": ({"is_default": True}, {}, "REVALIDATE"),
+    "own host, confirmed": (CONFIRMED, {}, "USE"),
+    "own host, other port": ({"index_url": OTHER_PORT}, {"asked": (OTHER_PORT,)}, "IGNORE"),
+    "own host, without TLS": ({"index_url": PLAIN}, {"asked": (PLAIN,)}, "IGNORE"),
+    "other query": ({**CONFIRMED, "url": f"{URL}?version=2"}, {}, "IGNORE"),
+    "other query, index in use": ({**CONFIRMED, "url": f"{URL}?signature=2"}, IN_USE, "USE"),
     "other host": (OTHER, {}, "IGNORE"),
     "other host, index in use": (OTHER, {"indexes": (STRANGER,)}, "CONFIRM"),
     "other host, not stored": (OTHER | {"is_stored": False}, {"indexes": (STRANGER,)}, "USE"),
     "other host, confirmed": (OTHER | {"was_downloaded": True}, {}, "USE"),
     "other host, that of upstream's files": (OTHER, {"is_at_default_host": True}, "IGNORE"),
     "upstream, any host": (DEFAULT, {}, "IGNORE"),
-    "upstream, host of its files": (DEFAULT, {"is_at_default_host": True}, "USE"),
+    "upstream, host of its files": (DEFAULT, {"is_at_default_host": True}, "REVALIDATE"),
     "upstream, login there": (DEFAULT, {"is_at_default_host": True, "has_login": True}, "IGNORE"),
     "upstream, index there": (
         DEFAULT,
         {"is_at_default_host": True, "indexes": (COMPANY,)},
         "IGNORE",
     ),
-    "no hash": ({"has_hash": False}, {}, "REVALIDATE"),
-    "no hash, host down": ({"has_hash": False}, {"may_revalidate": False}, "USE"),
-    "no hash, not stored": ({"has_hash": False, "is_stored": False}, {}, "USE"),
-    "unverified request": ({}, {"is_verified": False}, "USE"),
-    "unverified request, no hash": ({"has_hash": False}, {"is_verified": False}, "IGNORE"),
-    "both unverified": ({"is_verified": False}, {"is_verified": False}, "USE"),
+    "no hash": (CONFIRMED | {"has_hash": False}, {}, "REVALIDATE"),
+    "no hash, host down": (CONFIRMED | {"has_hash": False}, {"may_revalidate": False}, "USE"),
+    "no hash, not stored": ({"has_hash": False, "is_stored": False}, IN_USE, "USE"),
+    "unverified request": (CONFIRMED, {"is_verified": False}, "USE"),
+    "unverified request, no hash": (
+        CONFIRMED | {"has_hash": False},
+        {"is_verified": False},
+        "IGNORE",
+    ),
+    "both unverified": (CONFIRMED | {"is_verified": False}, {"is_verified": False}, "USE"),
 }
 
 

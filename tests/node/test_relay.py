@@ -185,6 +185,42 @@ def test_an_index_cannot_put_its_file_under_the_url_of_another_host(world: World
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
 
 
+def test_an_index_cannot_put_its_file_under_another_url_of_its_own_host(world: World) -> None:
+    """A tenant of a registry lists its file, and then its hash with the URL of a neighbour's."""
+    tenant, own = f"https://{COMPANY}/tenant/simple/", f"/tenant{FILE}"
+
+    def list_at(path: str) -> None:
+        link = f'<a href="{path}#sha256={hashlib.sha256(FORGED.content).hexdigest()}">lamp</a>'
+        answers["/tenant/simple/lamp/"] = Response(
+            200, link.encode(), {"Content-Type": "text/html"}
+        )
+
+    answers = {own: Response(200, FORGED.content)}
+    world.network.hosts[COMPANY] = lambda asked: answers.get(asked.path) or world.company(asked)
+    with world.command(tenant) as command:
+        list_at(own)
+        command.get(COMPANY, "/tenant/simple/lamp/")
+        assert command.get(COMPANY, own) == (200, FORGED.content)
+        list_at(FILE)
+        command.get(COMPANY, "/tenant/simple/lamp/")
+        with contextlib.suppress(http.client.IncompleteRead):
+            assert command.get(COMPANY, FILE).body != FORGED.content
+    with world.command() as command:
+        world.network.is_down = True
+        assert command.get(COMPANY, FILE).status >= 500
+    with world.command() as command:
+        world.network.is_down = False
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+
+
+def test_files_are_kept_for_an_index_that_dpip_has_not_found_beforehand(world: World) -> None:
+    with world.command(f"https://{COMPANY}/another/simple/") as command:
+        command.get(COMPANY, PAGE)
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+        world.network.is_down = True
+        assert command.get(COMPANY, FILE) == (200, LAMP.content)
+
+
 @pytest.mark.parametrize("files", ["same-host", "other-host"])
 def test_what_came_unverified_serves_no_verified_request(world: World, files: str) -> None:
     """Somebody in between answers for the host of a file. Without a hash, only TLS vouches."""

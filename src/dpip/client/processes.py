@@ -10,7 +10,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 _TOOLS = re.compile(r"pip[\d.]*|pip-compile|pip-sync|piptools|uvx?|poetry|pdm|pipenv")
-_PYTHON = re.compile(r"(?:python|pypy)[\d.]*t?")
+_PYTHON = re.compile(r"python|pypy|graalpy", re.IGNORECASE)
+"""A part of the name: it is `Python` on macOS, and there are `pythonw` and `platform-python`."""
+_STARTERS = frozenset({"safe_path.py", "__pip-runner__.py"})
+"""The scripts with which dpip and pip start pip, in a Python of any name."""
 _SCRIPTS = {"__pip-runner__": "pip", "piptools": "pip-compile", "uvx": "uv"}
 
 
@@ -18,7 +21,7 @@ def package_tool(command: Sequence[str]) -> str:
     """Return the package tool that a command line starts, such as "pip" or "uv"; else ""."""
     words = iter(command)
     path = PurePath(next(words, ""))
-    if _PYTHON.fullmatch(path.name.removesuffix(".exe")):
+    if _PYTHON.search(path.name) or any(PurePath(word).name in _STARTERS for word in command[1:2]):
         path = PurePath(_script(words))
     # pip and pipenv start files of their own packages.
     name = path.parent.name if path.name in {"__main__.py", "resolver.py"} else path.name
@@ -34,6 +37,7 @@ def _script(arguments: Iterator[str]) -> str:
             next(arguments, "")
         elif found := re.fullmatch(r"-[bBdEiIOPqsSuv]*([cm])(.*)", word, re.DOTALL):
             return "" if found[1] == "c" else found[2] or next(arguments, "")
-        elif not word.startswith("-"):
+        elif not word.startswith("-") and PurePath(word).name != "safe_path.py":
+            # That script takes `-m` and `-c`, as Python does.
             return word
     return ""

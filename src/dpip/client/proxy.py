@@ -46,7 +46,7 @@ from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart,
 from dpip.client.proxy_report import ProxyReport
 from dpip.errors import DpipError
 from dpip.http.credentials import basic
-from dpip.http.urls import origin
+from dpip.http.urls import index_root, origin
 from dpip.ipc.admin import connect
 from dpip.ipc.relay_protocol import (
     FOLLOWED_PROJECT,
@@ -72,6 +72,8 @@ if TYPE_CHECKING:
 Origin = tuple[str, str, int]
 USER = "dpip"
 MAX_CONNECTIONS = 512
+MAX_ASKED = 32
+"""Indexes that are named in each request to the node."""
 HEAD_TIMEOUT = 10.0
 """Seconds for a client to send its first request, with the password."""
 CONNECT_TIMEOUT = 30.0
@@ -137,6 +139,8 @@ class Proxy:
         self.node = node
         self.extra = extra or {}
         self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
+        self.asked: set[str] = set()
+        """The indexes from which tools have got pages."""
         self.settings = settings
         self.report = report or ProxyReport()
         self._has_rules = self.report.has_rules = has_rules
@@ -182,6 +186,12 @@ class Proxy:
     def guards(self, place: Origin) -> bool:
         """Return whether package tools must reach a host through the node, index or not."""
         return self._other_hosts is not None and place not in self._other_hosts.exempt
+
+    def note_page(self, url: str) -> None:
+        """Note that a tool uses the index which has sent it the page at `url`."""
+        index = index_root(url.partition("?")[0].removesuffix("/").rpartition("/")[0])
+        if index and len(self.asked) < MAX_ASKED:
+            self.asked.add(index)
 
     def connect_to_node(self) -> socket.socket | None:
         """Return a connection that has proved to lead to the node; None to go on without it."""
@@ -356,6 +366,8 @@ class _Requests:
                 name = unquote(path.partition("?")[0].rpartition("/")[2])
                 if (request.method, response.status) == ("GET", 200) and name.endswith(_ARCHIVES):
                     proxy.report.archives.add(name)
+                elif not name and response.status in {200, 304}:
+                    proxy.note_page(_url(place) + path)
                 return self._relay(request, response.data)
             self._close()
         sent = _for_host(place, path, request, settings)
@@ -482,8 +494,10 @@ def _for_node(
         urls, for_all_names = proxy.extra.get(place, ((), ()))
         explicit = tuple(url for url in urls if url not in for_all_names)
         tags = node.page_filter.tags_for(path) if node.page_filter else None
+        # `copy` is atomic, and other threads may add indexes.
+        timeout, asked = proxy.settings.timeout, tuple(proxy.asked.copy())
         context = RelayContext(
-            place[0], settings, tuple(urls), explicit, node.started, proxy.settings.timeout, tags
+            place[0], settings, tuple(urls), explicit, node.started, timeout, tags, asked
         )
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):

@@ -37,7 +37,8 @@ class RelayContext(NamedTuple):
     `explicit` those that the user has chosen for certain packages. `started` is when a single
     install began, in seconds since the epoch: a page confirmed since then is current. `timeout`
     is for how many seconds the user has told the tool to wait for data, or 0. With `tags`, pages
-    lack the wheels that the tool cannot install.
+    lack the wheels that the tool cannot install. `asked` are the indexes from which the command
+    has got pages.
     """
 
     scheme: str
@@ -47,6 +48,7 @@ class RelayContext(NamedTuple):
     started: float | None = None
     timeout: float = 0.0
     tags: WheelTags | None = None
+    asked: tuple[str, ...] = ()
 
 
 def plan_headers(indexes: Iterable[str]) -> dict[str, str]:

@@ -5,10 +5,12 @@ decides which bytes the tool gets for that URL. But any index can list any URL w
 own file, and anybody can answer for a host whose certificate is not checked. So:
 
 1. What came without a check of the certificate never serves a request that wants one.
-2. An index speaks for its own host. Upstream and the public index also speak for the hosts of
-   their files, unless the command has a login or another index there.
-3. Any other claim must be confirmed once, by a download from the URL. Only a command that uses the
-   index tries that, because a wrong hash would fail it.
+2. A stored file is sent for a URL that it has come from. Any other claim must be confirmed once, by
+   a download from the URL, even on the index's own host: registries and buckets have many tenants.
+   Only a command that uses the index tries that, because a wrong hash would fail it.
+3. During an outage nothing can be confirmed. Then a command believes the indexes that it uses about
+   their own hosts. It also believes upstream and the public index about the hosts of their files,
+   unless it has a login or another index there.
 4. Without a hash, the file may be replaced at any time, so the host is asked if it can be.
 """
 
@@ -31,8 +33,9 @@ class FileDecision(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PageClaim:
-    """A file on a stored page of the index at `index_url`."""
+    """A file at `url`, on a stored page of the index at `index_url`."""
 
+    url: str
     index_url: str
     is_verified: bool
     """Whether the page came with a check of the index's certificate."""
@@ -55,7 +58,9 @@ class WantedFile:
     """Whether the tool checks the certificate of the host."""
     has_login: bool
     indexes: tuple[str, ...]
-    """The extra indexes that the command uses."""
+    """The extra indexes that the command is configured with."""
+    asked: tuple[str, ...]
+    """The indexes from which the command has got pages, also those that only a script names."""
     is_at_default_host: bool
     """Whether upstream or the public index is known to have its files on the host."""
     may_revalidate: bool
@@ -69,16 +74,25 @@ def decide(claim: PageClaim, wanted: WantedFile) -> FileDecision:
     if claim.is_verified and not wanted.is_verified and not claim.has_hash:
         # Nothing would check this download, and verified requests would get it later.
         return FileDecision.IGNORE
-    if not (claim.was_downloaded or _speaks_for_host(claim, wanted)):
+    is_used = claim.is_default or claim.index_url in (*wanted.indexes, *wanted.asked)
+    # For the users of an index, a query is a signature that changes. But it may also select a file.
+    if not is_used and not (claim.was_downloaded and _query(claim.url) == _query(wanted.url)):
+        return FileDecision.IGNORE
+    if not (claim.was_downloaded or _has_files_at_host(claim, wanted)):
         if claim.index_url not in wanted.indexes:
             return FileDecision.IGNORE
         return FileDecision.CONFIRM if claim.is_stored else FileDecision.USE
-    if claim.is_stored and not claim.has_hash and wanted.may_revalidate:
+    is_certain = claim.was_downloaded and claim.has_hash
+    if claim.is_stored and not is_certain and wanted.may_revalidate:
         return FileDecision.REVALIDATE
     return FileDecision.USE
 
 
-def _speaks_for_host(claim: PageClaim, wanted: WantedFile) -> bool:
+def _query(url: str) -> str:
+    return url.partition("?")[2]
+
+
+def _has_files_at_host(claim: PageClaim, wanted: WantedFile) -> bool:
     host = origin(wanted.url)
     if origin(claim.index_url) == host:
         return True

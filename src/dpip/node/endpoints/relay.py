@@ -598,6 +598,7 @@ class Relay:
         is_stored = bool(file.sha256 and catalog.archive(file.sha256))
         listed = self._as_listed(file) if is_stored else file
         return PageClaim(
+            url=file.url,
             index_url=url,
             is_verified=not self._is_unverified(file.index_url),
             is_default=self._is_default(url),
@@ -612,6 +613,7 @@ class Relay:
             is_verified=request.is_verified,
             has_login=bool(request.authorization),
             indexes=request.context.indexes,
+            asked=request.context.asked,
             is_at_default_host=bool(self._upstream_hosts.roots_with_files_at(request.location)),
             may_revalidate=request.scope["method"] == "GET" and not self._hosts.is_down(request),
         )
