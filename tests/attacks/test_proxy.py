@@ -30,7 +30,7 @@ from dpip.system.sockets import ClientSocket
 if sys.platform != "win32":
     import resource
 
-INDEX = "https://index.invalid"
+INDEX, HOST, NODE = "https://index.invalid", "index.invalid:443", "http://127.0.0.1:9"
 
 
 @pytest.fixture
@@ -218,6 +218,38 @@ def test_the_authority_is_good_for_the_index_only(tmp_path: Path) -> None:
     found = x509.load_pem_x509_certificates(path.read_bytes())[-1].extensions
     permitted = found.get_extension_for_class(x509.NameConstraints).value.permitted_subtrees
     assert permitted == [x509.DNSName("index.invalid")]
+
+
+@pytest.mark.parametrize(
+    ("agent", "process", "expects_tools", "is_tool"),
+    [
+        ("uv/1", "", False, True),
+        ("", "python -m pip", False, True),
+        ("python-httpx/1", "python /bin/pdm", False, True),
+        ("", "npm view", True, False),
+        ("", "python script.py", True, False),
+        ("curl/8", "", True, False),
+        ("", "", True, True),
+        ("", "", False, False),
+    ],
+)
+def test_only_package_tools_reach_the_node(  # noqa: PLR0917
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    agent: str,
+    process: str,
+    expects_tools: bool,
+    is_tool: bool,
+) -> None:
+    """`process` is empty where the system does not tell whose connection it is."""
+    found = [process.split()] if process else []
+    monkeypatch.setattr("dpip.client.proxy.client_commands", lambda *_: iter(found))
+    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(NODE, "token")
+    settings = ToolSettings(ConnectionSettings())
+    with Proxy(node, [INDEX], certificate, settings, expects_tools=expects_tools) as proxy:
+        status = asked(proxy, urlsplit(proxy.url).password or "", "CONNECT", HOST, agent)
+    # A tunnel fails at once, because there is no such host.
+    assert status == (200 if is_tool else 502)
 
 
 def test_git_reaches_the_host_itself(proxy: Proxy) -> None:

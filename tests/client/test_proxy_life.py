@@ -33,13 +33,14 @@ OLD, NEW = aged(wheel("lamp", "1.0"), 20), aged(wheel("lamp", "2.0"), 1)
 TOOL = """
 import os, sys, urllib.request as client
 print(os.environ["HTTPS_PROXY"], os.environ["SSL_CERT_FILE"], flush=True)
+headers = {"Accept": "text/html", "User-Agent": "pip/1"}
 for url in sys.stdin:
     try:
-        print(client.urlopen(client.Request(url, None, {"Accept": "text/html"})).read(), flush=True)
+        print(client.urlopen(client.Request(url, None, headers)).read(), flush=True)
     except OSError as error:
         print(error, flush=True)
 """
-"""Requests each URL on its standard input."""
+"""Requests each URL on its standard input, as a package tool."""
 
 
 @pytest.fixture

@@ -172,8 +172,8 @@ def test_the_missing_json_of_a_blocked_release_is_explained(
     home: Path, index: FixtureIndex
 ) -> None:
     command(home, "block", "demo==2.0", "--why", "steals tokens")
-    url = index.url.replace("/simple/", "/pypi/demo/2.0/json")
-    script = f"import urllib.request as r; r.urlopen({url!r})"
+    url, poetry = index.url.replace("/simple/", "/pypi/demo/2.0/json"), {"User-Agent": "poetry/2"}
+    script = f"import urllib.request as r; r.urlopen(r.Request({url!r}, None, {poetry}))"
     assert "steals tokens" in said("run", "--", sys.executable, "-c", script, fails=True)
 
 

@@ -97,6 +97,36 @@ def test_other_programs_see_the_certificate_of_the_host_itself(network: Network)
     assert f"your rules do not apply to {STORE}" in done.stderr
 
 
+FETCH = """
+import ssl, sys, urllib.request as client
+context = ssl.create_default_context(cafile=sys.argv[1])
+request = client.Request(sys.argv[2], None, {"Accept": "text/html"})
+print(client.urlopen(request, context=context).read())
+"""
+
+
+@pytest.mark.parametrize("has_rules", [True, False])
+def test_other_programs_get_the_own_answer_of_a_host_with_an_index(
+    network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_rules: bool
+) -> None:
+    """curl says who it is when it connects, Python does not. Both have their own certificates."""
+    Path("fetch.py").write_text(FETCH)
+    bundle, urls = (
+        network.certificates.bundle,
+        [f"{s}://{STORE}/simple/" for s in ("https", "http")],
+    )
+    monkeypatch.setenv("PIP_EXTRA_INDEX_URL", " ".join(urls))
+    if not has_rules:
+        monkeypatch.setenv("DPIP_HOME", str(tmp_path / "dpip-home"))
+        monkeypatch.setenv("DPIP_PORT", "0")
+    programs = f"{require('curl')} -fsS -H Accept:text/html --cacert", f"{sys.executable} fetch.py"
+    done = script(" && ".join(f"{each} {bundle} {url}desk/" for each in programs for url in urls))
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.count(f"{DESKS[1].filename}#") == 4
+    assert f"dpip: not cached: responses from {STORE}" in done.stderr
+    assert (f"your rules do not apply to {STORE}" in done.stderr) == has_rules
+
+
 def test_a_host_that_cannot_be_guarded_is_refused(network: Network) -> None:
     """Only the script says that the host needs no valid certificate."""
     network.contexts[STORE] = network.certificates.untrusted

@@ -69,6 +69,7 @@ def through_node(
     report: ProxyReport | None = None,
     has_routes: bool = False,
     has_rules: bool = False,
+    is_package_tool: bool = True,
     extra: Sequence[NamedIndex] = (),
     uncached: Collection[str] = (),
     exempt: Collection[str] | None = None,
@@ -79,8 +80,9 @@ def through_node(
     `indexes` are the origins for which the node answers; `directory` keeps the certificate. It
     also answers for the `extra` indexes, which it never asks for private names. The proxy only
     notes in `report` the use of the URLs in `uncached`.
-    `has_rules`: the home has routes or other rules. Unless `exempt` is None, package tools reach
-    all hosts through the node but those of these URLs. For `beside`, see `serving`.
+    `has_rules`: the home has routes or other rules. `is_package_tool`: the command itself is one.
+    Unless `exempt` is None, package tools reach all hosts through the node but those of these
+    URLs. For `beside`, see `serving`.
     """
     places = [origin(index) for index in indexes]
     proxied = _by_origin(extra, places)
@@ -119,6 +121,8 @@ def through_node(
             other_hosts=others,
             # pip repeats this setting on the command lines of its builds.
             checks_user=has_pip_proxy,
+            # A wrong "no" costs the cache, and the rules. A wrong "yes" may fail another program.
+            expects_tools=is_package_tool or has_rules,
         )
 
     try:

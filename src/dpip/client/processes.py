@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-_TOOLS = re.compile(r"pip[\d.]*|pip-compile|pip-sync|piptools|uvx?|poetry|pdm|pipenv")
+_TOOLS = re.compile(r"pip[\d.]*|pip-compile|pip-sync|piptools|uvx?|poetry|pdm|pipenv|pex")
 _PYTHON = re.compile(r"python|pypy|graalpy", re.IGNORECASE)
 """A part of the name: it is `Python` on macOS, and there are `pythonw` and `platform-python`."""
 _STARTERS = frozenset({"safe_path.py", "__pip-runner__.py"})
 """The scripts with which dpip and pip start pip, in a Python of any name."""
-_SCRIPTS = {"__pip-runner__": "pip", "piptools": "pip-compile", "uvx": "uv"}
+_SCRIPTS = {"__pip-runner__": "pip", "get-pip": "pip", "piptools": "pip-compile", "uvx": "uv"}
 
 
 def package_tool(command: Sequence[str]) -> str:
@@ -25,7 +25,8 @@ def package_tool(command: Sequence[str]) -> str:
         path = PurePath(_script(words))
     # pip and pipenv start files of their own packages.
     name = path.parent.name if path.name in {"__main__.py", "resolver.py"} else path.name
-    name = re.sub(r"\.(?:exe|pyz?)$", "", name)
+    # Nix has `.pip-wrapped`, and conda on Windows `pip-script.py`.
+    name = re.sub(r"^\.|-wrapped$|(?:-script)?\.(?:exe|pyz?)$", "", name)
     name = _SCRIPTS.get(name, name)
     return name.rstrip("0123456789.") if _TOOLS.fullmatch(name) else ""
 

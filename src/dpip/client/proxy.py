@@ -1,6 +1,6 @@
 """The proxy through which package tools reach their indexes while dpip runs them.
 
-A tool keeps its own index, so its lock file names that index and not a node. Only the connections
+A tool keeps its own index, so its lock file names that index and not a node. Only its connections
 to the hosts of the index end here:
 
     CONNECT to such a host     TLS ends here, and each request goes to the node, which relays it
@@ -9,8 +9,9 @@ to the hosts of the index end here:
     http://… as the target     the same two ways, without TLS
 
 In a home with rules, package tools take the first way to every host: a script may name an index
-that dpip has not found. Other programs still get tunnels, since they have their own ideas of whom
-to trust. A tool is known by its User-Agent or, if its CONNECT has none, by its process.
+that dpip has not found. Other programs, such as npm or curl, always take the second way, also to
+the host of an index: they have their own ideas of whom to trust, and want the host's own answer.
+A package tool is known by its User-Agent or by its process.
 
 Where the node answers 421, the request is not for an index, and the host itself gets it.
 Connections to hosts use the proxy and the certificates that the user has configured. The proxy
@@ -120,7 +121,8 @@ class Proxy:
     The node answers for `indexes`, which are origins such as "https://index.example", and `extra`;
     `certificate` is a file with a certificate for them and its key. `has_rules` says that tools
     must not reach these hosts without the node. `checks_user` is for a password that other users
-    may see: on Linux, they are refused all the same.
+    may see: on Linux, they are refused all the same. With `expects_tools`, a client counts as a
+    package tool if there is no way to tell.
     """
 
     def __init__(
@@ -135,6 +137,7 @@ class Proxy:
         has_rules: bool = False,
         other_hosts: OtherHosts | None = None,
         checks_user: bool = False,
+        expects_tools: bool = True,
     ) -> None:
         self.node = node
         self.extra = extra or {}
@@ -146,6 +149,7 @@ class Proxy:
         self._has_rules = self.report.has_rules = has_rules
         self._other_hosts = other_hosts
         self._checks_user = checks_user
+        self._expects_tools = expects_tools
         self._context = server_context(certificate)
         self._password = secrets.token_urlsafe(24)
         self._free = threading.BoundedSemaphore(MAX_CONNECTIONS)
@@ -184,8 +188,22 @@ class Proxy:
         return not self._has_rules
 
     def guards(self, place: Origin) -> bool:
-        """Return whether package tools must reach a host through the node, index or not."""
-        return self._other_hosts is not None and place not in self._other_hosts.exempt
+        """Return whether package tools reach a host through the node."""
+        others = self._other_hosts
+        return place in self.indexes or (others is not None and place not in others.exempt)
+
+    def is_tool(self, client: socket.socket, request: ProxiedRequest) -> bool:
+        """Return whether a request comes from a Python package tool."""
+        agent = request.header(b"user-agent")
+        if _TOOL_AGENT.match(agent):
+            return True
+        if _is_git(request):
+            # Not by its process: poetry has a git client of its own.
+            return False
+        # Python's HTTP clients send no User-Agent with a CONNECT.
+        if commands := list(client_commands(client.getpeername(), client.getsockname(), self.url)):
+            return any(map(package_tool, commands))
+        return self._expects_tools and not agent
 
     def note_page(self, url: str) -> None:
         """Note that a tool uses the index which has sent it the page at `url`."""
@@ -263,20 +281,11 @@ class Proxy:
         self, client: socket.socket, place: Origin, request: ProxiedRequest
     ) -> ssl.SSLContext | None:
         """Return the context with which TLS for a host ends here; None for a tunnel."""
-        if _is_git(request):
+        if not (self.guards(place) and self.is_tool(client, request)):
             return None
-        if place in self.indexes:
-            return self._context
-        if self._other_hosts and self.guards(place) and self._is_tool(client, request):
+        if self._other_hosts and place not in self.indexes:
             return self._other_hosts.certificates.context(place[1])
-        return None
-
-    def _is_tool(self, client: socket.socket, request: ProxiedRequest) -> bool:
-        """Return whether a CONNECT comes from a package tool."""
-        if request.header(b"user-agent"):
-            return _names_tool(request)
-        commands = client_commands(client.getpeername(), client.getsockname(), self.url)
-        return any(map(package_tool, commands))
+        return self._context
 
     def _serve_index(self, client: socket.socket, place: Origin, context: ssl.SSLContext) -> None:
         client.sendall(CONNECTED)
@@ -335,6 +344,8 @@ class _Requests:
         self._proxy = proxy
         self._client = client
         self._place = place
+        self._is_tool = True if place else None
+        """None until it matters, because it takes a search of all processes."""
         self._server: socket.socket | None = None
         self._server_key: tuple[Origin, ConnectionSettings] | None = None
         """Where `_server` leads, and how; None is the node."""
@@ -354,8 +365,7 @@ class _Requests:
         proxy = self._proxy
         place, path = (self._place, request.target) if self._place else _split(request.target)
         settings = proxy.settings.of(request.header(b"user-agent").decode("latin-1"))
-        is_tool = self._place is not None or _names_tool(request)
-        is_index = place in proxy.indexes or (is_tool and proxy.guards(place))
+        is_index = self._is_for_node(place, request)
         if is_index and request.only_reads:
             response = self._ask(None, _for_node(proxy, place, path, request, settings))
             if not (response.status or response.data):
@@ -383,6 +393,17 @@ class _Requests:
         if request.method == "GET" and response.status in {200, 206} and not _is_git(request):
             (proxy.report.passed_through if is_index else proxy.report.unseen).add(place[1])
         return self._relay(request, response.data)
+
+    def _is_for_node(self, place: Origin, request: ProxiedRequest) -> bool:
+        proxy = self._proxy
+        if place == origin(proxy.node.url):
+            # Any program that names the node gets its answer, with private packages.
+            return True
+        if not proxy.guards(place):
+            return False
+        if self._is_tool is None:
+            self._is_tool = proxy.is_tool(self._client, request)
+        return self._is_tool
 
     def _ask(
         self,
@@ -452,12 +473,7 @@ class _Requests:
 
 
 def _is_git(request: ProxiedRequest) -> bool:
-    """Some hosts have an index and repositories. git trusts other certificates than the tools."""
     return request.header(b"user-agent").startswith(b"git/")
-
-
-def _names_tool(request: ProxiedRequest) -> bool:
-    return _TOOL_AGENT.match(request.header(b"user-agent")) is not None
 
 
 def _split(target: str) -> tuple[Origin, str]:

@@ -201,6 +201,7 @@ def environment_through_node(
     from dpip.client import control
     from dpip.client.environment import as_activated, through_node
     from dpip.client.node_link import NodeLink
+    from dpip.client.processes import package_tool
     from dpip.client.project_indexes import extra_indexes, find_links
     from dpip.client.proxy import NodeAccess
     from dpip.client.tool_settings import has_own_certificates, tool_settings
@@ -259,6 +260,7 @@ def environment_through_node(
             report=report,
             has_routes=found["has_routes"],
             has_rules=found["has_rules"],
+            is_package_tool=bool(package_tool(command)),
             extra=_with_file_hosts(extra, found["file_origins"]),
             uncached=[*direct, *find_links(command, Path.cwd(), own)],
             exempt=direct if is_guarded or found["has_routes"] else None,
