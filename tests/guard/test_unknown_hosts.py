@@ -137,6 +137,22 @@ def test_a_host_that_cannot_be_guarded_is_refused(network: Network) -> None:
     assert not list(Path().glob("here/*.dist-info"))
 
 
+@pytest.mark.parametrize(
+    ("option", "variables", "message"),
+    [
+        ("--no-proxy-env", {}, "--no-proxy-env bypasses the node"),
+        ("--quiet", {"PIP_NO_PROXY_ENV": "1"}, "PIP_NO_PROXY_ENV bypasses the node"),
+        ("--direct", {}, "dpip does not know pip's option --direct"),
+    ],
+)
+@pytest.mark.usefixtures("network")
+def test_with_rules_pip_gets_only_options_that_are_known_to_be_safe(
+    option: str, variables: dict[str, str], message: str
+) -> None:
+    done = dpip("download", "desk==2.0", "--retries=0", option, **variables)
+    assert (done.returncode, message in done.stderr) == (2, True), done.stderr
+
+
 def test_a_proxy_in_the_file_of_a_tool_is_refused_or_reported(
     network: Network, tmp_path: Path
 ) -> None:

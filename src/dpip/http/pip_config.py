@@ -11,6 +11,7 @@ import contextlib
 import importlib.util
 import json
 import os
+import re
 import subprocess
 import sys
 from dataclasses import dataclass, field
@@ -122,6 +123,16 @@ def ask_pip(python: Path, environ: Mapping[str, str] | None = None) -> PipSettin
         if equals and dot:
             values.setdefault(section, {})[key] = _literal(text)
     return PipSettings(values)
+
+
+def option_names(python: Path, environ: Mapping[str, str]) -> list[str]:
+    """Return the long options in the help of `pip install`, without their dashes."""
+
+    def ask() -> str:
+        text = _run([python, "-m", "pip", "install", "--help"], {**environ, "COLUMNS": "400"})
+        return " ".join(re.findall(r"--([a-z][a-z0-9-]*)", text))
+
+    return cached_output(python, ["option names"], environ, ask).split()
 
 
 class PublicIndex(NamedTuple):

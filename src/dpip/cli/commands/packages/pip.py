@@ -45,7 +45,7 @@ _STOPPED = frozenset({129, 130, 143})
 
 
 class BypassesNode(UsageError):
-    """A tool has a proxy setting that bypasses the node."""
+    """A tool has a setting that bypasses the node, or one that dpip does not know."""
 
 
 def run_raw(argv: Sequence[str]) -> int:
@@ -138,26 +138,45 @@ def mention_lan() -> None:
             )
 
 
-def _check_proxy(command: Sequence[str], settings: ToolSettings) -> None:
-    """Raise BypassesNode if the tool has a proxy that the one of dpip cannot replace."""
-    if _is_pip(command) and any(word.partition("=")[0] == "--proxy" for word in command):
-        raise BypassesNode(
-            "--proxy bypasses the node", hint="run `pip config set global.proxy URL` instead"
-        )
-    if scheme := settings.unsupported_proxy:
-        raise BypassesNode(f"a {scheme}:// proxy bypasses the node", hint="use an http:// proxy")
-
-
-def _check_own_proxy(command: Sequence[str], environ: Mapping[str, str], loaded: Settings) -> None:
-    """Warn if a tool's own file has a proxy; raise BypassesNode if the home has rules."""
+def _check_bypasses(
+    command: Sequence[str], environ: Mapping[str, str], settings: ToolSettings, loaded: Settings
+) -> None:
+    """Raise BypassesNode or warn if the tools of a command would not use the proxy of dpip."""
     from dpip.client.tool_settings import own_proxy
 
+    _check_pip_options(command, environ, loaded)
+    if scheme := settings.unsupported_proxy:
+        raise BypassesNode(f"a {scheme}:// proxy bypasses the node", hint="use an http:// proxy")
     if found := own_proxy(command, Path.cwd(), environ):
         message = "{} bypasses the node, because {} sets a proxy".format(*found)
-        hint = "use the variable HTTPS_PROXY instead"
-        if _has_rules(loaded):
+        _refuse_or_warn(loaded, message, "use the variable HTTPS_PROXY instead")
+
+
+def _check_pip_options(
+    command: Sequence[str], environ: Mapping[str, str], loaded: Settings
+) -> None:
+    """Raise BypassesNode if pip leaves the proxy or, in a home with rules, if it may."""
+    from dpip.client.pip_bypasses import BYPASSES, first_unknown, unsafe_options
+    from dpip.client.processes import package_tool
+
+    options = unsafe_options(command, Path.cwd(), environ)
+    if found := next((option for option in options if option.name in BYPASSES), None):
+        message, hint = f"{found.shown} bypasses the node", BYPASSES[found.name]
+        if package_tool(command) == "pip":
             raise BypassesNode(message, hint=hint)
-        sys.stderr.write(f"dpip: not cached: {message}; {hint}\n")
+        # The other tools of the command can still use the node.
+        _refuse_or_warn(loaded, f"pip's {message}", hint)
+    elif options and _has_rules(loaded) and (found := first_unknown(options, command, environ)):
+        raise BypassesNode(
+            f"dpip does not know pip's option {found.shown}, which may bypass your rules",
+            hint="check its spelling, or upgrade dpip",
+        )
+
+
+def _refuse_or_warn(loaded: Settings, message: str, hint: str) -> None:
+    if _has_rules(loaded):
+        raise BypassesNode(message, hint=hint)
+    sys.stderr.write(f"dpip: not cached: {message}; {hint}\n")
 
 
 def _may_go_without_node(loaded: Settings, error: DpipError) -> bool:
@@ -212,8 +231,7 @@ def environment_through_node(
     own = as_activated(command[0], {**os.environ, **(variables or {})})
     try:
         connections = tool_settings(command, Path.cwd(), own)
-        _check_proxy(command, connections)
-        _check_own_proxy(command, own, loaded)
+        _check_bypasses(command, own, connections, loaded)
         link = NodeLink(loaded, partial(_may_go_without_node, loaded))
         url = link.node.url
         named = extra_indexes(command, Path.cwd(), own, ())
