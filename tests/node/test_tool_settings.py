@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from pathlib import Path
 
 import pytest
@@ -102,7 +103,44 @@ def test_proxies_in_the_files_of_tools(tmp_path: Path, command: str, file: str |
     (tmp_path / "other.toml").write_text("http-proxy = 'http://p.invalid'\n")
     (tmp_path / ".env").write_text("A=b\nexport HTTPS_PROXY=http://p.invalid\n")
     found = own_proxy(command.split(), tmp_path, {})
-    assert (found and found[1].name) == file
+    assert (found and Path(found[1]).name) == file
+
+
+@pytest.mark.parametrize(
+    ("command", "variables", "place"),
+    [
+        ("uv run tool.py", {}, "tool.py"),
+        ("uv sync --project root/member", {}, "root/pyproject.toml"),
+        ("uv sync --directory root --project ../other", {}, "other/uv.toml"),
+        ("uv sync", {"UV_PROJECT": "other"}, "other/uv.toml"),
+        ("uv sync", {"UV_WORKING_DIR": "other"}, "other/uv.toml"),
+        ("sh -c 'uv sync --directory other'", {}, "other/uv.toml"),
+        ("uv run pytest --no-config", {"UV_PROJECT": "other"}, "other/uv.toml"),
+        ("uv run mypy --config-file mypy.ini", {"UV_PROJECT": "other"}, "other/uv.toml"),
+        ("uv sync --config-file new.toml", {}, "new.toml"),
+        ("uv sync --no-proxy-env", {}, "--no-proxy-env"),
+        ("uv sync", {"UV_HTTPS_PROXY": "http://p.invalid"}, "UV_HTTPS_PROXY"),
+        ("uv run --no-config --project other pytest", {}, None),
+        ("uv run server --proxy-headers", {"UV_PROXY_INDEX": "a"}, None),
+        ("uv sync --config-file harmless.toml", {}, None),
+    ],
+)
+def test_a_proxy_is_found_wherever_uv_may_read_one(
+    tmp_path: Path, command: str, variables: dict[str, str], place: str | None
+) -> None:
+    proxy = "https-proxy = 'http://p.invalid'\n"
+    for name, text in {
+        "tool.py": f"# /// script\n# [tool.uv]\n# {proxy}# ///\n",
+        "root/pyproject.toml": f"[tool.uv]\n{proxy}[tool.uv.workspace]\nmembers = ['member']\n",
+        "root/member/pyproject.toml": "[tool.uv]\npackage = false\n",
+        "other/uv.toml": proxy,
+        "new.toml": "system-proxy = false\n",
+        "harmless.toml": "no-proxy = ['*']\nproxy-index = [{url = 'http://a.invalid'}]\n",
+    }.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    found = own_proxy(shlex.split(command), tmp_path, variables)
+    assert (found and found[1]) in ({place, tmp_path / place} if place else {None})
 
 
 def test_each_kind_of_difference_has_one_printable_line() -> None:

@@ -7,9 +7,11 @@ trust it. So the proxy chooses the settings for each request, by its User-Agent.
 from __future__ import annotations
 
 import contextlib
+import os
 import re
+from itertools import takewhile
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
 
 import platformdirs
@@ -19,6 +21,7 @@ from dpip.client.processes import package_tool
 from dpip.client.project_indexes import pdm_sources, read_toml, table, uv_documents
 from dpip.errors import UsageError
 from dpip.http.pip_config import connection_settings, settings_on
+from dpip.resolution.formats.toml_document import script_metadata
 from dpip.resolution.project.files import ProjectFiles
 
 if TYPE_CHECKING:
@@ -93,8 +96,8 @@ def has_own_certificates(command: Sequence[str], environ: Mapping[str, str]) -> 
 
 def own_proxy(
     command: Sequence[str], folder: Path, environ: Mapping[str, str]
-) -> tuple[str, Path] | None:
-    """Return a tool that a command may start, and its file with a proxy that overrides dpip's."""
+) -> tuple[str, Path | str] | None:
+    """Return a tool that a command may start, and what gives it a proxy that overrides dpip's."""
     tool, project = package_tool(command), project_folder(command, folder)
     if tool == "pipenv" and not environ.get("PIPENV_DONT_LOAD_ENV"):
         path = Path(environ.get("PIPENV_DOTENV_LOCATION") or project / ".env")
@@ -103,18 +106,64 @@ def own_proxy(
                 return tool, path
     if not may_start_uv(command):
         return None
-    if named := next(option_values(command, "--config-file"), ""):
-        environ = {**environ, "UV_CONFIG_FILE": str(folder / named)}
-    is_off = "--no-config" in command or environ.get("UV_NO_CONFIG", "").lower() in {"1", "true"}
-    if is_off and not environ.get("UV_CONFIG_FILE"):
-        return None
-    documents = uv_documents(project, environ).items()
-    return next((("uv", path) for path, each in documents if names_proxy(each)), None)
+    own = _words_of_uv(command)
+    names = [word.partition("=")[0] for word in own if word.startswith("--")]
+    names += [name for name, value in environ.items() if name.startswith("UV_") and value]
+    if name := next(filter(_is_about_proxy, names), None):
+        return "uv", name
+    # An option among the other words may be for uv or not, as in `uv run mypy --config-file a`.
+    documents = _settings_of_uv(own, folder, environ)
+    documents |= _settings_of_uv(command, folder, environ)
+    for path in read_files(command, folder, environ).scripts:
+        with contextlib.suppress(UsageError):
+            metadata = script_metadata(ProjectFiles().text(path), path.name)
+            documents[path] = table(metadata.data, "tool", "uv")
+    return next((("uv", path) for path, each in documents.items() if names_proxy(each)), None)
 
 
 def names_proxy(document: Mapping[str, object]) -> bool:
     """Return whether a configuration file of uv has a proxy, so that uv ignores the variables."""
-    return bool(document.get("https-proxy") or document.get("http-proxy"))
+    # `no-proxy` only limits the proxies in uv's own settings.
+    return any(_is_about_proxy(key) for key in document if key != "no-proxy")
+
+
+def _is_about_proxy(name: str) -> bool:
+    """uv gains settings too often to list the safe ones, so a new one is judged by its name.
+
+    A proxy index is an index like any other, and is reached through the proxy of dpip.
+    """
+    return "proxy" in name.lower() and "index" not in name.lower()
+
+
+def _words_of_uv(command: Sequence[str]) -> list[str]:
+    """Return the words that are certainly for uv, and not for a program that it runs."""
+    if package_tool(command) != "uv":
+        return []
+    is_uvx = Path(command[0]).stem == "uvx"
+    end = 1 if is_uvx else command.index("run") + 1 if "run" in command else len(command)
+    return [*command[:end], *takewhile(lambda word: word.startswith("-"), command[end:])]
+
+
+def _settings_of_uv(
+    words: Sequence[str], folder: Path, environ: Mapping[str, str]
+) -> dict[Path, dict[str, Any]]:
+    """Return the configuration files that uv may read with these arguments."""
+
+    def named(option: str, *variables: str) -> str:
+        values = (*option_values(words, option), *map(environ.get, variables))
+        return next(filter(None, values), "")
+
+    working = folder / named("--directory", "UV_WORKING_DIR", "UV_WORKING_DIRECTORY")
+    if name := named("--config-file", "UV_CONFIG_FILE"):
+        return {path: read_toml(path) for path in (folder / name, working / name)}
+    if "--no-config" in words or environ.get("UV_NO_CONFIG", "").lower() in {"1", "true"}:
+        return {}
+    project = Path(os.path.normpath(working / named("--project", "UV_PROJECT")))
+    for parent in project.parents:
+        # The members of a workspace have the settings of its root.
+        if "workspace" in table(read_toml(parent / "pyproject.toml"), "tool", "uv"):
+            return uv_documents(project, environ) | uv_documents(parent, environ)
+    return uv_documents(project, environ)
 
 
 def may_start_uv(command: Sequence[str]) -> bool:
