@@ -13,7 +13,7 @@ import pytest
 from tests.guard.records import command
 from tests.node.nodes import dpip, node
 from tests.parity.indexes import Index, Wheel
-from tests.parity.network import COMPANY, PUBLIC, STORE, Certificates, Network
+from tests.parity.network import COMPANY, PUBLIC, STORE, Certificates, Network, Response
 from tests.programs import require
 
 pytestmark = pytest.mark.process
@@ -76,6 +76,16 @@ def test_rules_hold_for_an_index_that_only_a_script_names(
     assert "dpip: hidden from the resolver: desk 2.0 (blocked)" in done.stderr
 
 
+def test_rules_hold_for_the_pip_of_dpip_on_a_host_that_dpip_has_not_found(network: Network) -> None:
+    blocked = dpip("download", f"https://{STORE}/packages/{DESKS[1].filename}")
+    assert (blocked.returncode, "steals" in blocked.stderr) == (1, True), blocked.stderr
+    # dpip reads no requirements file from a URL beforehand.
+    text = f"--extra-index-url https://{STORE}/simple/\nlamp\n"
+    network.hosts[PUBLIC] = Index([], replaced={"r.txt": Response(200, text.encode())})
+    done = dpip("download", "--no-deps", "-r", f"https://{PUBLIC}/r.txt")
+    assert [path.name for path in Path().glob("*.whl")] == [OURS.filename], done.stderr
+
+
 def test_other_programs_see_the_certificate_of_the_host_itself(network: Network) -> None:
     code = (
         "import ssl, urllib.request as client;"
@@ -87,6 +97,36 @@ def test_other_programs_see_the_certificate_of_the_host_itself(network: Network)
     assert f"your rules do not apply to {STORE}" in done.stderr
 
 
+FETCH = """
+import ssl, sys, urllib.request as client
+context = ssl.create_default_context(cafile=sys.argv[1])
+request = client.Request(sys.argv[2], None, {"Accept": "text/html"})
+print(client.urlopen(request, context=context).read())
+"""
+
+
+@pytest.mark.parametrize("has_rules", [True, False])
+def test_other_programs_get_the_own_answer_of_a_host_with_an_index(
+    network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_rules: bool
+) -> None:
+    """curl says who it is when it connects, Python does not. Both have their own certificates."""
+    Path("fetch.py").write_text(FETCH)
+    bundle, urls = (
+        network.certificates.bundle,
+        [f"{s}://{STORE}/simple/" for s in ("https", "http")],
+    )
+    monkeypatch.setenv("PIP_EXTRA_INDEX_URL", " ".join(urls))
+    if not has_rules:
+        monkeypatch.setenv("DPIP_HOME", str(tmp_path / "dpip-home"))
+        monkeypatch.setenv("DPIP_PORT", "0")
+    programs = f"{require('curl')} -fsS -H Accept:text/html --cacert", f"{sys.executable} fetch.py"
+    done = script(" && ".join(f"{each} {bundle} {url}desk/" for each in programs for url in urls))
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.count(f"{DESKS[1].filename}#") == 4
+    assert f"dpip: not cached: responses from {STORE}" in done.stderr
+    assert (f"your rules do not apply to {STORE}" in done.stderr) == has_rules
+
+
 def test_a_host_that_cannot_be_guarded_is_refused(network: Network) -> None:
     """Only the script says that the host needs no valid certificate."""
     network.contexts[STORE] = network.certificates.untrusted
@@ -95,6 +135,22 @@ def test_a_host_that_cannot_be_guarded_is_refused(network: Network) -> None:
     assert done.returncode != 0
     assert f"dpip: refused: {STORE}, because your rules" in done.stderr
     assert not list(Path().glob("here/*.dist-info"))
+
+
+@pytest.mark.parametrize(
+    ("option", "variables", "message"),
+    [
+        ("--no-proxy-env", {}, "--no-proxy-env bypasses the node"),
+        ("--quiet", {"PIP_NO_PROXY_ENV": "1"}, "PIP_NO_PROXY_ENV bypasses the node"),
+        ("--direct", {}, "dpip does not know pip's option --direct"),
+    ],
+)
+@pytest.mark.usefixtures("network")
+def test_with_rules_pip_gets_only_options_that_are_known_to_be_safe(
+    option: str, variables: dict[str, str], message: str
+) -> None:
+    done = dpip("download", "desk==2.0", "--retries=0", option, **variables)
+    assert (done.returncode, message in done.stderr) == (2, True), done.stderr
 
 
 def test_a_proxy_in_the_file_of_a_tool_is_refused_or_reported(

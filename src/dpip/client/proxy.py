@@ -1,6 +1,6 @@
 """The proxy through which package tools reach their indexes while dpip runs them.
 
-A tool keeps its own index, so its lock file names that index and not a node. Only the connections
+A tool keeps its own index, so its lock file names that index and not a node. Only its connections
 to the hosts of the index end here:
 
     CONNECT to such a host     TLS ends here, and each request goes to the node, which relays it
@@ -9,8 +9,9 @@ to the hosts of the index end here:
     http://… as the target     the same two ways, without TLS
 
 In a home with rules, package tools take the first way to every host: a script may name an index
-that dpip has not found. Other programs still get tunnels, since they have their own ideas of whom
-to trust. A tool is known by its User-Agent or, if its CONNECT has none, by its process.
+that dpip has not found. Other programs, such as npm or curl, always take the second way, also to
+the host of an index: they have their own ideas of whom to trust, and want the host's own answer.
+A package tool is known by its User-Agent or by its process.
 
 Where the node answers 421, the request is not for an index, and the host itself gets it.
 Connections to hosts use the proxy and the certificates that the user has configured. The proxy
@@ -46,7 +47,7 @@ from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart,
 from dpip.client.proxy_report import ProxyReport
 from dpip.errors import DpipError
 from dpip.http.credentials import basic
-from dpip.http.urls import origin
+from dpip.http.urls import index_root, origin
 from dpip.ipc.admin import connect
 from dpip.ipc.relay_protocol import (
     FOLLOWED_PROJECT,
@@ -72,6 +73,8 @@ if TYPE_CHECKING:
 Origin = tuple[str, str, int]
 USER = "dpip"
 MAX_CONNECTIONS = 512
+MAX_ASKED = 32
+"""Indexes that are named in each request to the node."""
 HEAD_TIMEOUT = 10.0
 """Seconds for a client to send its first request, with the password."""
 CONNECT_TIMEOUT = 30.0
@@ -118,7 +121,8 @@ class Proxy:
     The node answers for `indexes`, which are origins such as "https://index.example", and `extra`;
     `certificate` is a file with a certificate for them and its key. `has_rules` says that tools
     must not reach these hosts without the node. `checks_user` is for a password that other users
-    may see: on Linux, they are refused all the same.
+    may see: on Linux, they are refused all the same. With `expects_tools`, a client counts as a
+    package tool if there is no way to tell.
     """
 
     def __init__(
@@ -133,15 +137,19 @@ class Proxy:
         has_rules: bool = False,
         other_hosts: OtherHosts | None = None,
         checks_user: bool = False,
+        expects_tools: bool = True,
     ) -> None:
         self.node = node
         self.extra = extra or {}
         self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
+        self.asked: set[str] = set()
+        """The indexes from which tools have got pages."""
         self.settings = settings
         self.report = report or ProxyReport()
         self._has_rules = self.report.has_rules = has_rules
         self._other_hosts = other_hosts
         self._checks_user = checks_user
+        self._expects_tools = expects_tools
         self._context = server_context(certificate)
         self._password = secrets.token_urlsafe(24)
         self._free = threading.BoundedSemaphore(MAX_CONNECTIONS)
@@ -180,8 +188,28 @@ class Proxy:
         return not self._has_rules
 
     def guards(self, place: Origin) -> bool:
-        """Return whether package tools must reach a host through the node, index or not."""
-        return self._other_hosts is not None and place not in self._other_hosts.exempt
+        """Return whether package tools reach a host through the node."""
+        others = self._other_hosts
+        return place in self.indexes or (others is not None and place not in others.exempt)
+
+    def is_tool(self, client: socket.socket, request: ProxiedRequest) -> bool:
+        """Return whether a request comes from a Python package tool."""
+        agent = request.header(b"user-agent")
+        if _TOOL_AGENT.match(agent):
+            return True
+        if _is_git(request):
+            # Not by its process: poetry has a git client of its own.
+            return False
+        # Python's HTTP clients send no User-Agent with a CONNECT.
+        if commands := list(client_commands(client.getpeername(), client.getsockname(), self.url)):
+            return any(map(package_tool, commands))
+        return self._expects_tools and not agent
+
+    def note_page(self, url: str) -> None:
+        """Note that a tool uses the index which has sent it the page at `url`."""
+        index = index_root(url.partition("?")[0].removesuffix("/").rpartition("/")[0])
+        if index and len(self.asked) < MAX_ASKED:
+            self.asked.add(index)
 
     def connect_to_node(self) -> socket.socket | None:
         """Return a connection that has proved to lead to the node; None to go on without it."""
@@ -253,20 +281,11 @@ class Proxy:
         self, client: socket.socket, place: Origin, request: ProxiedRequest
     ) -> ssl.SSLContext | None:
         """Return the context with which TLS for a host ends here; None for a tunnel."""
-        if _is_git(request):
+        if not (self.guards(place) and self.is_tool(client, request)):
             return None
-        if place in self.indexes:
-            return self._context
-        if self._other_hosts and self.guards(place) and self._is_tool(client, request):
+        if self._other_hosts and place not in self.indexes:
             return self._other_hosts.certificates.context(place[1])
-        return None
-
-    def _is_tool(self, client: socket.socket, request: ProxiedRequest) -> bool:
-        """Return whether a CONNECT comes from a package tool."""
-        if request.header(b"user-agent"):
-            return _names_tool(request)
-        commands = client_commands(client.getpeername(), client.getsockname(), self.url)
-        return any(map(package_tool, commands))
+        return self._context
 
     def _serve_index(self, client: socket.socket, place: Origin, context: ssl.SSLContext) -> None:
         client.sendall(CONNECTED)
@@ -325,6 +344,8 @@ class _Requests:
         self._proxy = proxy
         self._client = client
         self._place = place
+        self._is_tool = True if place else None
+        """None until it matters, because it takes a search of all processes."""
         self._server: socket.socket | None = None
         self._server_key: tuple[Origin, ConnectionSettings] | None = None
         """Where `_server` leads, and how; None is the node."""
@@ -344,8 +365,7 @@ class _Requests:
         proxy = self._proxy
         place, path = (self._place, request.target) if self._place else _split(request.target)
         settings = proxy.settings.of(request.header(b"user-agent").decode("latin-1"))
-        is_tool = self._place is not None or _names_tool(request)
-        is_index = place in proxy.indexes or (is_tool and proxy.guards(place))
+        is_index = self._is_for_node(place, request)
         if is_index and request.only_reads:
             response = self._ask(None, _for_node(proxy, place, path, request, settings))
             if not (response.status or response.data):
@@ -356,6 +376,8 @@ class _Requests:
                 name = unquote(path.partition("?")[0].rpartition("/")[2])
                 if (request.method, response.status) == ("GET", 200) and name.endswith(_ARCHIVES):
                     proxy.report.archives.add(name)
+                elif not name and response.status in {200, 304}:
+                    proxy.note_page(_url(place) + path)
                 return self._relay(request, response.data)
             self._close()
         sent = _for_host(place, path, request, settings)
@@ -371,6 +393,17 @@ class _Requests:
         if request.method == "GET" and response.status in {200, 206} and not _is_git(request):
             (proxy.report.passed_through if is_index else proxy.report.unseen).add(place[1])
         return self._relay(request, response.data)
+
+    def _is_for_node(self, place: Origin, request: ProxiedRequest) -> bool:
+        proxy = self._proxy
+        if place == origin(proxy.node.url):
+            # Any program that names the node gets its answer, with private packages.
+            return True
+        if not proxy.guards(place):
+            return False
+        if self._is_tool is None:
+            self._is_tool = proxy.is_tool(self._client, request)
+        return self._is_tool
 
     def _ask(
         self,
@@ -440,12 +473,7 @@ class _Requests:
 
 
 def _is_git(request: ProxiedRequest) -> bool:
-    """Some hosts have an index and repositories. git trusts other certificates than the tools."""
     return request.header(b"user-agent").startswith(b"git/")
-
-
-def _names_tool(request: ProxiedRequest) -> bool:
-    return _TOOL_AGENT.match(request.header(b"user-agent")) is not None
 
 
 def _split(target: str) -> tuple[Origin, str]:
@@ -482,8 +510,10 @@ def _for_node(
         urls, for_all_names = proxy.extra.get(place, ((), ()))
         explicit = tuple(url for url in urls if url not in for_all_names)
         tags = node.page_filter.tags_for(path) if node.page_filter else None
+        # `copy` is atomic, and other threads may add indexes.
+        timeout, asked = proxy.settings.timeout, tuple(proxy.asked.copy())
         context = RelayContext(
-            place[0], settings, tuple(urls), explicit, node.started, proxy.settings.timeout, tags
+            place[0], settings, tuple(urls), explicit, node.started, timeout, tags, asked
         )
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):
