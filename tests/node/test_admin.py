@@ -59,14 +59,15 @@ def test_only_the_admin_token_of_this_process_is_accepted(running: NodeProcess) 
     upload_token = changes.change(
         running.home, changes.add_token, name="ci", projects=None, now="", expires=None
     )
-    tokens = (owner.token(), upload_token["secret"], owner.admin_token(process.pid, "earlier"))
-    for headers in (
-        {},
-        {"Cookie": f"dpip-{urlsplit(running.url).port}={session}"},
-        *({"Authorization": f"Bearer {token}"} for token in tokens),
+    for headers, refusal in (
+        ({}, 404),
+        ({"Cookie": f"dpip-{urlsplit(running.url).port}={session}"}, 404),
+        ({"Authorization": f"Bearer {owner.token()}"}, 404),
+        ({"Authorization": f"Bearer {upload_token['secret']}"}, 404),
+        ({"Authorization": f"Bearer {owner.admin_token(process.pid, 'earlier')}"}, 401),
     ):
-        assert status(running, "POST", "/admin/set_route", headers) == 404
-        assert status(running, "GET", "/admin/guard_status", headers) == 404
+        assert status(running, "POST", "/admin/set_route", headers) == refusal
+        assert status(running, "GET", "/admin/guard_status", headers) == refusal
     admin = {"Authorization": f"Bearer {owner.admin_token(process.pid, process.started)}"}
     assert status(running, "GET", "/admin/set_route?pattern=demo&source=private", admin) == 405
     assert filenames(running.url, "demo")

@@ -101,10 +101,10 @@ def test_uv_publishes(running: NodeProcess, built: Path, tmp_path: Path) -> None
 def test_a_token_that_does_not_cover_the_project_is_refused(
     running: NodeProcess, built: Path
 ) -> None:
-    for token in ("guess", secret(running, "--project", "other")):
+    for token, status in (("guess", "401"), (secret(running, "--project", "other"), "403")):
         done = twine(running, token, built)
         assert done.returncode != 0
-        assert "403" in done.stdout + done.stderr
+        assert f"HTTPError: {status}" in done.stdout + done.stderr
 
 
 def test_private_files_survive_a_kill_and_are_served_offline(

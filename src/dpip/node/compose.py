@@ -172,10 +172,11 @@ def build(
     routes = _routes(core, downloads, packages, monitoring, policy=policy, admin=admin)
     mounts = {route.path: policy.protect(route.access, route.build) for route in routes}
     monitoring.stats.routes = frozenset(mounts)
+    checked = AccessControl(policy.with_valid_logins(mount(mounts)), settings)
     return Node(
         settings=settings,
         routes=routes,
-        application=RequestMonitor(AccessControl(mount(mounts), settings), monitoring.stats),
+        application=RequestMonitor(checked, monitoring.stats),
         stored=core.stored,
         index=core.index,
         relay=packages.relay,

@@ -33,6 +33,16 @@ class LoginRequired(DpipError):
     )
 
 
+class InvalidLogin(LoginRequired):
+    """The request has a login that the node does not accept (HTTP 401)."""
+
+    slug = "invalid-login"
+    default_hint = (
+        "log in as `__token__` with a token of that node, or send no login; it may also come from"
+        " .netrc or from a reverse proxy"
+    )
+
+
 class FileNotFound(DpipError):
     """The project has no such file."""
 

@@ -9,7 +9,7 @@ too. Three checks, in this order:
    read what is public, and change nothing.
 3. Caller. Private packages are for readers: clients with an address in `private_readers`, a token
    or the owner's session. For all others such packages do not exist.
-   Applications ask `Readers` about it.
+   Applications ask `Readers` about it. A login that is not valid is refused (`policy.py`).
 
 Hosts of the subdomain gateway, `<cid>.ipfs.localhost`, run anybody's scripts. Their requests reach
 only the content that the host names, and always count as those of another site.
@@ -173,8 +173,12 @@ class Readers:
         """Return whether a request has a valid token or session."""
         if scope.get(CROSS_SITE):
             return False
-        secret = _token(scope)
-        return (secret is not None and self._grants(secret)) or self._has_session(scope)
+        return self.has_valid_token(scope) or self._has_session(scope)
+
+    def has_valid_token(self, scope: Scope) -> bool:
+        """Return whether the login of a request is a valid token, wherever it comes from."""
+        secret = token_from_header(header(scope, b"authorization") or "")
+        return secret is not None and self._grants(secret)
 
     def _is_near(self, address: str) -> bool:
         found = self._addresses.get(address)
@@ -183,15 +187,6 @@ class Readers:
                 self._addresses.clear()
             found = self._addresses[address] = is_inside(address, self._networks)
         return found
-
-
-def offers_token(scope: Scope) -> bool:
-    """Return whether a client logs in with a token, be it valid or not."""
-    return not scope.get(CROSS_SITE) and _token(scope) is not None
-
-
-def _token(scope: Scope) -> str | None:
-    return token_from_header(header(scope, b"authorization") or "")
 
 
 def _is_proxied(scope: Scope) -> bool:

@@ -17,8 +17,9 @@ from dpip.guard.serving import GuardedBlockstore, GuardedFiles
 from dpip.node.access.private_packages import ProjectAccessControl, PublicPages, without_sharing
 from dpip.node.access.sessions import has_token, is_admin
 from dpip.node.http.mounts import LazyApplication
-from dpip.simple.repository import FileNotFound, LoginRequired
-from dpip.simple.server.asgi import send_error
+from dpip.simple.repository import FileNotFound, InvalidLogin, LoginRequired
+from dpip.simple.server.asgi import header, send_error
+from dpip.team import protocol as team_protocol
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -114,6 +115,26 @@ class Policy:
     def on_hidden_blocks(self, forget: Callable[[], None]) -> None:
         """Have a cache cleared whenever blocks become private or are blocked."""
         self._forget.append(forget)
+
+    def with_valid_logins(self, application: Application) -> Application:
+        """Answer 401 to a request with a login that is not valid, whatever it asks for.
+
+        Taken for anonymous, it would get 404 for a private name. uv would then go on to its next
+        index, where a stranger may own the name, and pip would not ask its keyring.
+        """
+        readers, is_admin = self._access.readers, self._callers[Access.ADMIN]
+
+        async def checked(scope: Scope, receive: Receive, send: Send) -> None:
+            has_login = header(scope, b"authorization") is not None
+            # Members believe only what the team's node has signed, so that route refuses by itself.
+            is_of_member = (scope["method"], scope["path"]) == ("POST", team_protocol.PATH)
+            if has_login and not (
+                is_of_member or is_admin(scope) or readers.has_valid_token(scope)
+            ):
+                raise InvalidLogin("the login is not `__token__` with a valid token of this node")
+            await application(scope, receive, send)
+
+        return checked
 
     def protect(self, access: Access, build: Callable[[View], Application]) -> Application:
         """Return the application of a route under its rule. It is built at its first request."""

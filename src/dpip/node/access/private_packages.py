@@ -19,7 +19,7 @@ from dpip.index.files.restricted_files import PublicCopies
 from dpip.ipfs.cid import CID, RAW, inline
 from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidCid
-from dpip.node.access.access_control import CROSS_SITE, Readers, offers_token
+from dpip.node.access.access_control import CROSS_SITE, Readers
 from dpip.node.access.sessions import has_session, has_token
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.server.asgi import header, send_error, send_whole
@@ -330,10 +330,6 @@ class ProjectAccessControl:
             await self._full(scope, receive, send)
         elif self._readers.is_allowed_by_credential(scope):
             await self._full(scope, receive, without_sharing(send))
-        elif offers_token(scope):
-            # After a 404, a tool would go on to its next index, where a stranger may own the name.
-            headers = [(b"www-authenticate", b'Basic realm="dpip"'), (b"content-length", b"0")]
-            await send_whole(send, 401, [*headers, (b"cache-control", b"no-store")])
         else:
             await self._public(scope, receive, send)
 

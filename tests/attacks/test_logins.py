@@ -1,0 +1,51 @@
+"""A login that is not valid is refused, and never taken for no login."""
+
+from __future__ import annotations
+
+import base64
+
+from tests.attacks.test_every_route import PATHS
+from tests.team.office import GOOD, Office, in_office
+
+from dpip.http.credentials import basic
+
+
+def invalid_logins(token: str) -> list[str]:
+    return [
+        basic("__token__", "wrong"),
+        basic("__token__", ""),
+        basic("alice", "wrong"),
+        basic("alice", token),
+        basic(token, ""),
+        basic("", ""),
+        "Basic " + base64.b64encode(b"__token__").decode(),
+        "Basic " + base64.b64encode(b"__token__:\xff").decode(),
+        "Basic not base64",
+        "Bearer wrong",
+        "Bearer",
+        f"Token {token}",
+        token,
+        "",
+    ]
+
+
+@in_office()
+async def test_an_invalid_login_is_refused_on_every_route(office: Office) -> None:
+    async def ask(method: str, url: str, login: str) -> tuple[int, str | None]:
+        async with office.session.request(method, url, headers={"Authorization": login}) as answer:
+            return answer.status, answer.headers.get("WWW-Authenticate")
+
+    near = office.node("near")
+    # The client is a reader by its address at the second node only.
+    for node, url in ((office.server, office.url), (near, await office.listen(near.application))):
+        office.route("acme-*", "private", node)
+        _, token = node.stored.private.add_token("ci", None, "2026", None)
+        for login in (basic("__token__", token), f"Bearer {token}"):
+            assert await ask("GET", f"{url}/simple/demo/", login) == (200, None)
+        requests = [("GET", f"/simple/{name}/") for name in ("demo", "acme-tool", "unknown")]
+        requests += [("GET", f"/{route}") for route in (*PATHS, "no/such/path")]
+        requests += [("HEAD", f"/files/{GOOD.sha256}/{GOOD.filename}"), ("POST", "/legacy/")]
+        for login in invalid_logins(token):
+            for method, path in requests:
+                found = await ask(method, url + path, login)
+                assert found == (401, 'Basic realm="dpip"'), (login, path)
