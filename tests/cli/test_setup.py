@@ -75,6 +75,15 @@ def pip(*words: str) -> subprocess.CompletedProcess[str]:
     return run(sys.executable, "-m", "pip", *words)
 
 
+def test_a_login_in_netrc_is_not_sent_to_the_node(user: Path) -> None:
+    """It is meant for other servers, and the node would refuse it."""
+    (user / ".netrc").write_text("default login anonymous password me@example.org\n")
+    assert dpip("setup").returncode == 0
+    assert pip("download", "--no-input", "demo").returncode == 0
+    resolved = dpip("resolve", "demo")
+    assert "demo==1.0" in resolved.stdout, resolved.stderr
+
+
 def test_plain_pip_and_uv_use_the_node_until_it_is_undone(user: Path, index: PublicIndex) -> None:
     config = user / ".config" / "pip" / "pip.conf"
     config.parent.mkdir(parents=True)

@@ -12,7 +12,7 @@ from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.credentials import Credentials
 from dpip.http.transport import Transport, get
 from dpip.http.urls import index_root, without_credentials
-from dpip.ipc.owner import Owner
+from dpip.ipc.owner import Owner, with_token
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, extra_path
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ class NodeIndexes:
         self._logins = logins
         self._has_rules = has_rules
         self._offline = offline
-        self.as_owner = url.replace("://", f"://__token__:{Owner(settings.home).token()}@")
+        self.as_owner = with_token(url, Owner(settings.home).token())
         """The URL of the node, with the owner's token."""
         own = (*control.indexes(settings.home, url)["urls"], f"{url}/simple/")
         self._own = set(map(index_root, own))

@@ -30,7 +30,7 @@ from dpip.http.pip_config import (
 )
 from dpip.http.transport import Transport, get
 from dpip.http.urls import without_credentials
-from dpip.ipc.owner import Owner, readable_url
+from dpip.ipc.owner import Owner, readable_url, with_token
 from dpip.ipc.process import read_record
 from dpip.resolution.fetch.find_links import local_path
 from dpip.resolution.formats import pyproject, requirement, requirements_txt
@@ -420,7 +420,7 @@ def _optional_node(
     loaded: Settings, warn: Callable[[str], object], *, is_needed: bool = False
 ) -> str | None:
     """Return the URL of the home's node, started if the home has anything to offer, else None."""
-    is_needed = is_needed or running_node(loaded) is not None or _needs_node(loaded)
+    is_needed = is_needed or read_record(loaded.home) is not None or _needs_node(loaded)
     if not (is_needed or Home(loaded.home).catalog.is_file()):
         return None
     try:
@@ -431,7 +431,8 @@ def _optional_node(
             raise
         warn(f"stored packages are not used: {error.message}")
         return None
-    return running_node(loaded) or url
+    # Only the owner learns upstream's URLs. Without a token, a login from netrc would be sent, too.
+    return with_token(url, Owner(loaded.home).token())
 
 
 def _needs_node(loaded: Settings) -> bool:

@@ -148,8 +148,11 @@ def _read_or_make(path: Path) -> bytes:
 
 def readable_url(settings: Settings, url: str, token: Callable[[Owner], str]) -> str:
     """Return the URL of the home's node, with one of the owner's tokens if reading requires one."""
-    parts = urlsplit(url)
-    if is_reader_address(settings.private_readers, parts.hostname or ""):
+    if is_reader_address(settings.private_readers, urlsplit(url).hostname or ""):
         return url
-    secret = token(Owner(settings.home))
-    return parts._replace(netloc=f"__token__:{secret}@{parts.netloc}").geturl()
+    return with_token(url, token(Owner(settings.home)))
+
+
+def with_token(url: str, secret: str) -> str:
+    """Return the URL of a node with a token as its login."""
+    return url.replace("://", f"://__token__:{secret}@", 1)

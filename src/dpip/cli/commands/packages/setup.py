@@ -28,9 +28,10 @@ from dpip.client.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup import index_without_node, read, write
 from dpip.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
 from dpip.home import Home, prepare
+from dpip.http.credentials import Credentials
 from dpip.http.pip_config import user_environment
 from dpip.http.urls import without_credentials
-from dpip.ipc.owner import Owner, readable_url
+from dpip.ipc.owner import Owner, readable_url, with_token
 from dpip.ipc.process import read_record
 
 if TYPE_CHECKING:
@@ -179,7 +180,13 @@ def _url(config: Settings, scope: str) -> str:
     """Return the URL by which tools reach the home's node, with a token if reading needs one."""
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(config.host, config.host)
     url = replace(config, host=host).url
-    return url if scope == "global" else readable_url(config, url, Owner.reader_token)
+    if scope == "global":
+        return url
+    if Credentials().find(url):
+        # Tools would send the login that netrc has for this host, and the node would refuse it.
+        prepare(config.home)  # The key of the token is kept there.
+        return with_token(url, Owner(config.home).reader_token())
+    return readable_url(config, url, Owner.reader_token)
 
 
 def require_port(config: Settings) -> None:
