@@ -17,7 +17,8 @@ DIMENSIONS = {
     "login": ("none", "url", "netrc", "keyring", "variables", "certificate", "expiring", "wrong"),
     # HTTPS through the user's proxy, HTTPS without a proxy, HTTP without a proxy.
     "connection": ("proxy", "direct", "http"),
-    "server": ("imitation", "devpi", "pypiserver", "nginx"),
+    # With `dpip`, the plain tool asks a node, which is compared with the imitation.
+    "server": ("imitation", "devpi", "pypiserver", "nginx", "dpip"),
     # `gzip` is compressed JSON, `latin-1` is chunked HTML, `own` is what a real server sends.
     "page": ("html", "json", "gzip", "latin-1", "own"),
     "hash": ("sha256", "sha512", "md5", "none", "sha1", "sha224", "sha384"),
@@ -31,8 +32,8 @@ DIMENSIONS = {
     # `offline` also tells dpip so.
     "state": ("cold", "warm", "outage", "offline"),
 }
-RARE = {("hash", "sha1"), ("hash", "sha224"), ("hash", "sha384")}
-"""Values that only seeded cases have: each would add eight cases to the pairwise selection."""
+RARE = {("hash", "sha1"), ("hash", "sha224"), ("hash", "sha384"), ("server", "dpip")}
+"""Values that only scenarios and seeded cases have: each would add many pairwise cases."""
 
 _PIP = ("option", "variable", "user-file", "requirements")
 _UV = ("option", "variable", "user-file", "project-file")
@@ -51,7 +52,7 @@ PLACES: dict[str, dict[str, tuple[str, ...]]] = {
     },
 }
 """Where each tool can be told of an index in each role."""
-HASH_OF_SERVER = {"devpi": "sha256", "pypiserver": "md5", "nginx": "none"}
+HASH_OF_SERVER = {"devpi": "sha256", "pypiserver": "md5", "nginx": "none", "dpip": "sha256"}
 
 Selection = Mapping[str, tuple[str, ...]]
 """The values that are wanted, by dimension."""
@@ -106,16 +107,22 @@ def is_refused(case: Case) -> bool:
     return is_stopped or case.login == "wrong"
 
 
+def _suits_server(case: Case) -> bool:
+    if case.server == "imitation":
+        is_json = case.page in {"json", "gzip"}
+        return case.page != "own" and not (case.role == "find-links" and is_json)
+    if case.server == "dpip":
+        # A node has tokens for logins, and no gate in front of it. The tool runs without a cache.
+        has_token = case.login in {"url", "netrc", "keyring", "variables"}
+        if not has_token or (case.answer, case.state) != ("404", "cold"):
+            return False
+    own = "own", "no", "same-host", HASH_OF_SERVER[case.server]
+    return (case.page, case.metadata, case.files, case.hash) == own
+
+
 def exists(case: Case) -> bool:
     """Return whether the tool and the server can be set up that way."""
-    if case.where not in PLACES[case.tool].get(case.role, ()):
-        return False
-    if case.server == "imitation":
-        if case.page == "own" or (case.role == "find-links" and case.page in {"json", "gzip"}):
-            return False
-    elif (case.page, case.metadata, case.files, case.hash) != (
-        ("own", "no", "same-host", HASH_OF_SERVER[case.server])
-    ):
+    if case.where not in PLACES[case.tool].get(case.role, ()) or not _suits_server(case):
         return False
     # pdm reaches all hosts as it reaches its default index: here, without the proxy that has them.
     is_unproxied = (case.tool, case.role) == ("pdm", "default") and case.connection != "proxy"

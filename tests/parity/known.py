@@ -28,7 +28,13 @@ class Known:
         return case.scenario in self.scenarios.split() if case.scenario else self.when(case)
 
 
-KNOWN: list[Known] = []
+KNOWN: list[Known] = [
+    Known(
+        "pdm sends no login before a 401, and a node answers 404 to hide its private names",
+        lambda case: case.has(server="dpip", tool="pdm", login="keyring"),
+        scenarios="node-with-keyring-of-pdm",
+    ),
+]
 
 
 def verdict(case: Case, kinds: set[str], table: list[Known]) -> tuple[str, list[str]]:

@@ -16,7 +16,7 @@ from tests.parity.compare import Difference
 from tests.parity.indexes import Wheel
 from tests.parity.network import PUBLIC, Request, Response
 from tests.parity.sides import SECRET, Side
-from tests.parity.tools import PIP_CONF, USER, Command, bare
+from tests.parity.tools import PIP_CONF, USER, Command, bare, with_login
 
 Steps = Callable[[Side], str]
 LAMP, NEW_LAMP = "lamp 1.0 by company", "lamp 2.0 by company"
@@ -244,6 +244,64 @@ def password_in_links(side: Side) -> str:
     side.company.file_host = f"{USER}:{quote(side.password, safe='')}@{side.host}"
     side.run(side.command())
     return LAMP
+
+
+# A node is the company's index. After a 404, uv goes on to the stranger's lamp.
+
+_ON_NODE = {"server": "dpip", "tool": "uv-pip", "role": "extra", "login": "url"}
+
+
+def _refused_login(side: Side, user: str, password: str | None) -> str:
+    side.url = with_login(side.url, password, user)
+    side.run(side.command(login="none"))
+    return NOTHING
+
+
+@scenario(**_ON_NODE)
+def node_with_token(side: Side) -> str:
+    return combination(side)
+
+
+@scenario(**_ON_NODE)
+def node_with_wrong_token(side: Side) -> str:
+    return _refused_login(side, "__token__", "wrong")
+
+
+@scenario(**_ON_NODE)
+def node_with_empty_token(side: Side) -> str:
+    """The variable with the token is not set."""
+    return _refused_login(side, "__token__", "")
+
+
+@scenario(**_ON_NODE)
+def node_with_other_user(side: Side) -> str:
+    return _refused_login(side, "alice", "wrong")
+
+
+@scenario(**_ON_NODE)
+def node_with_token_of_other_user(side: Side) -> str:
+    return _refused_login(side, "alice", side.password)
+
+
+@scenario(**_ON_NODE)
+def node_with_token_as_user(side: Side) -> str:
+    return _refused_login(side, side.password, None)
+
+
+@scenario(**_ON_NODE | {"login": "keyring"})
+def node_with_keyring_of_uv(side: Side) -> str:
+    return combination(side)
+
+
+@scenario(server="dpip", login="keyring")
+def node_with_keyring_of_pip(side: Side) -> str:
+    """pip asks its keyring only after a 401."""
+    return combination(side)
+
+
+@scenario(server="dpip", tool="pdm", where="variable", login="keyring")
+def node_with_keyring_of_pdm(side: Side) -> str:
+    return combination(side)
 
 
 # Files without a SHA-256.

@@ -6,8 +6,10 @@ import base64
 import contextlib
 import http.client
 import json
+import os
 import socket
 import subprocess
+import sys
 import threading
 import time
 from dataclasses import dataclass
@@ -15,9 +17,10 @@ from pathlib import Path
 
 from tests import programs
 from tests.parity.indexes import COMPANY_WHEELS
-from tests.parity.network import LOOPBACK, Request, Response
+from tests.parity.network import COMPANY, LOOPBACK, Request, Response
 from tests.ports import free_port
 
+DPIP = Path(sys.executable).with_name("dpip")
 PATIENCE = 300
 """Seconds for anything to happen on a busy machine."""
 PROGRAMS = {
@@ -27,7 +30,7 @@ PROGRAMS = {
 }
 INDEX_PATHS = {"devpi": "/company/stable/+simple/"}
 """Where it is not /simple/."""
-_HOP_BY_HOP = {"connection", "keep-alive", "transfer-encoding", "date", "server", "authorization"}
+_HOP_BY_HOP = {"connection", "keep-alive", "transfer-encoding", "date", "server"}
 _NGINX = """
 daemon off; master_process off; pid nginx.pid; error_log stderr; events {{}}
 http {{
@@ -44,9 +47,12 @@ class Server:
     """A running server, as a host of the network: requests reach it as from a reverse proxy."""
 
     port: int
+    token: str = ""
+    """The password, if the server checks logins itself. For the others, a gate does."""
 
     def __call__(self, request: Request) -> Response:
-        headers = {k: v for k, v in request.headers.items() if k.lower() not in _HOP_BY_HOP}
+        dropped = _HOP_BY_HOP if self.token else {*_HOP_BY_HOP, "authorization"}
+        headers = {k: v for k, v in request.headers.items() if k.lower() not in dropped}
         headers["X-Outside-Url"] = request.origin
         headers["X-Forwarded-Proto"] = request.origin.partition(":")[0]
         return self.send(request.method, request.target, headers)
@@ -68,12 +74,12 @@ class Servers:
     def __init__(self, folder: Path, stack: contextlib.ExitStack) -> None:
         self._folder, self._stack = folder, stack
         self._running: dict[str, Server] = {}
-        self._locks = {name: threading.Lock() for name in PROGRAMS}
+        self._locks = {name: threading.Lock() for name in (*PROGRAMS, "dpip")}
 
     def get(self, name: str) -> Server:
         with self._locks[name]:
             if name not in self._running:
-                self._running[name] = self._start(name)
+                self._running[name] = self._start_node() if name == "dpip" else self._start(name)
             return self._running[name]
 
     def _start(self, name: str) -> Server:
@@ -94,10 +100,39 @@ class Servers:
         else:
             (folder / "nginx.conf").write_text(_NGINX.format(address=f"{LOOPBACK}:{server.port}"))
             options = ["-p", str(folder), "-c", "nginx.conf", "-e", "stderr"]
-        log = folder / "log"
+        self._serve(name, server, [program, *options])
+        if name == "devpi":
+            _fill_devpi(server)
+        return server
+
+    def _start_node(self) -> Server:
+        """Start a node that has the company's wheels as private packages, and nothing else."""
+        folder, port = self._folder / "dpip", free_port()
+        folder.mkdir()
+        variables = {"PATH": os.defpath, "HOME": str(folder), "DPIP_HOME": str(folder / "home")}
+        variables["DPIP_ALLOWED_HOSTS"] = COMPANY
+        add_token: list[str | Path] = [DPIP, "private", "token", "add", "company"]
+        token = subprocess.check_output(
+            add_token, env=variables, stderr=subprocess.PIPE, text=True, timeout=PATIENCE
+        )
+        server = Server(port, token.strip())
+        run = f"node run --offline --port {port}".split()
+        self._serve("dpip", server, [DPIP, *run], variables)
+        _upload(server, "/legacy/", f"__token__:{server.token}")
+        return server
+
+    def _serve(
+        self,
+        name: str,
+        server: Server,
+        command: list[str | Path],
+        variables: dict[str, str] | None = None,
+    ) -> None:
+        """Run a server in the folder of its name, and wait until it listens."""
+        log = self._folder / name / "log"
         with log.open("wb") as output:
             process = subprocess.Popen(
-                [program, *options], cwd=folder, stdout=output, stderr=output
+                command, cwd=log.parent, env=variables, stdout=output, stderr=output
             )
         self._stack.enter_context(process)
         self._stack.callback(process.kill)
@@ -106,9 +141,6 @@ class Servers:
             if process.poll() is not None or time.monotonic() > deadline:
                 raise RuntimeError(f"{name} did not start: {log.read_text()}")
             time.sleep(0.2)
-        if name == "devpi":
-            _fill_devpi(server)
-        return server
 
 
 def _listens(port: int) -> bool:
@@ -116,19 +148,25 @@ def _listens(port: int) -> bool:
         return probe.connect_ex((LOOPBACK, port)) == 0
 
 
-def _fill_devpi(server: Server) -> None:
-    def send(method: str, target: str, kind: str, body: bytes) -> None:
-        login = base64.b64encode(b"root:upload" if method == "PUT" else b"company:upload").decode()
-        headers = {"Content-Type": kind, "Accept": "application/json"}
-        headers["Authorization"] = f"Basic {login}"
-        response = server.send(method, target, headers, body)
-        assert response.status < 300, response
+def _write(server: Server, request: str, login: str, kind: str, body: bytes) -> None:
+    method, target = request.split()
+    headers = {"Content-Type": kind, "Accept": "application/json"}
+    headers["Authorization"] = f"Basic {base64.b64encode(login.encode()).decode()}"
+    response = server.send(method, target, headers, body)
+    assert response.status < 300, response
 
+
+def _fill_devpi(server: Server) -> None:
     for target, fields in (
         ("/company", {"password": "upload"}),
         ("/company/stable", {"bases": ""}),
     ):
-        send("PUT", target, "application/json", json.dumps(fields).encode())
+        body = json.dumps(fields).encode()
+        _write(server, f"PUT {target}", "root:upload", "application/json", body)
+    _upload(server, "/company/stable/", "company:upload")
+
+
+def _upload(server: Server, target: str, login: str) -> None:
     for wheel in COMPANY_WHEELS:
         parts = {
             '":action"': b"file_upload",
@@ -138,4 +176,5 @@ def _fill_devpi(server: Server) -> None:
         }
         head = b"--part\r\nContent-Disposition: form-data; name=%b\r\n\r\n%b\r\n"
         body = b"".join(head % (name.encode(), value) for name, value in parts.items())
-        send("POST", "/company/stable/", "multipart/form-data; boundary=part", body + b"--part--")
+        kind = "multipart/form-data; boundary=part"
+        _write(server, f"POST {target}", login, kind, body + b"--part--")

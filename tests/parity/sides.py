@@ -7,7 +7,6 @@ import dataclasses
 import os
 import shutil
 import subprocess
-import sys
 import time
 import venv
 from collections.abc import Iterator
@@ -19,10 +18,9 @@ from tests.parity.cases import Case
 from tests.parity.compare import Difference, Outcome
 from tests.parity.indexes import COMPANY_WHEELS, Gate, Index, public_index
 from tests.parity.network import COMPANY, LOOPBACK, PUBLIC, PUBLIC_FILES, STORE, Network
-from tests.parity.servers import INDEX_PATHS, PATIENCE, Servers
+from tests.parity.servers import DPIP, INDEX_PATHS, PATIENCE, Servers
 from tests.parity.tools import Command
 
-DPIP = Path(sys.executable).with_name("dpip")
 SECRET = "s3cr3t"
 """Every password has this in it."""
 SLOW = 1.5
@@ -51,12 +49,16 @@ class Side:
 
     Each command starts with no cache of the tool, nothing installed and no lock. Only dpip's home
     remembers earlier commands.
+
+    If the server of the case is dpip, both sides run the plain tool: one asks a node, and the other
+    an ordinary index with the same login.
     """
 
     def __init__(
         self, case: Case, folder: Path, network: Network, servers: Servers, *, is_dpip: bool
     ) -> None:
-        self.case, self.folder, self.network, self.is_dpip = case, folder, network, is_dpip
+        self.case, self.folder, self.network = case, folder, network
+        self.is_dpip = is_dpip and case.server != "dpip"
         self.outcomes: list[Outcome] = []
         self.differences: list[Difference] = []
         self.public = public_index()
@@ -68,7 +70,11 @@ class Side:
             delays={"/lamp/": SLOW, ".html": SLOW} if case.answer == "slow" else {},
         )
         self.password = ""
-        if case.login not in {"none", "certificate"}:
+        if case.server == "dpip":
+            self.password = servers.get("dpip").token
+            if not is_dpip:
+                self.gate = Gate(self.company, f"{tools.user_of(case)}:{self.password}")
+        elif case.login not in {"none", "certificate"}:
             self.issue_password("first")
         self.host = COMPANY if case.connection == "proxy" else LOOPBACK
         scheme = "http" if case.connection == "http" else "https"
@@ -214,13 +220,16 @@ class Side:
             if path.is_file() and path.suffix != ".pyc" and path.name != ".lock"
         }
         locks = [self.folder / "project" / name for name in tools.LOCKS]
+        if self.case.server == "dpip":
+            # The two servers have their files at different paths.
+            locks = []
         seen = list(self.network.requests)
         credentials = {
             (urlsplit(request.origin).hostname or "", credential)
             for request, _ in seen
             for credential in (request.login, "a certificate" * request.has_certificate)
             # A user name alone is no secret; tools differ in whether they try it first.
-            if credential not in {"", f"{tools.USER}:"}
+            if credential not in {"", f"{tools.user_of(self.case)}:"}
         }
         return Outcome(
             done.returncode,

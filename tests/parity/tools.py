@@ -61,8 +61,12 @@ def program_of(tool: str) -> Path:
     return path
 
 
-def with_login(url: str, password: str | None) -> str:
-    login = USER if password is None else f"{USER}:{quote(password, safe='')}"
+def user_of(case: Case) -> str:
+    return "__token__" if case.server == "dpip" else USER
+
+
+def with_login(url: str, password: str | None, user: str = USER) -> str:
+    login = user if password is None else f"{user}:{quote(password, safe='')}"
     return url.replace("://", f"://{login}@")
 
 
@@ -85,17 +89,17 @@ def bare(tool: str, wanted: list[str]) -> Command:
 
 def configured(case: Case, wanted: list[str], url: str, password: str, client: Path) -> Command:
     """Return the command of a case; `client` is the file with the client's certificate."""
-    command, host = bare(case.tool, wanted), urlsplit(url).hostname
+    command, host, user = bare(case.tool, wanted), urlsplit(url).hostname, user_of(case)
     if case.login in {"url", "expiring", "wrong"}:
-        url = with_login(url, password)
+        url = with_login(url, password, user)
     elif case.login == "netrc":
-        command.append("user/.netrc", f"machine {host} login {USER} password {password}")
+        command.append("user/.netrc", f"machine {host} login {user} password {password}")
     elif case.login == "keyring":
-        secret = {"host": host, "user": USER, "password": password}
+        secret = {"host": host, "user": user, "password": password}
         command.files["user/bin/keyring"] = _KEYRING.format(**secret)
         command.files["user/lib/company_keyring.py"] = _KEYRING_BACKEND.format(**secret)
         if case.tool != "poetry":
-            url = with_login(url, None)
+            url = with_login(url, None, user)
     family = {"old-pip": _pip, "pip": _pip, "poetry": _poetry, "pdm": _pdm}.get(case.tool, _uv)
     logins = family(command, case, url, password, str(client))
     command.variables |= logins.get(case.login, {})
@@ -156,7 +160,7 @@ def _uv(command: Command, case: Case, url: str, password: str, client: str) -> L
     return {
         "keyring": {"UV_KEYRING_PROVIDER": "subprocess"},
         "certificate": {"SSL_CLIENT_CERT": client},
-        "variables": _login_variables("UV_INDEX_COMPANY", password),
+        "variables": _login_variables("UV_INDEX_COMPANY", case, password),
     }
 
 
@@ -174,7 +178,7 @@ def _poetry(command: Command, case: Case, url: str, password: str, client: str) 
     return {
         "keyring": {"POETRY_KEYRING_ENABLED": "true", **backend},
         "certificate": {"POETRY_CERTIFICATES_COMPANY_CLIENT_CERT": client},
-        "variables": _login_variables("POETRY_HTTP_BASIC_COMPANY", password),
+        "variables": _login_variables("POETRY_HTTP_BASIC_COMPANY", case, password),
     }
 
 
@@ -197,9 +201,9 @@ def _pdm(command: Command, case: Case, url: str, password: str, client: str) -> 
     return {
         # With this variable, pdm forgets the client's certificate.
         "certificate": {"REQUESTS_CA_BUNDLE": ""},
-        "variables": _login_variables("PDM_PYPI", password),
+        "variables": _login_variables("PDM_PYPI", case, password),
     }
 
 
-def _login_variables(prefix: str, password: str) -> dict[str, str]:
-    return {f"{prefix}_USERNAME": USER, f"{prefix}_PASSWORD": password}
+def _login_variables(prefix: str, case: Case, password: str) -> dict[str, str]:
+    return {f"{prefix}_USERNAME": user_of(case), f"{prefix}_PASSWORD": password}
