@@ -17,6 +17,9 @@ _HOST_NAME = re.compile(rf"(?!.{{254}})(?:{_LABEL}\.)*(?!\d+$){_LABEL}")
 USER_AGENT = f"dpip/{__version__} pip/compatible"
 """Some indexes, such as devpi, have pages only for clients that they know as installers."""
 MAX_REDIRECTS = 10
+_URL_IN_TEXT = re.compile(r"""\b\w+://(?:[^\s/]*@)?(?P<host>[\w.-]*)\S*(?<![.,:;'")])""")
+_LONGEST_MESSAGE = 1000
+_USUAL_FOLDERS = frozenset({"", "simple"})
 
 
 @lru_cache(256)
@@ -41,6 +44,26 @@ def split_credentials(url: str) -> tuple[str, tuple[str, str] | None]:
     user, _, password = secret.partition(":")
     bare = parts._replace(netloc=host).geturl()
     return bare, (unquote(user), unquote(password)) if at else None
+
+
+def without_urls(text: str) -> str:
+    """Return a message without URLs and their hosts. That of an index may hold a token."""
+    # A message may quote a request, and the time for the search grows faster than its length.
+    text = text[:_LONGEST_MESSAGE]
+    hosts = {found["host"] for found in _URL_IN_TEXT.finditer(text)} - {""}
+    text = _URL_IN_TEXT.sub("[hidden URL]", text)
+    for host in hosts:
+        text = re.sub(rf"\b{re.escape(host)}\b", "[hidden host]", text)
+    return text
+
+
+def may_hold_token(url: str, index_url: str) -> bool:
+    """Return whether a URL repeats a part of the path of an index, which may be a token.
+
+    A token cannot be told from the name of a folder, so only `simple` counts as none.
+    """
+    folders = set(urlsplit(index_url).path.split("/")) - _USUAL_FOLDERS
+    return not folders.isdisjoint(re.split("[/?&=]", url))
 
 
 def redirected(url: str, location: str) -> str:

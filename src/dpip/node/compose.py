@@ -22,6 +22,7 @@ from dpip.ipc.owner import Owner
 from dpip.ipfs.gateway.server import GatewayApplication
 from dpip.ipfs.names.dnslink import DnsLinks
 from dpip.node.access.access_control import AccessControl
+from dpip.node.access.error_answers import hiding_urls
 from dpip.node.access.peer_access import PeerAccess
 from dpip.node.access.policy import Access, Policy, Route, View
 from dpip.node.access.private_packages import PackageAccess
@@ -176,7 +177,7 @@ def build(
     return Node(
         settings=settings,
         routes=routes,
-        application=RequestMonitor(checked, monitoring.stats),
+        application=hiding_urls(RequestMonitor(checked, monitoring.stats), policy.is_owner),
         stored=core.stored,
         index=core.index,
         relay=packages.relay,
@@ -385,6 +386,7 @@ def _build_packages(core: _CoreParts, downloads: _DownloadParts, policy: Policy)
         guarding.guard,
         core.hosts,
         core.traffic,
+        policy.is_owner,
     )
     serve_files = policy.protect(Access.FILES, applications.archives)
     indexes = CachedIndexes(

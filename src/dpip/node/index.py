@@ -16,7 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from dpip.guard.routing_table import RoutingTable
-from dpip.http.urls import index_root, without_credentials
+from dpip.http.urls import index_root, may_hold_token, without_credentials
 from dpip.index.files.restricted_files import PrivateFiles
 from dpip.index.pages.available import AvailableFiles
 from dpip.index.pages.freshness import FreshnessPolicy
@@ -246,10 +246,13 @@ class Index:
         urls = self._stored.catalog.file_urls(name).values() if self._closed_since else ()
         return any(url.startswith("ipfs://") for url in urls)
 
-    def origin(self, key: str, filename: str, *, for_reader: bool = True) -> Origin | None:
+    def origin(
+        self, key: str, filename: str, *, for_reader: bool, for_owner: bool
+    ) -> Origin | None:
         """Return where a file comes from, by its key and name; None for private packages.
 
-        Only readers may know what comes from another index than upstream.
+        Only readers may know what comes from another index than upstream, and only the owner the
+        URLs of an index that may have a token in its path.
         """
         record = self._stored.catalog.file(key, filename)
         if record is None or not record.url.startswith(("http://", "https://")):
@@ -258,6 +261,8 @@ class Index:
         if self.is_private(record.project):
             upstream = self._index_of(record.project) if for_reader else None
         if upstream is None:
+            return None
+        if not for_owner and may_hold_token(upstream.url, upstream.url):
             return None
         return Origin(without_credentials(record.url), upstream.url)
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import UsageError
 from dpip.home import Home
+from dpip.http.urls import may_hold_token
 from dpip.ipfs.disk.archive_store import is_sha256
 from dpip.ipfs.names.keys import parse_name
 from dpip.peers.commands import contact_url
@@ -44,6 +45,11 @@ def peer_config(settings: Settings, index: Index, state: State) -> PeerConfig:
     excluded = {f"{name} {source}" for name, source in table.items()}
     if index.is_restricted():
         excluded.add(f"* {DEFAULT_SOURCE} for readers")
+
+    def is_secret_url(url: str, origin: str) -> bool:
+        # With `share_upstream on`, the owner has said that upstream is for everybody.
+        return not settings.share_upstream and may_hold_token(url, origin or index.upstream.url)
+
     return PeerConfig(
         home=Home(settings.home).koi,
         name=settings.name,
@@ -62,6 +68,7 @@ def peer_config(settings: Settings, index: Index, state: State) -> PeerConfig:
         networks=settings.peer_networks,
         unsigned=settings.allow_unsigned,
         excluded_routes=frozenset(excluded),
+        is_secret_url=is_secret_url,
     )
 
 

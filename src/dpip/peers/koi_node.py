@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, cast
 
 from dpip.errors import DpipError
@@ -70,7 +70,7 @@ class PeerConfig:
     base URL, empty for the address on which the node listens. `networks` are private networks in
     which peers may be called. `unsigned` accepts peers of KOI-net 1.0. `heads` are those of
     published and subscribed indexes. `excluded_routes` are rows of the routing table that keep
-    names out of the network.
+    names out of the network. For `is_secret_url` see `NewsPublisher`.
     """
 
     home: Path
@@ -84,6 +84,7 @@ class PeerConfig:
     networks: Sequence[str] = ()
     unsigned: bool = False
     excluded_routes: frozenset[str] = frozenset()
+    is_secret_url: Callable[[str, str], bool] = field(default=lambda _url, _origin: False)
 
 
 class KoiConnection:
@@ -259,7 +260,14 @@ class KoiNode:
                 Contact.parse(contact_url(contact)), node.network.caller, node.network.runner
             )
             node.network.runner.spawn(introduction)
-        return (node, importer, NewsPublisher(self._catalog, self._database, node.processor, cache))
+        publisher = NewsPublisher(
+            self._catalog,
+            self._database,
+            node.processor,
+            cache,
+            is_secret=self._config.is_secret_url,
+        )
+        return node, importer, publisher
 
     def _build(self, url: str, importer: NewsImporter, cache: Cache) -> NodeInterface:
         config = self._config

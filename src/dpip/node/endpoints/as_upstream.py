@@ -32,7 +32,7 @@ from dpip.client.project_indexes import INDEX_FOR_LOCKS
 from dpip.errors import DpipError
 from dpip.guard.rules import PackageBlocked
 from dpip.http.pip_config import PipMissing, public_index
-from dpip.http.urls import index_root, location_of
+from dpip.http.urls import index_root, location_of, may_hold_token
 from dpip.ipc.relay_protocol import FOLLOWED_PROJECT, PASS_THROUGH, RELAY, RelayContext
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.simple.filenames import project_from_filename
@@ -237,7 +237,8 @@ class AsUpstream:
 
     `pages` are those that the caller may see; `is_private` says which of them are private. `serve`
     answers requests for `/files/<key>/<filename>`. `check_name` raises PackageBlocked for the name
-    of a file that no page lists, if its release is blocked.
+    of a file that no page lists, if its release is blocked. `may_see_urls` returns whether a
+    request gets links that may hold upstream's token.
     """
 
     def __init__(
@@ -250,6 +251,7 @@ class AsUpstream:
         read_metadata: ReadMetadata,
         is_private: Callable[[str], bool],
         may_pass_on: Callable[[str], bool],
+        may_see_urls: Callable[[Scope], bool],
         check_name: Callable[[str], Awaitable[object]],
     ) -> None:
         self._hosts = hosts
@@ -258,6 +260,7 @@ class AsUpstream:
         self._serve = serve
         self._is_private = is_private
         self._may_pass_on = may_pass_on
+        self._may_see_urls = may_see_urls
         self._check_name = check_name
         # A page in a tool's cache would list files that an offline node cannot serve.
         self._page_responses = PageResponses(
@@ -378,7 +381,7 @@ class AsUpstream:
                 }
             elif not through_proxy and _UV_RESOLVES.match(agent) and not canonical:
                 _refuse_other_paths(page.name, urls.values())
-            urls |= canonical
+            urls = self._without_tokens(scope, page.name, urls | canonical)
         elif not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
             base = f"{_prefix(scope)}{self._hosts.public.files}/packages"
@@ -402,6 +405,17 @@ class AsUpstream:
             return url if keeps_links else _prefix(scope) + location_of(url)
 
         return with_links(page, link)
+
+    def _without_tokens(self, scope: Scope, name: str, urls: dict[str, str]) -> dict[str, str]:
+        """Return the URLs of files that a request may see. The others get links to the node."""
+        if self._may_see_urls(scope) or (record := self._catalog.page_record(name)) is None:
+            return urls
+        index = record.origin or self._hosts.roots[0]
+        return {
+            filename: url
+            for filename, url in urls.items()
+            if not may_hold_token(url, index) or self._hosts.is_public(location_of(url))
+        }
 
 
 def _refuse_other_paths(name: str, urls: Iterable[str]) -> None:

@@ -71,6 +71,6 @@ def _with_refusals(send: Send) -> Send:
     return sending
 
 
-def _origin(catalog: Catalog, key: str, filename: str) -> Origin | None:
+def _origin(catalog: Catalog, _scope: Scope, key: str, filename: str) -> Origin | None:
     file = catalog.file(key, filename)
     return None if file is None else Origin(without_credentials(file.url), catalog.index_url)

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.client.project_indexes import INDEX_FOR_LOCKS
 from dpip.node.endpoints.as_upstream import AsUpstream
 from dpip.node.endpoints.stored_files import StoredFiles, counting_hits
 from dpip.resolution.closure.server import ClosureApplication
@@ -14,6 +15,8 @@ from dpip.simple.server.server import SimpleApplication
 from dpip.simple.server.upload import UploadServer
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from dpip.guard.policy import Guard
     from dpip.index.files.files import Files
     from dpip.index.files.provenance import ProvenanceStore
@@ -22,7 +25,9 @@ if TYPE_CHECKING:
     from dpip.node.endpoints.as_upstream import UpstreamHosts
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
+    from dpip.resolution.closure.protocol import Origin
     from dpip.settings import Settings
+    from dpip.simple.server.asgi import Scope
     from dpip.store.stores import Stores
 
 
@@ -38,6 +43,7 @@ class PackageApplications:
     guard: Guard
     hosts: UpstreamHosts
     traffic: Traffic
+    is_owner: Callable[[Scope], bool]
 
     def pages(self, view: View) -> Application:
         """Build `/simple/`."""
@@ -62,6 +68,11 @@ class PackageApplications:
         def may_pass_on(name: str) -> bool:
             return view.is_reader and self._is_unrestricted() and not self.index.is_closed(name)
 
+        def may_see_urls(scope: Scope) -> bool:
+            # Plain `pip lock` writes the URLs of files, and never has the owner's token.
+            is_for_lock = view.is_reader and scope["path"].startswith(INDEX_FOR_LOCKS)
+            return is_for_lock or self.is_owner(scope)
+
         async def read_metadata(key: str, filename: str) -> bytes:
             is_open = view.is_reader and key not in self.stored.owner_files
             return await (self.files.any_metadata if is_open else view.files.metadata)(
@@ -76,6 +87,7 @@ class PackageApplications:
             read_metadata=read_metadata,
             is_private=self.index.is_private,
             may_pass_on=may_pass_on,
+            may_see_urls=may_see_urls,
             check_name=partial(self.guard.check, ""),
         )
 
@@ -92,11 +104,16 @@ class PackageApplications:
 
     def closures(self, view: View) -> Application:
         """Build `/resolve/`. It has no builder: a node never runs code from an index."""
+
+        def origin(scope: Scope, key: str, filename: str) -> Origin | None:
+            is_owner = self.is_owner(scope)
+            return self.index.origin(key, filename, for_reader=view.is_reader, for_owner=is_owner)
+
         return ClosureApplication(
             pages=view.pages,
             files=view.files,
             validator=view.pages.validator,
-            origin=partial(self.index.origin, for_reader=view.is_reader),
+            origin=origin,
             confirmed_at=self.stored.catalog.confirmed_at,
         )
 

@@ -13,6 +13,7 @@ import msgspec
 from dpip.errors import DpipError
 from dpip.guard.rules import Action, short_line
 from dpip.guard.team_rules import TeamRules, encode_rules
+from dpip.http.urls import without_urls
 from dpip.node.http.limits import Limits, raise_file_limit
 from dpip.node.http.mounts import send_text
 from dpip.simple.model import is_valid_name
@@ -86,7 +87,7 @@ class TeamApplication(Router):
         except ProjectNotFound:
             answer = Nothing()
         except DpipError as error:
-            answer = CannotAnswer(error.message)
+            answer = CannotAnswer(without_urls(error.message))
         sign = partial(protocol.sign, request, answer, key)
         # A thread costs more than the signature of a short answer.
         signed = sign() if isinstance(answer, Nothing) else await asyncio.to_thread(sign)

@@ -104,10 +104,7 @@ class RequestStats:
 
 
 class RequestMonitor:
-    """Gives each request to `application` an ID, counts it in `stats`, and logs failures.
-
-    The outermost application of a node.
-    """
+    """Gives each request to `application` an ID, counts it in `stats`, and logs failures."""
 
     def __init__(self, application: Application, stats: RequestStats) -> None:
         self._application = application

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip import __version__
 from dpip.errors import DpipError
+from dpip.http.urls import without_urls
 from dpip.node.http.mounts import send_json
 from dpip.node.monitoring.logs import write_repeats
 
@@ -55,7 +56,7 @@ class Status:
         self._is_reader = is_reader
 
     async def health(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer that the node runs, with statistics. Only readers see the upstream index."""
+        """Answer that the node runs, with statistics. Only the owner sees upstream's URL."""
         del receive
         total, peers = self._traffic.total, self._peers()
         body = {
@@ -77,9 +78,9 @@ class Status:
             "hash_mismatches": total["hash_mismatches"],
         }
         if self._is_reader(scope):
-            body["upstream"] = self._upstream()
             body["readers_only"] = self._is_restricted()
         if self._is_owner(scope):
+            body["upstream"] = self._upstream()
             body["peer_list"] = list(map(asdict, peers))
         await send_json(send, 200, body)
 
@@ -117,7 +118,9 @@ class Problem:
 
     def as_dict(self, *, detailed: bool) -> dict[str, Any]:
         """Return the JSON form."""
-        found: dict[str, Any] = {"part": self.part, "message": self.message, "hint": self.hint}
+        # The hint may be that of any error.
+        hint = self.hint if detailed else without_urls(self.hint)
+        found: dict[str, Any] = {"part": self.part, "message": self.message, "hint": hint}
         if self.tasks:
             found["tasks"] = list(self.tasks)
         if self.detail and detailed:

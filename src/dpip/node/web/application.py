@@ -19,6 +19,7 @@ import jinja2
 
 from dpip import __version__
 from dpip.errors import DpipError
+from dpip.http.urls import without_urls
 from dpip.node.access.visitors import SignInRequired
 from dpip.node.web.display import FILTERS
 from dpip.node.web.views import Views
@@ -78,7 +79,7 @@ class WebApplication:
         script_hash = _integrity(self._static["app.js"])
         policy = POLICY.format(script=script_hash, style=_integrity(style.encode())).encode()
         self._headers = [(b"content-security-policy", policy), *PROTECTION]
-        self._templates.filters.update(FILTERS)
+        self._templates.filters.update(FILTERS, without_urls=without_urls)
         self._templates.globals.update(
             settings=site.settings,
             dpip_version=__version__,

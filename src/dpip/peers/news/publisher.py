@@ -47,7 +47,10 @@ BACKLOG_BATCH = 10
 
 
 class NewsPublisher:
-    """Publishes the changes of a catalog, except those of private and routed projects."""
+    """Publishes the changes of a catalog, except those of private and routed projects.
+
+    `is_secret` takes the URL of a file and the `origin` of its page, and withholds the project.
+    """
 
     def __init__(
         self,
@@ -55,7 +58,10 @@ class NewsPublisher:
         database: PeerDatabase,
         processor: ProcessorInterface,
         cache: Cache,
+        *,
+        is_secret: Callable[[str, str], bool] = lambda _url, _origin: False,
     ) -> None:
+        self._is_secret = is_secret
         self._catalog = catalog
         self._database = database
         self._processor = processor
@@ -137,6 +143,9 @@ class NewsPublisher:
 
     def _page_news(self, record: PageRecord, page: StoredPage) -> list[KnowledgeObject]:
         project = with_origins(decode_project(page.json), self._catalog)
+        if any(self._is_secret(file.url, record.origin) for file in project.files):
+            # Peers download from these URLs and write them into lock files, so no others will do.
+            return []
         cids = {}
         for file in project.files:
             archive = self._catalog.archive(file.sha256 or "")

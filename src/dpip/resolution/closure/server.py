@@ -47,7 +47,7 @@ class ClosureApplication:
     """ASGI application for the closure protocol.
 
     `validator` returns the ETag of a fresh page, if that is cheaper than reading the page. `origin`
-    returns where a file comes from by its key and name, or None if the caller must not know.
+    returns where a file comes from by its key and name, or None if the request must not learn it.
     `read_page` replaces `pages.page`. `confirmed_at` returns when upstream last confirmed a page.
     """
 
@@ -57,7 +57,7 @@ class ClosureApplication:
         pages: PageSource,
         files: FileSource,
         validator: Callable[[str], Awaitable[str | None]] | None = None,
-        origin: Callable[[str, str], protocol.Origin | None] = lambda _key, _filename: None,
+        origin: Callable[[Scope, str, str], protocol.Origin | None] = lambda *_: None,
         read_page: Callable[[str], Awaitable[StoredPage]] | None = None,
         confirmed_at: Callable[[str], float] = lambda _name: 0.0,
     ) -> None:
@@ -93,21 +93,21 @@ class ClosureApplication:
 
     async def _answer_missing(self, scope: Scope, receive: Receive, send: Send) -> None:
         asked = await read_body(scope, receive, protocol.MAX_REQUEST)
-        await _send(send, "identity", protocol.encode(await self._missing(asked)))
+        await _send(send, "identity", protocol.encode(await self._missing(scope, asked)))
 
     async def _answer_origins(self, scope: Scope, receive: Receive, send: Send) -> None:
         asked = await read_body(scope, receive, protocol.MAX_REQUEST)
-        await _send(send, "gzip", await asyncio.to_thread(self._origins, asked))
+        await _send(send, "gzip", await asyncio.to_thread(self._origins, scope, asked))
 
-    def _origins(self, body: bytes) -> bytes:
+    def _origins(self, scope: Scope, body: bytes) -> bytes:
         """Return the origins of files."""
         try:
             files = protocol.decode_files(body)
         except msgspec.DecodeError as error:
             raise BadRequest(f"invalid list of files: {error}") from None
-        return gzip.compress(protocol.encode([self._origin(*file) for file in files]), 1)
+        return gzip.compress(protocol.encode([self._origin(scope, *file) for file in files]), 1)
 
-    async def _missing(self, body: bytes) -> list[tuple[str, str]]:
+    async def _missing(self, scope: Scope, body: bytes) -> list[tuple[str, str]]:
         """Return the files of a solution that are not stored, and start to confirm its pages."""
         started = time.time()
         _, outcome = await self._run(_decode(body)[1])
@@ -119,7 +119,7 @@ class ClosureApplication:
             path, filename = urlsplit(pin.file.url).path, pin.file.filename
             key = path.split("/")[-2]
             if self._files.whole(key, filename) is None:
-                origin = self._origin(key, filename)
+                origin = self._origin(scope, key, filename)
                 missing.append((path, origin.url if origin else ""))
         return missing
 

@@ -119,13 +119,18 @@ async def send_file(send: Send, file: BinaryIO, offset: int, count: int, *, is_l
         await send({"type": "http.response.body", "body": data, "more_body": count > 0})
 
 
+def error_body(slug: str, message: str, hint: str) -> bytes:
+    """Return the JSON of an error response."""
+    return msgspec.json.encode({"error": slug, "message": message, "hint": hint})
+
+
 async def send_error(send: Send, error: DpipError, *, status: int | None = None) -> None:
     """Send an error as JSON, with headers that prevent caching.
 
     The exception is part of the ASGI message, so that other layers can log it and the server can
     use it as the reason phrase, which is all that installers show.
     """
-    body = msgspec.json.encode({"error": error.slug, "message": error.message, "hint": error.hint})
+    body = error_body(error.slug, error.message, error.hint)
     headers = [
         (b"content-type", b"application/json"),
         (b"content-length", b"%d" % len(body)),

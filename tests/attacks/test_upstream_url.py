@@ -1,0 +1,178 @@
+"""The URL of an index may have a token in its path, so no answer shows it to others."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from dataclasses import replace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from tests.attacks.test_every_route import paths_to
+from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
+from tests.team.office import GOOD, Office, in_office
+
+from dpip.http.urls import may_hold_token, without_urls
+from dpip.ipc.owner import Owner
+from dpip.ipc.process import this_process
+from dpip.mirror.sync.due import SyncItem
+from dpip.mirror.sync.queue import SyncQueue
+from dpip.node.lifecycle import Node
+from dpip.node.network_settings import peer_config
+from dpip.peers.news.publisher import NewsPublisher
+from dpip.settings import Settings
+from dpip.team.client import TeamClient, TeamError
+from dpip.team.protocol import AskPage
+from koinode import Cache
+
+SECRET = "s3cr3t"
+ROUTED = wheel("acme", "1.0")
+
+
+class SecretIndex(FixtureIndex):
+    """Has its pages and files below the secret."""
+
+    @property
+    def origin(self) -> str:
+        return f"{super().origin}/{SECRET}"
+
+    def handler(self) -> type[IndexHandler]:
+        class Handler(IndexHandler):
+            def answer(self) -> None:
+                self.path = self.path.removeprefix(f"/{SECRET}")
+                super().answer()
+
+        return Handler
+
+
+class Callers:
+    """A node whose upstream and route are a `SecretIndex`, and those who ask it."""
+
+    node: Node
+    url: str
+
+    def __init__(self, office: Office) -> None:
+        self.office, self.index = office, office.enter_context(SecretIndex())
+        self.index.add("demo", GOOD)
+        self.index.add("acme", ROUTED)
+
+    async def start(self) -> None:
+        self.node = self.office.node("secret", index_url=self.index.url)
+        self.url = await self.office.listen(self.node.application)
+        self.office.route("acme-*", self.index.url, self.node)
+        _, token = self.node.stored.private.add_token("ci", None, "2026", None)
+        self.owner = {"authorization": f"Bearer {Owner(self.node.settings.home).token()}"}
+        self.others = {
+            "stranger": {"via": "proxy"},
+            "stranger as dpip's proxy": {"via": "proxy", "dpip-relay": "{}"},
+            "reader by address": {},
+            "token holder": {"via": "proxy", "authorization": f"Bearer {token}"},
+        }
+
+    async def ask(self, path: str, headers: dict[str, str], body: Any = None) -> str:
+        """Return the whole answer: status line, headers and body."""
+        method, url = "GET" if body is None else "POST", self.url + path
+        async with self.office.session.request(method, url, headers=headers, json=body) as answer:
+            return f"{answer.status} {answer.reason} {answer.raw_headers} {await answer.read()!r}"
+
+    async def leaks(self, headers: dict[str, str]) -> set[str]:
+        """Return the requests whose answers have the secret."""
+        requests: list[tuple[str, Any]] = [
+            ("/simple/", None),
+            ("/upstream/lock/simple/demo/", None),
+        ]
+        for file in (GOOD, ROUTED):
+            name = file.filename.partition("-")[0]
+            paths = [*paths_to(file, "x", self.office.index), f"/simple/{name}-other/"]
+            requests += [(path, None) for path in paths]
+            requests.append(("/resolve/v1/origins", [(file.sha256, file.filename)]))
+        return {path for path, body in requests if SECRET in await self.ask(path, headers, body)}
+
+
+@in_office()
+async def test_no_answer_shows_the_url_of_an_index_to_others(office: Office) -> None:
+    callers = Callers(office)
+    await callers.start()
+    for name in ("demo", "acme"):
+        await callers.ask(f"/simple/{name}/", callers.owner)
+    # The pages are stored, but no file.
+    callers.index.switches.status = 403
+    queue = SyncQueue(callers.node.stored.catalog)
+    callers.node.stored.home.mirror_config.write_text("[mirror]\n")
+    queue.add([SyncItem("demo")], 0).result()
+    queue.mark_failed("demo", 1, 0, f"{callers.index.url}demo/ returned 500").result()
+    for caller, headers in callers.others.items():
+        # Plain `pip lock` needs the URLs of files.
+        allowed = set() if "stranger" in caller else {"/upstream/lock/simple/demo/"}
+        assert await callers.leaks(headers) == allowed, caller
+    assert await callers.leaks(callers.owner) >= {
+        "/simple/demo-other/",
+        "/simple/acme-other/",
+        f"/files/{GOOD.sha256}/{GOOD.filename}",
+        "/healthz/",
+        "/mirror/",
+        "/network/",
+        "/resolve/v1/origins",
+    }
+    admin = Owner(callers.node.settings.home).admin_token(*this_process())
+    route = {"pattern": "lamp", "source": f"ftp://index.example/{SECRET}/"}
+    answer = await callers.ask("/admin/set_route", {"authorization": f"Bearer {admin}"}, route)
+    assert answer.startswith(("4", "5"))
+    assert SECRET in answer
+    answer = await callers.ask("/simple/demo-other/", {})
+    assert answer.count("[hidden URL] denied access (403)") == 2, "in the status line and the body"
+
+
+@in_office()
+async def test_a_member_is_not_told_the_url_of_a_route_that_fails(office: Office) -> None:
+    office.route("acme", f"{office.index.origin}/{SECRET}/simple/")
+    office.index.switches.status = 403
+    async with aclosing(TeamClient(await office.invite(), Settings(home=office.folder))) as client:
+        with pytest.raises(TeamError, match=r"cannot answer: \[hidden URL\] denied access"):
+            await client.ask(AskPage("acme"))
+
+
+@in_office()
+async def test_no_news_has_the_token_of_upstream(office: Office) -> None:
+    def news(**changes: Any) -> str:
+        node, unused = callers.node, Mock()
+        config = peer_config(replace(node.settings, **changes), node.index, node.stored.state)
+        publisher = NewsPublisher(
+            node.stored.catalog, unused, unused, cache, is_secret=config.is_secret_url
+        )
+        return repr(publisher.news("demo"))
+
+    callers, cache = Callers(office), Cache(office.folder / "news")
+    await callers.start()
+    await callers.ask("/simple/demo/", {})
+    assert SECRET not in news()
+    assert SECRET in news(share_upstream=True)
+
+
+@pytest.mark.parametrize(
+    ("message", "shown"),
+    [
+        ("https://a.example/t/x/: too many redirects", "[hidden URL]: too many redirects"),
+        ("sent to 'ftp://me:pw@a.example/it's/', no HTTP", "sent to '[hidden URL]', no HTTP"),
+        ("http://[::1]:80/t?a=b returned 500", "[hidden URL] returned 500"),
+        (
+            "https://t.example:8/x/ cannot be fetched: cannot connect to t.example:8",
+            "[hidden URL] cannot be fetched: cannot connect to [hidden host]:8",
+        ),
+    ],
+)
+def test_a_message_keeps_its_reason(message: str, shown: str) -> None:
+    assert without_urls(message) == shown
+
+
+@pytest.mark.parametrize(
+    ("url", "index", "expected"),
+    [
+        ("https://a.example/t0k/lamp.whl", "https://a.example/t0k/simple/", True),
+        ("https://cdn.example/lamp.whl?key=t0k", "https://a.example/team/t0k/simple/", True),
+        ("https://cdn.example/packages/lamp.whl", "https://a.example/t0k/simple/", False),
+        ("https://a.example/simple/lamp/lamp.whl", "https://a.example/simple/", False),
+    ],
+)
+def test_urls_that_may_hold_a_token(url: str, index: str, expected: bool) -> None:
+    assert may_hold_token(url, index) is expected
