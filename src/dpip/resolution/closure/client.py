@@ -147,7 +147,7 @@ def solve(
     """Solve with a response. Projects with too few files in it are read from the index."""
     from_index: set[str] = set()
     while True:
-        facts = ResponseFacts(resolver, response, node, frozenset(from_index))
+        facts = ResponseFacts(resolver, response, without_credentials(node), frozenset(from_index))
         try:
             return _check_files(run_session(request, facts, resolver.facts.fetch, with_hints=False))
         except NotInResponse as error:
