@@ -2,7 +2,7 @@
 
 Resolving uses metadata files only. After the download, the METADATA in the wheel must match them;
 otherwise the index served inconsistent data and the solution may be wrong. Archives that different
-programs would read differently are rejected. If an index gives no hashes, they are computed here.
+programs would read differently are rejected.
 """
 
 from __future__ import annotations
@@ -11,10 +11,8 @@ import threading
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from msgspec.structs import replace
-
 from dpip.resolution.errors import BadMetadata, CannotWrite, MetadataDiffers
-from dpip.resolution.fetch.downloads import hash_of
+from dpip.resolution.fetch.downloads import MAX_TRANSFERS
 from dpip.resolution.fetcher import in_parallel
 from dpip.resolution.metadata import local_archives, sources
 
@@ -24,9 +22,6 @@ if TYPE_CHECKING:
 
     from dpip.resolution.fetch.downloads import Downloads
     from dpip.resolution.search.result import Pin
-
-MAX_TRANSFERS = 8
-"""Limit of concurrent downloads, which are limited by bandwidth and not by latency."""
 
 
 def download(
@@ -55,22 +50,6 @@ def download(
 def has_file(pin: Pin) -> bool:
     """Return whether a pin has an archive, as opposed to a directory or a repository."""
     return not pin.url or pin.file.sha256 is not None
-
-
-def with_hashes(pins: Sequence[Pin], paths: Sequence[Path]) -> tuple[Pin, ...]:
-    """Return the pins with the hashes of the files that `download` returned as `paths`."""
-    fetched = dict(zip((pin.file.url for pin in pins if has_file(pin)), paths, strict=True))
-    return tuple(
-        pin
-        if pin.file.sha256 is not None or pin.file.url not in fetched
-        else _with_hash(pin, fetched[pin.file.url])
-        for pin in pins
-    )
-
-
-def _with_hash(pin: Pin, path: Path) -> Pin:
-    file = replace(pin.file, sha256=hash_of(path), size=path.stat().st_size)
-    return replace(pin, file=file, files=(file, *pin.files[1:]))
 
 
 def verify(pin: Pin, path: Path) -> None:

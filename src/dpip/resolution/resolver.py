@@ -16,7 +16,8 @@ from dpip.errors import DpipError
 from dpip.http.transport import Transport
 from dpip.resolution.errors import BuildFailed
 from dpip.resolution.fetch.downloads import Downloads
-from dpip.resolution.fetch.find_links import FindLinks, with_hashes
+from dpip.resolution.fetch.find_links import FindLinks, is_on_disk
+from dpip.resolution.fetch.hashes import with_hashes
 from dpip.resolution.fetch.project_pages import IndexClient, SharedPages
 from dpip.resolution.fetcher import FactFetcher
 from dpip.resolution.markers.environment import current_target
@@ -135,9 +136,10 @@ class Resolver:
             )
         except DpipError as error:
             raise with_requirement_chain(error, request, facts.records()) from error.__cause__
-        if not self.config.find_links:
-            return outcome
-        return with_hashes(outcome) if isinstance(outcome, Solution) else outcome
+        if self.config.find_links and isinstance(outcome, Solution):
+            # Other files without a hash take a download, which is left to callers that need it.
+            return with_hashes(outcome, self.downloads, is_on_disk)
+        return outcome
 
     def wheel(self, pin: Pin, build_requirements: BuildRequirements | None = None) -> Path:
         """Return a pin's wheel, downloaded or built. Raises DpipError."""

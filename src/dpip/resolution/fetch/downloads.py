@@ -10,8 +10,10 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from hashlib import sha256
+from hashlib import file_digest, sha256
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from dpip.http.errors import HttpFailure, Unreachable
 from dpip.http.transport import CHUNK, Request
@@ -23,7 +25,7 @@ from dpip.system.locks import writing
 from dpip.system.names import is_plain_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Mapping
     from pathlib import Path
 
     from dpip.http.transport import Response, Transport
@@ -31,6 +33,8 @@ if TYPE_CHECKING:
 
 ATTEMPTS = 4
 """Number of attempts for an interrupted download."""
+MAX_TRANSFERS = 8
+"""Limit of concurrent downloads, which are limited by bandwidth and not by latency."""
 
 
 class Downloads:
@@ -90,15 +94,41 @@ class Downloads:
         cached = self.cached(digest, filename)
         if cached is not None and digest is not None:
             return cached, digest
-        if self._offline and not self._transport.is_at_store(url):
-            raise NotOffline(f"{filename} is not in the cache, and dpip is offline")
-        if digest is not None:
-            target = self.path(digest, filename)
-            fetch(self._transport, url, target, digest)
-            return target, digest
+        if digest is None:
+            return self.add(self._fetch_unknown(url, filename), filename)
+        self._check_online(url, filename)
+        target = self.path(digest, filename)
+        fetch(self._transport, url, target, digest)
+        return target, digest
+
+    def hashed(self, file: CandidateFile, *, keep: bool) -> CandidateFile:
+        """Return a file with its SHA-256 and size. With `keep`, a download stays in the cache.
+
+        Raises the errors of `get`.
+        """
+        is_kept = keep or file.url.startswith("file:")
+        if is_kept:
+            path, digest = self.get(file.url, file.filename, None)
+        else:
+            path = self._fetch_unknown(file.url, file.filename)
+            digest = hash_of(path)
+        try:
+            check_hashes(path, dict(file.other_hashes), without_credentials(file.url))
+            return msgspec.structs.replace(file, sha256=digest, size=path.stat().st_size)
+        finally:
+            if not is_kept:
+                discard(path)
+
+    def _fetch_unknown(self, url: str, filename: str) -> Path:
+        """Download a file whose hash is not known, under a temporary name."""
+        self._check_online(url, filename)
         part = self._directory / f"{os.urandom(8).hex()}.part"
         fetch(self._transport, url, part, None)
-        return self.add(part, filename)
+        return part
+
+    def _check_online(self, url: str, filename: str) -> None:
+        if self._offline and not self._transport.is_at_store(url):
+            raise NotOffline(f"{filename} is not in the cache, and dpip is offline")
 
     def _local(self, url: str, digest: str | None) -> tuple[Path, str]:
         path = local_path(url)
@@ -204,6 +234,15 @@ def hash_of(path: Path) -> str:
         while chunk := file.read(4 * CHUNK):
             found.update(chunk)
     return found.hexdigest()
+
+
+def check_hashes(path: Path, hashes: Mapping[str, str], where: str) -> None:
+    """Raise HashMismatch unless all hashes match. They are given by the name of their algorithm."""
+    for name, expected in hashes.items():
+        with path.open("rb") as file:
+            found = file_digest(file, name).hexdigest()
+        if found != expected.lower():
+            raise HashMismatch(f"{where}: {name} is {found}, not {expected}")
 
 
 def discard(path: Path) -> None:

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import threading
-from hashlib import file_digest
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
-
-from msgspec.structs import replace
 
 from dpip.errors import UsageError
 from dpip.http.transport import get
@@ -24,7 +21,6 @@ if TYPE_CHECKING:
     from dpip.http.transport import Transport
     from dpip.resolution.fetch.page_parser import ParsedPage
     from dpip.resolution.search.facts import CandidateFile
-    from dpip.resolution.search.result import Solution
 
 
 class FindLinks:
@@ -81,27 +77,9 @@ class FindLinks:
         )
 
 
-def with_hashes(solution: Solution) -> Solution:
-    """Return the solution with hash and size of its local files, which no index provides."""
-    if not any(_is_unlisted(file) for pin in solution.pins for file in pin.files):
-        return solution
-    pins = []
-    for pin in solution.pins:
-        files = tuple(_hashed(file) if _is_unlisted(file) else file for file in pin.files)
-        pins.append(replace(pin, files=files, file=files[pin.files.index(pin.file)]))
-    return replace(solution, pins=tuple(pins))
-
-
-def _is_unlisted(file: CandidateFile) -> bool:
-    return file.sha256 is None and file.url.startswith("file:") and local_path(file.url).is_file()
-
-
-def _hashed(file: CandidateFile) -> CandidateFile:
-    path = local_path(file.url)
-    with path.open("rb") as opened:
-        return replace(
-            file, sha256=file_digest(opened, "sha256").hexdigest(), size=path.stat().st_size
-        )
+def is_on_disk(file: CandidateFile) -> bool:
+    """Return whether a listed file is on this machine."""
+    return file.url.startswith("file:") and local_path(file.url).is_file()
 
 
 def local_path(place: str) -> Path:

@@ -16,7 +16,7 @@ import msgspec
 
 from dpip.http.errors import BadAnswer
 from dpip.resolution.names import file_version
-from dpip.resolution.search.facts import CandidateFile, ProjectPage
+from dpip.resolution.search.facts import OTHER_HASHES, CandidateFile, ProjectPage
 from dpip.simple.json_codec import decode_files
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.urls import join_url
@@ -76,6 +76,7 @@ class FileRow(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defau
     yanked: str | None = None
     upload_time: str | None = None
     metadata_sha256: str | None = None
+    other_hashes: tuple[tuple[str, str], ...] = ()
 
 
 def absolute_url(base: str, url: str) -> str:
@@ -136,16 +137,17 @@ def read_rows(body: bytes, url: str, *, is_json: bool) -> tuple[list[FileRow], s
 
 
 def _row(file: File) -> FileRow:
-    metadata = file.core_metadata
+    metadata, digest = file.core_metadata, sha256_of(file.hashes.get("sha256"))
     return FileRow(
         file.filename,
         file.url,
-        sha256_of(file.hashes.get("sha256")),
+        digest,
         file.size,
         file.requires_python or "",
         file.yanked,
         file.upload_time,
         None if metadata is None else sha256_of(metadata.get("sha256")) or "",
+        () if digest else tuple(each for each in file.hashes.items() if each[0] in OTHER_HASHES),
     )
 
 
@@ -192,6 +194,7 @@ def candidate(row: FileRow, page: ParsedPage) -> CandidateFile:
         upload_time=_seconds(row.upload_time),
         metadata_sha256=row.metadata_sha256,
         index=page.index,
+        other_hashes=row.other_hashes,
     )
 
 

@@ -22,7 +22,7 @@ CREATED_BY = "dpip"
 
 
 def render(solution: Solution, *, requires_python: str = "") -> str:
-    """Return a `portable` solution as the text of pylock.toml."""
+    """Return a `portable` solution, whose files all have a SHA-256, as the text of pylock.toml."""
     lines = ['lock-version = "1.0"']
     if solution.environments:
         lines.append(f"environments = {_value(list(solution.environments))}")
@@ -89,8 +89,7 @@ def _file(file: CandidateFile) -> dict[str, object]:
     if file.upload_time is not None:
         fields["upload-time"] = datetime.fromtimestamp(file.upload_time, UTC)
     fields |= _location(file.url) | _size(file)
-    # The key is required. The table is empty if the index gave no hash.
-    fields["hashes"] = {"sha256": file.sha256} if file.sha256 else {}
+    fields["hashes"] = {"sha256": file.sha256}
     return fields
 
 
@@ -105,7 +104,7 @@ def _inline(fields: Mapping[str, object]) -> str:
 def _value(value: object) -> str:
     """Return a value as TOML. JSON strings are valid TOML strings, including escapes."""
     if isinstance(value, dict):
-        return _inline(value) if value else "{}"
+        return _inline(value)
     if isinstance(value, list):
         return "[" + ", ".join(_value(each) for each in value) + "]"
     if isinstance(value, datetime):

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import subprocess
 import tempfile
-from hashlib import file_digest
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
@@ -19,6 +18,7 @@ from dpip.errors import UsageError
 from dpip.http.errors import BadAnswer, HttpFailure
 from dpip.http.urls import without_credentials
 from dpip.resolution.errors import BadMetadata, BuildFailed, HashMismatch, NotOffline
+from dpip.resolution.fetch.downloads import check_hashes
 from dpip.resolution.fetch.find_links import local_path
 from dpip.resolution.locations import fragment, path_of, split_revision, without_password
 from dpip.resolution.metadata import core_metadata, records
@@ -26,6 +26,7 @@ from dpip.resolution.project.files import ProjectFiles
 from dpip.resolution.project.sources import located, sources_of_project
 from dpip.resolution.project.workspace import ProjectFolder
 from dpip.resolution.search.facts import (
+    OTHER_HASHES,
     CandidateFile,
     Dependencies,
     DirectReference,
@@ -45,8 +46,6 @@ if TYPE_CHECKING:
     from dpip.resolution.search.facts import FileKind
 
 VCS = frozenset({"git"})
-OTHER_HASHES = frozenset({"md5", "sha1", "sha224", "sha384", "sha512"})
-"""Hash algorithms that a URL fragment may name besides sha256, as in pip."""
 
 
 class DirectUrlReader:
@@ -111,7 +110,7 @@ class DirectUrlReader:
         others = {name: value for name, value in fragment(url).items() if name in OTHER_HASHES}
         if digest is None or kind == "sdist" or others or file.url != bare:
             path, digest = self._downloads.get(bare, filename, digest)
-            _check(path, others, without_credentials(bare))
+            check_hashes(path, others, without_credentials(bare))
             file = replace(file, sha256=digest, size=path.stat().st_size)
             if kind == "sdist":
                 return self._from_sdist(url, file, path, subdirectory)
@@ -219,15 +218,6 @@ def _in_repository(source: PackageSource, project: ProjectFolder, url: str) -> P
     inner = path.relative_to(project.top).as_posix()
     inside = url.partition("#")[0] + ("" if inner == "." else f"#subdirectory={inner}")
     return replace(source, url=inside, written="", editable=False)
-
-
-def _check(path: Path, hashes: Mapping[str, str], where: str) -> None:
-    """Raise HashMismatch unless all hashes match."""
-    for name, expected in hashes.items():
-        with path.open("rb") as file:
-            found = file_digest(file, name).hexdigest()
-        if found != expected.lower():
-            raise HashMismatch(f"{where}: {name} is {found}, not {expected}")
 
 
 def check_out(repository: str, revision: str, tree: Path) -> str:

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 FileKind = Literal["wheel", "sdist"]
+OTHER_HASHES = frozenset({"md5", "sha1", "sha224", "sha384", "sha512"})
+"""Hash algorithms that a URL or a page may name besides sha256, as in pip."""
 
 
 class CandidateFile(msgspec.Struct, frozen=True):
@@ -40,6 +42,8 @@ class CandidateFile(msgspec.Struct, frozen=True):
     """None if the index offers no metadata file, empty if it gives no hash for it."""
     index: str = ""
     """Base URL of the index that listed it."""
+    other_hashes: tuple[tuple[str, str], ...] = ()
+    """Algorithms and digests, if the file is listed without a SHA-256."""
 
 
 class ProjectPage(msgspec.Struct, frozen=True):

@@ -28,6 +28,7 @@ from dpip.http.errors import HttpFailure
 from dpip.http.urls import without_credentials
 from dpip.output import is_stream
 from dpip.resolution import dates, download_pins
+from dpip.resolution.fetch.hashes import with_hashes
 from dpip.resolution.formats import lockfile, portable, pylock, requirement
 from dpip.resolution.formats.cacheable import cacheable_texts, is_changeable
 from dpip.resolution.names import normalize
@@ -192,6 +193,8 @@ def run(args: argparse.Namespace) -> int:
                 if reason := resolving.reason_of_node(outcome.explanation, engine, words, options):
                     sys.stderr.write(f"dpip: {reason}\n")
                 return 1
+            if _writes_hashes(args):
+                outcome = _with_hashes(outcome, request, engine, args)
             solution = _with_files(outcome, engine, words, args)
         except HttpFailure as error:
             resolving.add_reason(error, engine, words, options)
@@ -311,16 +314,33 @@ def _warn(args: argparse.Namespace, line: str) -> None:
         sys.stderr.write(f"warning: {line}\n")
 
 
+def _writes_hashes(args: argparse.Namespace) -> bool:
+    return bool(args.generate_hashes or args.format != "requirements")
+
+
+def _with_hashes(
+    solution: Solution, request: ResolveRequest, engine: Resolver, args: argparse.Namespace
+) -> Solution:
+    """Return the solution with a hash for each file that is written."""
+    emitted = {pin.name for pin in _emitted(solution, request, args).pins}
+    # A file that is not written is not worth a download.
+    written = {
+        file
+        for pin in solution.pins
+        if pin.name in emitted
+        for file in (pin.files if request.all_files else [pin.file])
+    }
+    with Progress("computing hashes", quiet=args.quiet, style=args.progress_bar):
+        return with_hashes(solution, engine.downloads, written.__contains__)
+
+
 def _with_files(
     outcome: Solution, engine: Resolver, words: CommandInputs, args: argparse.Namespace
 ) -> Solution:
     """Download the files if that was asked for, and return the solution with their final URLs."""
     if args.download:
         with Progress("downloading", unit="B", quiet=args.quiet, style=args.progress_bar) as bar:
-            there = download_pins.download(
-                outcome.pins, Path(args.download), engine.downloads, bar.show
-            )
-        outcome = replace(outcome, pins=download_pins.with_hashes(outcome.pins, there))
+            download_pins.download(outcome.pins, Path(args.download), engine.downloads, bar.show)
         for pin in outcome.pins:
             if not download_pins.has_file(pin):
                 _warn(args, f"{pin.name} has no file to download")
