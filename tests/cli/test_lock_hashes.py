@@ -1,4 +1,4 @@
-"""Lock files have a hash for each file, also if the index gives none."""
+"""Lock files have hashes even if the index gives none, and keep their hashes and commits."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from tests import programs
+from tests.cli.projects import commit, git, project
 from tests.node.nodes import node
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 
@@ -120,3 +121,165 @@ def test_pip_and_uv_install_the_locks_that_were_made_through_a_node(
             words = ["--require-hashes", "-i", index.url, "--target", str(target), "-r", output]
             subprocess.run([*tool, *words], check=True)
             assert (target / "lamp").is_dir()
+
+
+# A second resolve
+
+TAMPERED = wheel("lamp", "1.0", files={"lamp/more.py": b""})
+
+
+def with_sha256(file: Archive) -> str:
+    return f"#sha256={file.sha256}"
+
+
+@pytest.mark.parametrize("output", OUTPUTS)
+@pytest.mark.parametrize("place", ["index", "index without hashes", "page", "folder", "URL"])
+def test_a_changed_file_is_refused_until_it_is_upgraded(
+    index: Folder, output: str, place: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def release(file: Archive) -> None:
+        index.projects["lamp"] = [file, SOURCE]
+        Path("wheels", file.filename).write_bytes(file.content)
+
+    Path("wheels").mkdir()
+    words = {
+        "page": ["--no-index", "-f", f"{index.url}lamp/"],
+        "folder": ["--no-index", "-f", "wheels"],
+        "URL": ["-i", index.url, "-c", "url.txt"],
+    }.get(place, ["-i", index.url])
+    Path("url.txt").write_text(f"lamp @ {index.origin}/packages/{WHEEL.filename}")
+    if place == "index":
+        index.fragment = with_sha256
+    release(WHEEL)
+    assert lock(output, *words) == lock(output, *words) == 0
+    assert "warning" not in capsys.readouterr().err
+    before = Path(output).read_text()
+    release(TAMPERED)
+    for more in ([], ["--universal"], ["--download", "files"], ["-P", "other"]):
+        assert lock(output, *words, "--no-cache", *more) == 1
+        assert f"in the output file: {WHEEL.filename}\n" in capsys.readouterr().err
+    assert Path(output).read_text() == before
+    assert not Path("files").exists()
+    assert lock(output, *words, "-P", "Lamp") == 0
+    assert hashes(output) - hashes_of(SOURCE) == hashes_of(TAMPERED)
+    release(WHEEL)
+    assert lock(output, *words, "--upgrade") == 0
+    assert Path(output).read_text() == before
+
+
+@pytest.mark.parametrize("output", OUTPUTS)
+def test_an_own_archive_gets_its_new_hash_with_a_warning(
+    index: Folder, output: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for file in (WHEEL, TAMPERED):
+        Path(file.filename).write_bytes(file.content)
+        assert (
+            main.main(
+                [
+                    "resolve",
+                    f"./{file.filename}",
+                    "--generate-hashes",
+                    "-o",
+                    output,
+                    "-i",
+                    index.url,
+                ]
+            )
+            == 0
+        )
+        assert hashes(output) == hashes_of(file)
+    assert capsys.readouterr().err.count(f"{WHEEL.filename} has changed") == 1
+
+
+def test_a_hash_in_the_input_replaces_that_in_the_output(index: Folder) -> None:
+    index.fragment = with_sha256
+    for file in (WHEEL, TAMPERED):
+        index.projects["lamp"] = [file]
+        Path("in.txt").write_text(f"lamp==1.0 --hash=sha256:{file.sha256}")
+        assert lock("lock.txt", "-i", index.url, "-c", "in.txt") == 0
+        assert hashes("lock.txt") == hashes_of(file)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("output", OUTPUTS[:2])
+def test_files_come_and_go_as_with_uv(
+    index: Folder, output: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    index.fragment = with_sha256
+    Path("uv").mkdir()
+    Path("in.txt").write_text("lamp")
+    uv = [str(programs.require("uv")), "pip", "compile", "-q", "--no-cache", "in.txt"]
+    uv += ["--python", sys.executable, "--generate-hashes", "-i", index.url, "-o", f"uv/{output}"]
+    for files in ([WHEEL], [WHEEL, SOURCE], [WHEEL]):
+        index.projects["lamp"] = files
+        subprocess.run(uv, check=True)
+        assert lock(output, "-i", index.url) == 0
+        assert hashes(output) == hashes(f"uv/{output}")
+    assert SOURCE.filename in capsys.readouterr().err
+    index.projects["lamp"] = [TAMPERED]
+    assert lock(f"uv/{output}", "-i", index.url) == 1
+
+
+def test_a_requirements_file_keeps_its_hashes_and_downloads_only_their_files(index: Folder) -> None:
+    index.projects["lamp"] = [SOURCE, FOREIGN]
+    assert lock("lock.txt", "-i", index.url) == 0
+    for files in ([SOURCE], FILES):
+        index.projects["lamp"] = list(files)
+        assert lock("lock.txt", "-i", index.url, "--download", "files") == 0
+        assert hashes("lock.txt") == hashes_of(SOURCE, FOREIGN)
+    assert [path.name for path in Path("files").iterdir()] == [SOURCE.filename]
+
+
+@pytest.fixture
+def repository(tmp_path: Path) -> Path:
+    for name in ("lamp", "shade"):
+        (tmp_path / "repo" / name).mkdir(parents=True)
+        (tmp_path / "repo" / name / "pyproject.toml").write_text(project(name))
+    return tmp_path / "repo"
+
+
+def commits(output: str) -> set[str]:
+    return set(re.findall(r"\b[0-9a-f]{40}\b", Path(output).read_text()))
+
+
+@pytest.mark.parametrize(
+    ("output", "line"),
+    [
+        *((output, "lamp @ git+URL#subdirectory=lamp") for output in OUTPUTS),
+        *((output, "lamp @ git+URL@work#subdirectory=lamp") for output in OUTPUTS[:2]),
+        *((output, "git+${REPO}@work#subdirectory=lamp") for output in OUTPUTS[:2]),
+        ("lock.txt", "-e git+URL@work#egg=lamp&subdirectory=lamp"),
+    ],
+)
+def test_a_commit_stays_until_it_is_upgraded(
+    index: Folder, repository: Path, output: str, line: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def locked(*words: str) -> set[str]:
+        assert main.main(["resolve", "-r", "in.txt", "-o", output, "-i", index.url, *words]) == 0
+        return commits(output)
+
+    monkeypatch.setenv("REPO", repository.as_uri())
+    line = line.replace("URL", repository.as_uri())
+    Path("in.txt").write_text(line)
+    first = commit(repository)
+    git(repository, "checkout", "-b", "work")
+    assert locked() == {first}
+    second = commit(repository)
+    Path("in.txt").write_text(f"{line}\n{line.replace('lamp', 'shade')}")
+    assert locked() == locked("--universal", "-P", "other") == {first}
+    assert locked("-P", "lamp") == {second}
+    third = commit(repository)
+    assert locked("--upgrade") == {third}
+
+
+@pytest.mark.parametrize("output", OUTPUTS)
+def test_another_revision_in_the_input_moves_the_commit(
+    index: Folder, repository: Path, output: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for tag in ("v1", "v2"):
+        tagged = commit(repository)
+        git(repository, "tag", tag)
+        line = f"lamp @ git+{repository.as_uri()}@{tag}#subdirectory=lamp"
+        assert main.main(["resolve", line, "-o", output, "-i", index.url]) == 0
+        assert commits(output) == {tagged}
+    assert capsys.readouterr().err.count("lamp moves from commit") == 1

@@ -84,6 +84,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """URLs with the credentials for their hosts, besides those in `indexes`."""
     through: IndexCache | None = None
     """What the indexes of sources are read through; `indexes` have its URLs already."""
+    commits: tuple[tuple[str, str], ...] = ()
+    """URLs of repositories, each with the commit to read in place of its revision."""
 
 
 class Resolver:
@@ -245,8 +247,9 @@ class Resolver:
 
         offline, no_sources = self.config.offline, self.config.no_sources
         return DirectUrlReader(
-            self.downloads, metadata, sdists, offline=offline, no_sources=no_sources
-        )
+            self.downloads, metadata, sdists,
+            offline=offline, no_sources=no_sources, commits=self.config.commits,
+        )  # fmt: skip
 
     @cached_property
     def downloads(self) -> Downloads:

@@ -1,4 +1,4 @@
-"""Writes solutions as requirements.txt and JSON, and reads the pins of earlier ones.
+"""Writes solutions as requirements.txt and JSON. `earlier_lock.py` reads them again.
 
 `pylock.py` writes pylock.toml. The output is sorted and contains no times, and after `portable.py`
 no paths of this machine. So the same solution gives the same bytes. requirements.txt looks as
@@ -11,11 +11,9 @@ from __future__ import annotations
 import json
 import re
 import shlex
-import tomllib
 from typing import TYPE_CHECKING, Any
 
-from dpip.resolution import names
-from dpip.resolution.formats.portable import requirement_text
+from dpip.resolution.formats.portable import requested_revision, requirement_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -24,9 +22,8 @@ if TYPE_CHECKING:
     from dpip.resolution.search.request import UserRequirement
     from dpip.resolution.search.result import Pin, Solution
 
-_PIN = re.compile(
-    r"^([a-z0-9][\w.-]*)(?:\[[^\]]*\])?\s*={2,3}\s*([^\s;\\#,]+)", re.IGNORECASE | re.MULTILINE
-)
+REVISION_COMMENT = "    # revision "
+"""Says which branch or tag a commit is from, so that the next resolve can keep the commit."""
 
 
 def requirements(
@@ -51,7 +48,7 @@ def requirements(
     }
     return "".join(
         _line(pin, settings.get(pin.url or pin.name, ()), hashes=hashes)
-        + (_comment(pin, limits.get(pin.name, set())) if annotate else "")
+        + (_revision(pin) + _comment(pin, limits.get(pin.name, set())) if annotate else "")
         for pin in solution.pins
     )
 
@@ -62,6 +59,11 @@ def _line(pin: Pin, settings: Iterable[str], *, hashes: bool) -> str:
     options = [f"--config-settings {shlex.quote(each)}" for each in settings]
     options += [f"--hash=sha256:{digest}" for digest in hashes_of(pin)] if hashes else []
     return " \\\n    ".join([f"{pinned}{marker}", *options]) + "\n"
+
+
+def _revision(pin: Pin) -> str:
+    revision = requested_revision(pin)
+    return "" if revision in {"", pin.file.filename} else f"{REVISION_COMMENT}{revision}\n"
 
 
 def _comment(pin: Pin, limits: set[str]) -> str:
@@ -84,30 +86,7 @@ def _option(origin: str, option: str) -> str:
 
 def hashes_of(pin: Pin) -> list[str]:
     """Return the SHA-256 of all files of a pin, sorted: their order depends on this machine."""
-    return sorted({file.sha256 for file in pin.files if file.sha256})
-
-
-def pins(text: str, form: str) -> dict[str, tuple[str, ...]]:
-    """Return the versions by project in a lock file. Raises ValueError if it is invalid."""
-    found: dict[str, tuple[str, ...]] = {}
-    for name, written in _pins(text, form):
-        try:
-            version = str(names.version(written))
-        except ValueError:
-            continue
-        key = names.normalize(name)
-        found[key] = (*found.get(key, ()), version)
-    return found
-
-
-def _pins(text: str, form: str) -> list[tuple[str, str]]:
-    if form == "requirements" or not text.strip():
-        return _PIN.findall(text)
-    try:
-        packages = (json.loads if form == "json" else tomllib.loads)(text)["packages"]
-        return [(str(each["name"]), str(each.get("version"))) for each in packages]
-    except (KeyError, TypeError, AttributeError, RecursionError):
-        raise ValueError("it has no list of packages") from None
+    return sorted({*pin.kept_hashes, *(file.sha256 for file in pin.files if file.sha256)})
 
 
 _FILE_FIELDS = {

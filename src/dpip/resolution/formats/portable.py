@@ -92,6 +92,12 @@ def _unwritten(url: str, roots: Sequence[Path], place: OutputPlace) -> str:
     return relative_path(path, place.lock_folder or place.working_directory)
 
 
+def requested_revision(pin: Pin) -> str:
+    """Return the branch, tag or commit that a pin from a repository was asked for, or ""."""
+    revision = split_revision(pin.url)[1] if pin.url.startswith("git+") else ""
+    return revision and (split_revision(pin.written)[1] or revision)
+
+
 def _hides_revision(pin: Pin) -> bool:
     """Return whether one variable has both the repository and its revision."""
     has_revision = pin.url.startswith("git+") and split_revision(pin.url)[1]

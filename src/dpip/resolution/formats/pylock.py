@@ -10,6 +10,7 @@ import json
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from dpip.resolution.formats.portable import requested_revision
 from dpip.resolution.locations import fragment, path_of, split_revision
 
 if TYPE_CHECKING:
@@ -66,8 +67,8 @@ def _direct(pin: Pin) -> Iterator[str]:
     subdirectory = {"subdirectory": found} if found else {}
     if pin.url.startswith("git+"):
         vcs = {"type": "git", "url": split_revision(location)[0]}
-        if revision := split_revision(pin.url)[1]:
-            vcs["requested-revision"] = split_revision(pin.written)[1] or revision
+        if revision := requested_revision(pin):
+            vcs["requested-revision"] = revision
         yield f"vcs = {_inline(vcs | {'commit-id': pin.file.filename} | subdirectory)}"
     elif pin.file.sha256 is None:
         more = {"editable": True} if pin.editable else {}

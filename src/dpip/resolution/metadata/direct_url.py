@@ -20,7 +20,13 @@ from dpip.http.urls import without_credentials
 from dpip.resolution.errors import BadMetadata, BuildFailed, HashMismatch, NotOffline
 from dpip.resolution.fetch.downloads import check_hashes
 from dpip.resolution.fetch.find_links import local_path
-from dpip.resolution.locations import fragment, path_of, split_revision, without_password
+from dpip.resolution.locations import (
+    fragment,
+    path_of,
+    same_place,
+    split_revision,
+    without_password,
+)
 from dpip.resolution.metadata import core_metadata, records
 from dpip.resolution.project.files import ProjectFiles
 from dpip.resolution.project.sources import located, sources_of_project
@@ -52,6 +58,7 @@ class DirectUrlReader:
     """Reads direct references. Thread-safe.
 
     `no_sources` are the names, or ":all:", for which the sources of projects are not followed.
+    `commits` are URLs of repositories, each with the commit that a lock file has for it.
     """
 
     def __init__(
@@ -62,12 +69,14 @@ class DirectUrlReader:
         *,
         offline: bool = False,
         no_sources: Collection[str] = (),
+        commits: Sequence[tuple[str, str]] = (),
     ) -> None:
         self._downloads = downloads
         self._metadata = metadata
         self._sources = sources
         self._offline = offline
         self._no_sources = no_sources
+        self._commits = commits
 
     def read(self, url: str) -> DirectReference | UnavailableFact:
         """Return the package at a URL. Its fragment may contain hashes and a subdirectory."""
@@ -181,13 +190,25 @@ class DirectUrlReader:
         if self._offline:
             raise NotOffline(f"{without_credentials(url)}: cannot read a repository with --offline")
         repository, revision = split_revision(url)
-        commit = check_out(repository, unquote(revision) or "HEAD", directory)
+        locked = self._locked_commit(url)
+        try:
+            commit = check_out(repository, locked or unquote(revision) or "HEAD", directory)
+        except BuildFailed as error:
+            remark = "; --upgrade-package replaces the commit in the output file" if locked else ""
+            raise BuildFailed(error.message + remark) from None
         folder = directory / fragment(url).get("subdirectory", "")
         project = ProjectFolder(folder, ProjectFiles(), top=directory)
         find = project.document.find
         if not (find("project", "version") or find("tool", "poetry", "version")):
             _fetch_history(repository, commit, directory)
         return project, commit
+
+    def _locked_commit(self, url: str) -> str | None:
+        """Return the commit of this package, else of another from the same revision."""
+        root = url.partition("#")[0]
+        found = [commit for known, commit in self._commits if same_place(known, url)]
+        found += [x for known, x in self._commits if same_place(known.partition("#")[0], root)]
+        return next(iter(found), None)
 
     def wheel(self, url: str, target: Path) -> Path:
         """Build a wheel from a local directory or a repository into `target`."""

@@ -37,6 +37,8 @@ class Pin(msgspec.Struct, frozen=True):
     editable: bool = False
     wanted_by: tuple[str, ...] = ()
     """Names of the projects that require it, and origins of the user's requirements, sorted."""
+    kept_hashes: tuple[str, ...] = ()
+    """Those in an earlier requirements file. They stay even if the index lacks their files now."""
 
 
 class Statistics(msgspec.Struct, frozen=True):

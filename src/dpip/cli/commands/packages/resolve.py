@@ -27,10 +27,11 @@ from dpip.errors import UsageError
 from dpip.http.errors import HttpFailure
 from dpip.http.urls import without_credentials
 from dpip.output import is_stream
-from dpip.resolution import dates, download_pins
+from dpip.resolution import dates, download_pins, kept_pins
 from dpip.resolution.fetch.hashes import with_hashes
-from dpip.resolution.formats import lockfile, portable, pylock, requirement
+from dpip.resolution.formats import earlier_lock, lockfile, portable, pylock, requirement
 from dpip.resolution.formats.cacheable import cacheable_texts, is_changeable
+from dpip.resolution.formats.earlier_lock import EarlierLock
 from dpip.resolution.names import normalize
 from dpip.resolution.project.files import decode
 from dpip.resolution.search.request import UserRequirement
@@ -40,7 +41,7 @@ from dpip.units import counted, format_duration
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from dpip.client.resolve_input import CommandInputs, DefaultIndex
     from dpip.resolution.resolver import Resolver
@@ -59,10 +60,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Declare the options."""
     add_question(parser)
     add, flag, many = _adders(parser)
-    text = "Write to FILE instead of standard output, and keep the versions that it pins"
+    text = "Write to FILE instead of standard output, and keep what it pins"
     add("-o --output --output-file", "FILE", text)
-    flag("-U --upgrade", "Do not keep the versions in the output file")
-    text = "Do not keep the version of one package, or change it to VERSION"
+    flag("-U --upgrade", "Do not keep the versions, commits and hashes in the output file")
+    text = "Do not keep the pin of one package, or change it to VERSION"
     many("-P --upgrade-package", "NAME[==VERSION]", text)
     add("--format", None, "Output format (default: from FILE's extension)", choices=FORMATS)
     flag("--generate-hashes", "Include the hashes of all files")
@@ -176,15 +177,16 @@ def run(args: argparse.Namespace) -> int:
     where = resolve_input.default_index(options)
     # Before the inputs are read, so that a change in between makes the cached result invalid.
     cacheable = None if args.verbose else _cacheable_inputs(args, where)
-    pins = _existing_pins(args)
+    earlier = _earlier_lock(args)
     use_one_heap()
     words = resolve_input.read(options, where)
+    words = replace(words, places=replace(words.places, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
     with closing(resolving.open_resolver(words, options, progress.show)) as engine:
         try:
             with progress:
                 request, (outcome, fresh_until) = resolving.solve(
-                    engine, words, options, partial(_request, words, options, pins, args),
+                    engine, words, options, partial(_request, words, options, earlier, args),
                     node_max_age=cacheable.node_max_age(engine.now) if cacheable else 0.0,
                     on_conflict=partial(_print_conflict, args),
                 )  # fmt: skip
@@ -193,8 +195,7 @@ def run(args: argparse.Namespace) -> int:
                 if reason := resolving.reason_of_node(outcome.explanation, engine, words, options):
                     sys.stderr.write(f"dpip: {reason}\n")
                 return 1
-            if _writes_hashes(args):
-                outcome = _with_hashes(outcome, request, engine, args)
+            outcome = _as_locked(outcome, earlier, request, engine, args)
             solution = _with_files(outcome, engine, words, args)
         except HttpFailure as error:
             resolving.add_reason(error, engine, words, options)
@@ -216,7 +217,7 @@ def run(args: argparse.Namespace) -> int:
             args.words, str(directory), output=args.output, quiet=args.quiet,
             texts=cacheable.texts, states=cacheable.states,
             expires_at=float("inf") if options.offline else fresh_until,
-            warnings=warnings, body=body, summary=summary, kept_pins=bool(pins),
+            warnings=warnings, body=body, summary=summary, kept_pins=bool(earlier.pins),
         )  # fmt: skip
     return 0
 
@@ -229,21 +230,20 @@ def options_of(args: argparse.Namespace) -> ResolveOptions:
     return ResolveOptions(warn=partial(_warn, args), **given)
 
 
-def _existing_pins(args: argparse.Namespace) -> dict[str, tuple[str, ...]]:
-    """Return the versions in the output file that are to be kept, by project."""
+def _earlier_lock(args: argparse.Namespace) -> EarlierLock:
+    """Return the pins in the output file that are to be kept."""
     if not args.output or args.upgrade or output.is_stream(args.output):
-        return {}
+        return EarlierLock()
     try:
-        pins = lockfile.pins(decode(Path(args.output).read_bytes()), args.format)
+        found = earlier_lock.read(decode(Path(args.output).read_bytes()), args.format, os.environ)
     except FileNotFoundError:
-        return {}
+        return EarlierLock()
     except (OSError, ValueError, LookupError) as error:
         raise UsageError(
             f"cannot read the versions in {args.output}: {getattr(error, 'strerror', error)}",
             hint="repair the file, or replace it with --upgrade",
         ) from None
-    upgraded = {requirement.parse(each).name for each in args.upgrade_package}
-    return {name: versions for name, versions in pins.items() if name not in upgraded}
+    return found.without({requirement.parse(each).name for each in args.upgrade_package})
 
 
 class _CacheableInputs(NamedTuple):
@@ -288,7 +288,7 @@ def _lock_folder(args: argparse.Namespace) -> Path:
 def _request(
     words: CommandInputs,
     options: ResolveOptions,
-    pins: Mapping[str, tuple[str, ...]],
+    earlier: EarlierLock,
     args: argparse.Namespace,
 ) -> ResolveRequest:
     """Return the request, with what the output needs and what the output file already pins."""
@@ -298,7 +298,7 @@ def _request(
     return replace(
         request,
         constraints=(*request.constraints, *limits),
-        preferences=pins,
+        preferences=earlier.versions(),
         all_files=args.generate_hashes or args.universal or args.format == "pylock",
     )
 
@@ -314,24 +314,27 @@ def _warn(args: argparse.Namespace, line: str) -> None:
         sys.stderr.write(f"warning: {line}\n")
 
 
-def _writes_hashes(args: argparse.Namespace) -> bool:
-    return bool(args.generate_hashes or args.format != "requirements")
-
-
-def _with_hashes(
-    solution: Solution, request: ResolveRequest, engine: Resolver, args: argparse.Namespace
+def _as_locked(
+    solution: Solution,
+    earlier: EarlierLock,
+    request: ResolveRequest,
+    engine: Resolver,
+    args: argparse.Namespace,
 ) -> Solution:
-    """Return the solution with a hash for each file that is written."""
-    emitted = {pin.name for pin in _emitted(solution, request, args).pins}
-    # A file that is not written is not worth a download.
-    written = {
-        file
-        for pin in solution.pins
-        if pin.name in emitted
-        for file in (pin.files if request.all_files else [pin.file])
-    }
+    """Return the solution with the hashes to write, compared with those in the output file."""
+    warnings = (*solution.warnings, *kept_pins.moved_commits(solution, earlier))
+    solution = replace(solution, warnings=warnings)
+    if args.format == "requirements" and not args.generate_hashes:
+        return solution
+    # A file that is not written is neither worth a download, nor a reason to fail.
+    if not request.all_files:
+        solution = replace(solution, pins=tuple(replace(x, files=(x.file,)) for x in solution.pins))
+    emitted = _emitted(solution, request, args).pins
+    written = {file for pin in emitted for file in pin.files}
+    earlier = earlier.without({pin.name for pin in solution.pins} - {pin.name for pin in emitted})
     with Progress("computing hashes", quiet=args.quiet, style=args.progress_bar):
-        return with_hashes(solution, engine.downloads, written.__contains__)
+        solution = with_hashes(solution, engine.downloads, written.__contains__)
+    return kept_pins.with_kept_hashes(solution, earlier, request)
 
 
 def _with_files(
