@@ -17,12 +17,13 @@ import time
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
-from itertools import islice
+from itertools import filterfalse, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
+from packaging.version import Version
 
 from dpip.cache_directory import default_directory
 from dpip.client import control
@@ -41,16 +42,20 @@ from dpip.http.pip_config import PipMissing, public_index, settings_on, user_env
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root, origin, without_credentials
 from dpip.ipc.owner import Owner
+from dpip.ipc.process import read_record
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, extra_path
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolution.errors import BadMetadata
 from dpip.resolution.fetch import page_parser
 from dpip.resolution.fetch.cache import ResolveCache
 from dpip.resolution.fetcher import in_parallel
+from dpip.resolution.formats.read_locks import LockedPackage
+from dpip.resolution.formats.requirements_txt import Inputs
 from dpip.resolution.markers import algebra
 from dpip.resolution.metadata import core_metadata, records
 from dpip.resolution.metadata.local_archives import wheel_metadata
 from dpip.resolution.metadata.sdist import UnbuiltSdistReader, static_metadata
+from dpip.resolution.project.reader import to_request
 from dpip.resolution.resolver import IndexConfig, Resolver, run_session
 from dpip.resolution.search.candidates import Candidates
 from dpip.resolution.search.facts import (
@@ -65,6 +70,7 @@ from dpip.resolution.search.request import FormatControl, ResolveRequest, UserRe
 from dpip.resolution.search.result import Solution
 from dpip.simple.archive_metadata import read_source
 from dpip.simple.filenames import project_from_filename
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
 
@@ -75,11 +81,11 @@ if TYPE_CHECKING:
     from dpip.http.transport import Response
     from dpip.ipfs.disk.archives import Archives
     from dpip.resolution.fetch.page_parser import ParsedPage
-    from dpip.resolution.formats.read_locks import LockedPackage
     from dpip.resolution.markers.environment import Target
     from dpip.resolution.search.facts import Dependencies, PackageSource
     from dpip.resolution.search.result import Pin
     from dpip.settings import Settings
+    from dpip.simple.routing import Routes
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
@@ -150,6 +156,10 @@ class StoredIndex:
     def has_page(self, name: str) -> bool:
         """Return whether the page of a project is stored."""
         return self._page(name) is not None
+
+    def has_answer(self, name: str) -> bool:
+        """Return whether the page of a project is stored, or that the index has none."""
+        return self._catalog.page_record(name) is not None
 
     def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
         """Import the files that pip's cache has; return their names."""
@@ -237,11 +247,12 @@ class StoredPackages:
     """
 
     indexes: dict[str, StoredIndex]
+    routes: Routes
     order: tuple[str, ...] = (UPSTREAM,)
 
     def only(self, indexes: Iterable[str]) -> StoredPackages:
         """Return the packages of some indexes, in this order."""
-        return StoredPackages(self.indexes, tuple(indexes))
+        return StoredPackages(self.indexes, self.routes, tuple(indexes))
 
     def for_file(self, file: CandidateFile) -> StoredIndex:
         """Return the index that lists a file."""
@@ -281,7 +292,8 @@ def _stored_packages(home: Path, extra: Iterable[str]) -> Iterator[StoredPackage
     with opened(home) as archives, Databases(home) as databases:
         catalog = databases.catalog
         views = {UPSTREAM: catalog} | {url: catalog.for_index(url) for url in extra}
-        yield StoredPackages({url: StoredIndex(url, view, archives) for url, view in views.items()})
+        indexes = {url: StoredIndex(url, view, archives) for url, view in views.items()}
+        yield StoredPackages(indexes, routes_at(home))
 
 
 @contextmanager
@@ -295,15 +307,23 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
     ):
         catalog = databases.catalog
         known, upstream = catalog.indexes(), _urls_of_upstream(settings, catalog)
-        # An index on this machine that has no store is taken for the node itself.
+        record = read_record(home)
+        ports = {settings.port, origin(record.url)[2] if record else None}
+        named = {url for task in tasks for url in task.needs.extra_index_urls}
+
+        def is_node(url: str) -> bool:
+            # A lock file may be from a time when the node had another port.
+            _, host, port = origin(url)
+            return host in _LOOPBACK and (port in ports or url not in named)
+
         extra = _extra_indexes(
-            tasks, lambda url: url in known or not (url in upstream or origin(url)[1] in _LOOPBACK)
+            tasks, lambda url: url in known or not (url in upstream or is_node(url))
         )
         guards = Guards(Guard(policy, catalog, routes.source_of, lambda: settings.index_url or ""))
         indexes = {UPSTREAM: StoredIndex(UPSTREAM, catalog, archives, guards.main)}
         for url in extra:
             indexes[url] = StoredIndex(url, catalog.for_index(url), archives, guards.of(url))
-        yield StoredPackages(indexes)
+        yield StoredPackages(indexes, routes)
 
 
 def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
@@ -361,16 +381,22 @@ class Planner:
                 plan.problems.append(f"{package.name} {package.version}".strip() + f": {found}")
             else:
                 plan.files.add(found)
-        waiting, built, locked = needs.requests, set[CandidateFile](), set(plan.files)
+        waiting = [*self._newer_than_linked(task, formats), *needs.requests]
+        built, locked = set[CandidateFile](), set(plan.files)
+        indexes, names = self._indexes(needs, solved=True), {each.name for each, _ in needs.linked}
         while True:
             for alternatives in waiting:
-                pins = self._add_solution(alternatives, self._indexes(needs, solved=True), plan)
+                pins = self._add_solution(alternatives, indexes, plan)
+                # A package with a source is looked for there alone.
+                names |= {pin.name for pin in pins if not pin.written}
+                plan.doubts += needs.beyond_linked(_required_by(pins, task.target))
                 # The last request is that of the project; those before it are for builds.
                 if needs.universal is not None and needs.requests[-1:] == [alternatives]:
                     plan.doubts += islice(_differs_elsewhere(alternatives[0], pins, needs), 1)
             sources = {file for file in plan.files - built if file.kind == "sdist"}
             sources.difference_update(self._stored.missing(sources))
             if not sources:
+                plan.doubts += self._unanswered(sorted(names), indexes)
                 return plan
             built |= sources
             waiting = [
@@ -399,6 +425,50 @@ class Planner:
         named = (*needs.indexes, *(needs.build_indexes if solved else ()))
         last = needs.default_index if needs.default_index in known else UPSTREAM
         return (*dict.fromkeys(url for url in named if url in known and url != last), last)
+
+    def _newer_than_linked(
+        self, task: InstallTask, formats: FormatControl
+    ) -> Iterator[tuple[ResolveRequest, ...]]:
+        """Yield a request for each release on an index that tools prefer to one in --find-links."""
+        linked = task.needs.linked
+        pages = self._pages([LockedPackage(each.name, found) for each, found in linked], task.needs)
+        for (wanted, version), (_, page) in zip(linked, pages, strict=True):
+            if isinstance(page, str):
+                continue
+            newer = (each for each in page.versions if Version(each) > Version(version))
+            for release in SpecifierSet(wanted.specifier).filter(newer):
+                file = _choose(LockedPackage(wanted.name, release), page, task.target, formats)
+                if not isinstance(file, str) and file.yanked is None:
+                    given = UserRequirement(replace(wanted, specifier=f"=={release}"))
+                    others = [each.name for each, _ in linked if each.name != wanted.name]
+                    yield (to_request(Inputs([given], excluded=others), task.target),)
+                    break
+
+    def _unanswered(self, names: Sequence[str], indexes: tuple[str, ...]) -> Iterator[str]:
+        """Yield a doubt for each index of which an answer that a tool may ask for is not stored.
+
+        uv fails if an index does not answer, even if that could only have said "not found".
+        """
+        # For a routed name, the node answers without asking the tool's indexes.
+        names = [name for name in names if self._stored.routes.source_of(name) == DEFAULT_SOURCE]
+        *extra, last = indexes
+        # The tools differ in the order of the extra indexes, so any of them may be the first.
+        for index in extra:
+            yield from self._ask(index, names)
+        # The last one is often public, and need not learn the names that another index has.
+        stores = [self._stored.indexes[index] for index in extra]
+        yield from self._ask(last, [x for x in names if not any(s.has_page(x) for s in stores)])
+
+    def _ask(self, index: str, names: Sequence[str]) -> Iterator[str]:
+        """Let the node store the answers of an index; yield a doubt if any is still lacking."""
+        lacks_answer = partial(filterfalse, self._stored.indexes[index].has_answer)
+        if self._node is not None:
+            names = list(lacks_answer(names))
+            self._node.resolver((index,)).facts.prefetch(names)
+            for name in names:
+                self._node.page(name, (index,))
+        if lacking := ", ".join(lacks_answer(names)):
+            yield f"the answer of {index or 'the index'} about {lacking} is not stored"
 
     def _pages(
         self, packages: Sequence[LockedPackage], needs: Needs
@@ -489,6 +559,13 @@ class Planner:
                 solved = _explained(error)
             self._solved[key] = solved
         return self._solved[key]
+
+
+def _required_by(pins: Iterable[Pin], target: Target) -> Iterator[Requirement]:
+    for pin in pins:
+        for each in pin.record.requires:
+            if any(target.matches(each.marker, extra) for extra in ("", *pin.extras)):
+                yield each
 
 
 def _differs_elsewhere(request: ResolveRequest, pins: Sequence[Pin], needs: Needs) -> Iterator[str]:

@@ -135,6 +135,7 @@ def unread_settings(
         for section, values in settings_on(_DECIDING, environ).values.items():
             if section in {"global", "install"}:
                 yield from ((f"pip's setting {k}", values[k]) for k in filter(_is_deciding, values))
+    yield from _of_uv_pip(folder, environ) if tool == "pip" else ()
     documents = {}
     if tool == "uv":
         of_uv = uv_documents(folder.absolute(), environ).items()
@@ -149,6 +150,18 @@ def unread_settings(
     for keys in _OF_PROJECTS:
         if keys[0] == tool and (found := table(project, *keys[:-1]).get(keys[-1])):
             yield f"tool.{'.'.join(keys)}", found
+
+
+def _of_uv_pip(folder: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
+    """Yield the settings with which `uv pip`, installing pip's files, asks more places."""
+    documents = uv_documents(folder.absolute(), environ)
+    for key in ("index-strategy", "find-links"):
+        variable = f"UV_{key.upper().replace('-', '_')}"
+        if value := environ.get(variable):
+            yield f"the variable {variable}", value
+        for path, document in documents.items():
+            if value := table(document, "pip").get(key, document.get(key)):
+                yield f"{key} in {path}", value
 
 
 def _is_deciding(key: str) -> bool:

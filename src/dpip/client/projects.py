@@ -108,6 +108,10 @@ class Needs:
     """Indexes to ask before upstream, if the files do not say which one has a package."""
     source_indexes: set[str] = field(default_factory=set)
     """Indexes that are only for the packages that have them as their source."""
+    extra_index_urls: set[str] = field(default_factory=set)
+    """Those of the `indexes` that the project's own files name as extra indexes."""
+    linked: list[tuple[Requirement, str]] = field(default_factory=list)
+    """Requirements with the version of a wheel in --find-links. Tools ask the indexes too."""
     logins: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
     """User names and passwords by index."""
     uv_settings: Inputs = field(default_factory=Inputs, repr=False)
@@ -131,6 +135,19 @@ class Needs:
             exclude_newer_packages=self.uv_settings.exclude_newer_packages,
         )
 
+    def beyond_linked(self, requirements: Iterable[Requirement]) -> Iterator[str]:
+        """Yield a doubt for each requirement that the wheel taken from --find-links does not meet.
+
+        The solver does not see these names, so it cannot choose another release.
+        """
+        for wanted in requirements:
+            taken = [(each, version) for each, version in self.linked if each.name == wanted.name]
+            allowed = SpecifierSet(wanted.specifier, prereleases=True)
+            fitting = any(version in allowed for _, version in taken)
+            extras = {extra for each, _ in taken for extra in each.extras}
+            if taken and not (fitting and extras.issuperset(wanted.extras)):
+                yield f"{wanted} needs more than the wheel that was taken from --find-links"
+
     def add_logins(self, urls: Iterable[str]) -> None:
         """Add the credentials in URLs of indexes, unless they are variables."""
         for url in urls:
@@ -148,7 +165,7 @@ class Needs:
         self.indexes = tuple(dict.fromkeys((*self.indexes, *roots)))[:MAX_INDEXES]
 
     def __bool__(self) -> bool:
-        return bool(self.locked or self.requests or self.problems or self.doubts)
+        return bool(self.locked or self.requests or self.linked or self.problems or self.doubts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -487,10 +504,15 @@ def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Ne
     needs.problems += [each for each in everything.problems if each not in everything.dynamic]
     needs.problems += everything.not_on_index
     needs.doubts += [*everything.dynamic, *_unread(everything)]
+    if not everything.no_index:
+        needs.linked = everything.linked
+        given = (each.requirement for each in (*everything.requirements, *everything.constraints))
+        needs.doubts += needs.beyond_linked(each for each in given if target.matches(each.marker))
     for folder in folders:
         if folder not in needs.built:
             _add_build(folder, files, target, needs)
     needs.add_indexes([*everything.extra_index_urls, everything.index_url or ""])
+    needs.extra_index_urls.update(filter(None, map(index_root, everything.extra_index_urls)))
     needs.default_index = index_root(everything.index_url or "") or ""
     sourced = [source.index for inputs, _ in parts for source in inputs.sources]
     needs.add_logins(sourced)

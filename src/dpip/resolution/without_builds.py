@@ -177,7 +177,7 @@ class _LocalPackages:
         if source is not None and source.problem:
             inputs.not_on_index.append(f"{source.origin}: {wanted.name}: {source.problem}")
             return True
-        url = url or (source.url if source else self._wheel_for(wanted))
+        url = url or (source.url if source else self._take_wheel(wanted))
         if not url:
             return False
         inputs.excluded.append(wanted.name)
@@ -195,7 +195,7 @@ class _LocalPackages:
         else:
             self.inputs.not_on_index.append(f"{without_password(written)} is not from an index")
 
-    def _wheel_for(self, wanted: Requirement) -> str:
+    def _take_wheel(self, wanted: Requirement) -> str:
         """Return the URL of the newest wheel in --find-links that meets a requirement, or ""."""
         fitting = [
             (version, wheel)
@@ -204,7 +204,11 @@ class _LocalPackages:
             and SpecifierSet(wanted.specifier).contains(version, prereleases=True)
             and (self.target is None or self.target.rank(wheel.name) is not None)
         ]
-        return file_url(max(fitting)[1]) if fitting else ""
+        if not fitting:
+            return ""
+        version, wheel = max(fitting)
+        self.inputs.linked.append((wanted, str(version)))
+        return file_url(wheel)
 
     def _add_wheel(self, path: Path, given: UserRequirement) -> None:
         found = records.from_metadata(
