@@ -17,12 +17,12 @@ from dpip.http.transport import Transport
 from dpip.resolution.errors import BuildFailed
 from dpip.resolution.fetch.downloads import Downloads
 from dpip.resolution.fetch.find_links import FindLinks, is_on_disk
-from dpip.resolution.fetch.hashes import with_hashes
 from dpip.resolution.fetch.project_pages import IndexClient, SharedPages
 from dpip.resolution.fetcher import FactFetcher
 from dpip.resolution.markers.environment import current_target
 from dpip.resolution.metadata import records
 from dpip.resolution.metadata.sources import MetadataReader
+from dpip.resolution.missing_hashes import with_hashes
 from dpip.resolution.search.report import CONCLUSION
 from dpip.resolution.search.request import ResolveRequest, UserRequirement
 from dpip.resolution.search.requirement_chain import with_requirement_chain

@@ -28,10 +28,10 @@ from dpip.http.errors import HttpFailure
 from dpip.http.urls import without_credentials
 from dpip.output import is_stream
 from dpip.resolution import dates, download_pins, kept_pins
-from dpip.resolution.fetch.hashes import with_hashes
 from dpip.resolution.formats import earlier_lock, lockfile, portable, pylock, requirement
 from dpip.resolution.formats.cacheable import cacheable_texts, is_changeable
 from dpip.resolution.formats.earlier_lock import EarlierLock
+from dpip.resolution.missing_hashes import with_hashes
 from dpip.resolution.names import normalize
 from dpip.resolution.project.files import decode
 from dpip.resolution.search.request import UserRequirement
