@@ -16,12 +16,13 @@ from dpip.errors import DpipError
 from dpip.http.transport import Transport
 from dpip.resolution.errors import BuildFailed
 from dpip.resolution.fetch.downloads import Downloads
-from dpip.resolution.fetch.find_links import FindLinks, with_hashes
+from dpip.resolution.fetch.find_links import FindLinks, is_on_disk
 from dpip.resolution.fetch.project_pages import IndexClient, SharedPages
 from dpip.resolution.fetcher import FactFetcher
 from dpip.resolution.markers.environment import current_target
 from dpip.resolution.metadata import records
 from dpip.resolution.metadata.sources import MetadataReader
+from dpip.resolution.missing_hashes import with_hashes
 from dpip.resolution.search.report import CONCLUSION
 from dpip.resolution.search.request import ResolveRequest, UserRequirement
 from dpip.resolution.search.requirement_chain import with_requirement_chain
@@ -83,6 +84,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """URLs with the credentials for their hosts, besides those in `indexes`."""
     through: IndexCache | None = None
     """What the indexes of sources are read through; `indexes` have its URLs already."""
+    commits: tuple[tuple[str, str], ...] = ()
+    """URLs of repositories, each with the commit to read in place of its revision."""
 
 
 class Resolver:
@@ -135,9 +138,10 @@ class Resolver:
             )
         except DpipError as error:
             raise with_requirement_chain(error, request, facts.records()) from error.__cause__
-        if not self.config.find_links:
-            return outcome
-        return with_hashes(outcome) if isinstance(outcome, Solution) else outcome
+        if self.config.find_links and isinstance(outcome, Solution):
+            # Other files without a hash take a download, which is left to callers that need it.
+            return with_hashes(outcome, self.downloads, is_on_disk)
+        return outcome
 
     def wheel(self, pin: Pin, build_requirements: BuildRequirements | None = None) -> Path:
         """Return a pin's wheel, downloaded or built. Raises DpipError."""
@@ -243,8 +247,9 @@ class Resolver:
 
         offline, no_sources = self.config.offline, self.config.no_sources
         return DirectUrlReader(
-            self.downloads, metadata, sdists, offline=offline, no_sources=no_sources
-        )
+            self.downloads, metadata, sdists,
+            offline=offline, no_sources=no_sources, commits=self.config.commits,
+        )  # fmt: skip
 
     @cached_property
     def downloads(self) -> Downloads:

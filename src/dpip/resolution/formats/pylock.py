@@ -10,6 +10,7 @@ import json
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from dpip.resolution.formats.portable import requested_revision
 from dpip.resolution.locations import fragment, path_of, split_revision
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ CREATED_BY = "dpip"
 
 
 def render(solution: Solution, *, requires_python: str = "") -> str:
-    """Return a `portable` solution as the text of pylock.toml."""
+    """Return a `portable` solution, whose files all have a SHA-256, as the text of pylock.toml."""
     lines = ['lock-version = "1.0"']
     if solution.environments:
         lines.append(f"environments = {_value(list(solution.environments))}")
@@ -66,8 +67,8 @@ def _direct(pin: Pin) -> Iterator[str]:
     subdirectory = {"subdirectory": found} if found else {}
     if pin.url.startswith("git+"):
         vcs = {"type": "git", "url": split_revision(location)[0]}
-        if revision := split_revision(pin.url)[1]:
-            vcs["requested-revision"] = split_revision(pin.written)[1] or revision
+        if revision := requested_revision(pin):
+            vcs["requested-revision"] = revision
         yield f"vcs = {_inline(vcs | {'commit-id': pin.file.filename} | subdirectory)}"
     elif pin.file.sha256 is None:
         more = {"editable": True} if pin.editable else {}
@@ -89,8 +90,7 @@ def _file(file: CandidateFile) -> dict[str, object]:
     if file.upload_time is not None:
         fields["upload-time"] = datetime.fromtimestamp(file.upload_time, UTC)
     fields |= _location(file.url) | _size(file)
-    # The key is required. The table is empty if the index gave no hash.
-    fields["hashes"] = {"sha256": file.sha256} if file.sha256 else {}
+    fields["hashes"] = {"sha256": file.sha256}
     return fields
 
 
@@ -105,7 +105,7 @@ def _inline(fields: Mapping[str, object]) -> str:
 def _value(value: object) -> str:
     """Return a value as TOML. JSON strings are valid TOML strings, including escapes."""
     if isinstance(value, dict):
-        return _inline(value) if value else "{}"
+        return _inline(value)
     if isinstance(value, list):
         return "[" + ", ".join(_value(each) for each in value) + "]"
     if isinstance(value, datetime):
