@@ -46,6 +46,7 @@ from dpip.mirror.sync.sync import Sync
 from dpip.published.publish import ProjectChange, Publisher
 from dpip.published.tree import PublishedFile
 from dpip.store.catalog.catalog import Catalog
+from dpip.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -120,6 +121,7 @@ def sync(home: Path, projects: int) -> dict[str, float]:
             catalog=catalog,
             now=time.time,
             max_size=2**30,
+            timeouts=Timeouts(),
         ),
         now=time.time,
     )

@@ -118,7 +118,9 @@ class Team:
                 cast("Teams", RulesInMemory()),
                 TeamClient(invitation, settings, connection),
             )
-            membership = Membership(client, store, apply, copies, "simulated")
+            membership = Membership(
+                client, store, apply, copies, "simulated", timeouts=settings.timeouts
+            )
             self.stack.push_async_callback(client.aclose)
             self.stack.push_async_callback(membership.aclose)
             self.stack.callback(asyncio.create_task(membership.follow()).cancel)

@@ -13,6 +13,7 @@ from dpip.errors import UsageError
 from dpip.home import Home
 from dpip.invitation import Invitation
 from dpip.system.places import default_home
+from dpip.timeouts import Timeouts
 
 DEFAULT_HOST = "127.0.0.1"
 DEFAULT_PORT = 4747
@@ -330,6 +331,8 @@ class Settings:
     comma, or one file with both."""
     tls_port: Port = 4748
     """Port for HTTPS, if `tls_files` is set."""
+    timeouts: Timeouts = field(default_factory=Timeouts)
+    """No setting of users, so it is not among `names`. It is here to reach all parts of a node."""
 
     @property
     def url(self) -> str:
@@ -355,7 +358,8 @@ def load(
     home = find_home(given.get("home"), environ)
     merged = {**from_file(Home(home).config), **_from_environment(environ), **given}
     merged["home"] = home
-    return Settings(**{key: coerce(key, value) for key, value in merged.items()})
+    values = {key: coerce(key, value) for key, value in merged.items()}
+    return Settings(**values, timeouts=Timeouts.from_environment(environ))
 
 
 def saved(home: Path) -> Settings:
@@ -415,7 +419,7 @@ def find_home(flag: str | Path | None = None, environ: Mapping[str, str] = os.en
 
 def names() -> tuple[str, ...]:
     """Return the names of all settings."""
-    return tuple(Settings.__annotations__)
+    return tuple(name for name in Settings.__annotations__ if name != "timeouts")
 
 
 def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:

@@ -111,6 +111,7 @@ async def _learn_pages(settings: Settings, names: Iterable[str]) -> None:
                 index_url=lambda: upstream.root,
                 policy=FreshnessPolicy(),
                 now=time.time,
+                timeouts=settings.timeouts,
             )
 
             async def learn(name: str) -> None:

@@ -59,6 +59,7 @@ from dpip.ipc.relay_protocol import (
 )
 from dpip.system.processes import allow_open_files
 from dpip.system.sockets import client_commands, interrupt, is_other_user
+from dpip.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
@@ -72,8 +73,6 @@ if TYPE_CHECKING:
 Origin = tuple[str, str, int]
 USER = "dpip"
 MAX_CONNECTIONS = 512
-HEAD_TIMEOUT = 10.0
-"""Seconds for a client to send its first request, with the password."""
 CONNECT_TIMEOUT = 30.0
 ACCEPT_PAUSE = 0.05
 """Seconds after a connection could not be accepted, as for lack of file descriptors."""
@@ -145,6 +144,7 @@ class Proxy:
         self._context = server_context(certificate)
         self._password = secrets.token_urlsafe(24)
         self._free = threading.BoundedSemaphore(MAX_CONNECTIONS)
+        self._timeouts = Timeouts.from_environment()
         self._unproved: dict[socket.socket, None] = {}
         """Clients that have not sent the password yet, the oldest first."""
         self._accepted: set[Origin] = set()
@@ -222,7 +222,7 @@ class Proxy:
             with client, contextlib.suppress(OSError, ValueError):
                 try:
                     client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    request = ProxiedRequest.read(client, HEAD_TIMEOUT)
+                    request = ProxiedRequest.read(client, self._timeouts.proxy_request)
                 finally:
                     del self._unproved[client]
                 if request:

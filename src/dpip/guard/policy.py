@@ -53,8 +53,6 @@ if TYPE_CHECKING:
     from dpip.store.state import State
 
 log = logging.getLogger(__name__)
-FIRST_LOAD = 12.0
-"""Seconds for which a request waits for the first copy of a feed. pip gives up after 15."""
 CHECK_AGE = 0.5
 """Seconds for which the decision about a file is reused, unless a rule changes."""
 MAX_REMEMBERED = 20_000
@@ -135,7 +133,7 @@ class GuardPolicy:
         """Wait until a new node has tried to load its feeds."""
         if not self.feeds_tried.is_set():
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self.feeds_tried.wait(), FIRST_LOAD)
+                await asyncio.wait_for(self.feeds_tried.wait(), self._settings.timeouts.first_feeds)
 
     def close(self) -> None:
         """Close the copies of the OSV feeds."""

@@ -50,7 +50,6 @@ _refusals: ContextVar[list[str] | None] = ContextVar("refused", default=None)
 """The addresses that were refused for the current request; None if it may use any."""
 MAX_HEADER = 2**16
 """Bytes in a header of a response, as in pip."""
-PROBE_TIMEOUT = 4.0
 _SAFE = "!$%&'()*+,/:;=?@[]~"
 
 
@@ -237,11 +236,11 @@ class AsyncTransport:
             )
 
 
-async def accepts_connections(url: str, settings: ConnectionSettings) -> bool:
-    """Return whether a host, or the proxy for it, can be reached. Sends no request."""
+async def accepts_connections(url: str, settings: ConnectionSettings, seconds: float) -> bool:
+    """Return whether a host, or the proxy for it, can be reached in time. Sends no request."""
     try:
         _, host, port = origin(settings.proxy_for(url)[0] or url)
-        async with asyncio.timeout(PROBE_TIMEOUT):
+        async with asyncio.timeout(seconds):
             _, writer = await asyncio.open_connection(host, port)
     except Unreachable:
         # Only the tool knows this kind of proxy.

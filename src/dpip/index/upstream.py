@@ -58,9 +58,6 @@ log = logging.getLogger(__name__)
 FIRST_PAUSE = 1.0
 LONGEST_PAUSE = 4.0
 """Maximum seconds between requests to an upstream that is down."""
-PROBE_TIMEOUT = 4.0
-OUTAGE = 3.0
-"""Seconds without a response after which clients are told not to retry."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -288,7 +285,7 @@ class ConfiguredUpstream:
         except DpipError:
             return False
         assert self._connection is not None, "it is set with the URL"
-        return await accepts_connections(self.url, self._connection)
+        return await accepts_connections(self.url, self._connection, self._settings.timeouts.probe)
 
     async def watch(self) -> None:
         """Find the URL of upstream; while upstream is down, check whether it answers again."""
@@ -315,7 +312,7 @@ class ConfiguredUpstream:
         if project is None or repeat is None or self._is_private(project):
             repeat = self._open_root
         try:
-            async with asyncio.timeout(PROBE_TIMEOUT):
+            async with asyncio.timeout(self._settings.timeouts.probe):
                 await repeat(await self.upstream())
         except (UpstreamUnavailable, TimeoutError):
             return False
@@ -360,7 +357,8 @@ class ConfiguredUpstream:
 
     def _check_outage(self, url: str) -> None:
         since, failure = self._down_since, self.failure
-        if isinstance(failure, NoResponse) and since and time.monotonic() - since > OUTAGE:
+        is_lasting = since and time.monotonic() - since > self._settings.timeouts.outage
+        if isinstance(failure, NoResponse) and is_lasting:
             filename = unquote(urlsplit(url).path).rpartition("/")[2]
             raise NotStored(
                 f"{filename} is not stored, and upstream does not respond", hint=failure.hint

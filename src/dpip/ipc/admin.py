@@ -19,6 +19,7 @@ from dpip.errors import DpipError, NotRunning
 from dpip.http.node_proof import NotOurNode, require_proof
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import is_locked, read_record
+from dpip.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
@@ -28,8 +29,6 @@ if TYPE_CHECKING:
 
 TIMEOUT = 60.0
 """Seconds to wait for an answer. `who-has` waits up to 30 for peers."""
-SETTLE_TIMEOUT = 15.0
-"""Seconds to wait for a node that is starting or stopping."""
 
 
 class NodeUnreachable(DpipError):
@@ -54,7 +53,7 @@ class Admin:
         A node locks its home before it reads anything. So after None, any node will see what was
         written before. Raises NodeUnreachable.
         """
-        deadline = time.monotonic() + SETTLE_TIMEOUT
+        deadline = time.monotonic() + Timeouts.from_environment().node_settling
         while True:
             if (node := read_record(home)) is not None and _is_listening(node.url):
                 return cls(home, node)

@@ -269,6 +269,7 @@ async def _sync_here(
             catalog=catalog,
             now=time.time,
             max_size=settings.max_file_size,
+            timeouts=settings.timeouts,
             traffic=traffic,
             audience=Audience(owner_files, catalog, is_public=lambda _: False),
         )
@@ -280,6 +281,7 @@ async def _sync_here(
             downloader=downloader,
             upstream=origin,
             offline=False,
+            timeouts=settings.timeouts,
             share_metadata=peers.metadata,
         )
         done = await build_sync(

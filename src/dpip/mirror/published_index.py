@@ -200,7 +200,9 @@ async def _open_newest(
     stack.push_async_callback(following.aclose)
     await following.refresh()
     root = following.indexes[0].root()
-    index = PublishedIndex(wanted.label, following.blocks, lambda: f"/ipfs/{root}")
+    index = PublishedIndex(
+        wanted.label, following.blocks, lambda: f"/ipfs/{root}", settings.timeouts
+    )
     stack.push_async_callback(index.aclose)
     return index
 

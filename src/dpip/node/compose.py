@@ -12,7 +12,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from dpip.guard.audit import AuditApplication
-from dpip.index.files.downloads import CHECK_DELAY, Downloader
+from dpip.index.files.downloads import Downloader
 from dpip.index.files.files import Files
 from dpip.index.files.provenance import ProvenanceStore
 from dpip.index.files.sources import BucketSource, OriginSource
@@ -275,12 +275,15 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         catalog=stored.catalog,
         pages=index.sources.pages[DEFAULT_SOURCE],
         verdicts=guarding.news.handler,
+        timeouts=settings.timeouts,
     )
     state = StateOperations(stored, index, guarding)
     membership = None
     if team is not None:
         copies, machine = guarding.holdings_for_team, _machine(settings)
-        membership = Membership(team.client, teams, state.reload_rules, copies, machine)
+        membership = Membership(
+            team.client, teams, state.reload_rules, copies, machine, timeouts=settings.timeouts
+        )
     return _CoreParts(
         settings=settings,
         stored=stored,
@@ -290,7 +293,7 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         guarding=guarding,
         page_writes=page_writes,
         koi_node=koi_node,
-        peers=PeerNetwork(graph, graph.own_url),
+        peers=PeerNetwork(graph, settings.timeouts, graph.own_url),
         traffic=Traffic.decode(stored.catalog.get_mark(TRAFFIC_MARK) or ""),
         routing=ipfs_content.routing(
             settings, access.reader_blocks, access.public_blocks, network.heads.is_followed
@@ -348,7 +351,7 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         catalog=stored.catalog,
         now=time.time,
         max_size=settings.max_file_size,
-        check_delay=CHECK_DELAY,
+        timeouts=settings.timeouts,
         on_invalid=index.forget_page,
     )
     used: set[str] = set()
@@ -358,6 +361,7 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         downloader=downloader,
         upstream=index.files,
         offline=settings.offline,
+        timeouts=settings.timeouts,
         rebuild_archive=partial(rebuild_archive, stored.contents),
         on_use=used.add,
         on_new_hashes=index.forget_page,
@@ -459,6 +463,7 @@ def _build_admin(
         core.stored,
         untrusted_peer=core.koi_node.untrusted_peer,
         withheld=guarding.withheld,
+        timeouts=core.settings.timeouts,
     )
     live = LiveSettings(
         core.settings,

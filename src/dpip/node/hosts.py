@@ -40,18 +40,13 @@ if TYPE_CHECKING:
     from dpip.simple.client.upstream import FileStream, Range, Validators
     from dpip.simple.response import PageResponse
     from dpip.simple.server.asgi import Scope
+    from dpip.timeouts import Timeouts
 
-PATIENCE = 1.0
-"""Seconds without a response after which a new connection is tried, if a page is stored."""
 RECENTLY = 5.0
 """Seconds for which a host that has answered counts as up, and one that was silent as down."""
-OUTAGE = 3.0
-"""Seconds of failures after which tools are told not to retry."""
 LOOKUPS = 8
 """Pages that the node requests at a time for the files of a lock file. uv requests fifty files at
 once, and a handshake for each of their pages would take longer than the pages themselves."""
-MAX_LOOKUP_WAIT = 0.5
-"""Seconds after which such a page is requested all the same: the host may be slow or far."""
 MAX_HOSTS = 256
 MAX_COOKIES = 1000
 _HINT = "stored packages can still be installed; check the network"
@@ -211,7 +206,9 @@ class Hosts:
         host = self._host(request)
         if host.probe is None or host.probe.done():
             host.probe = asyncio.create_task(
-                accepts_connections(request.url, request.context.connection)
+                accepts_connections(
+                    request.url, request.context.connection, self._settings.timeouts.probe
+                )
             )
         return not await asyncio.shield(host.probe)
 
@@ -220,7 +217,7 @@ class Hosts:
         """Wait until few enough pages are being fetched that no tool has asked for."""
         async with contextlib.AsyncExitStack() as stack:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(MAX_LOOKUP_WAIT):
+                async with asyncio.timeout(self._settings.timeouts.lookup_turn):
                     await stack.enter_async_context(self._host(request).lookups)
             yield
 
@@ -248,16 +245,16 @@ class Hosts:
             if upstream
             else client.page_response(request.url, name, known, follow=False)
         )
-        began = time.monotonic()
+        began, patience = time.monotonic(), self._settings.timeouts.relayed_page
         try:
-            if fallback and not (await asyncio.wait([asking], timeout=PATIENCE))[0]:
+            if fallback and not (await asyncio.wait([asking], timeout=patience))[0]:
                 is_up = self.is_answering(request) or not await self.is_unreachable(request)
                 if not is_up and not asking.done():
                     raise silent
             response = await asking
         except UpstreamUnavailable as error:
             host.note(error)
-            if time.monotonic() - began > PATIENCE:
+            if time.monotonic() - began > patience:
                 # The other pages of this install need not wait as long.
                 host.silent_until = time.monotonic() + 2 * RECENTLY
             raise
@@ -274,6 +271,7 @@ class Hosts:
         """Return a client for files with the login and the connection settings of a tool."""
         client = self._client(request, _ToolFiles, {})
         client.host, client.requested = self._host(request), request.url
+        client.timeouts = self._settings.timeouts
         return client
 
     async def aclose(self) -> None:
@@ -314,6 +312,7 @@ class _ToolFiles(Upstream):
     """Fails with an error that tools do not retry if the host has not responded for a while."""
 
     host: _Host
+    timeouts: Timeouts
     requested: str
     """The tool's URL. Its query may be a newer signature or a token, so it is never stored."""
 
@@ -344,7 +343,7 @@ class _ToolFiles(Upstream):
             except NoResponse as error:
                 # After a time-out, the tool may be more patient than the node.
                 host.note(error)
-                if began - (host.down_since or began) > OUTAGE:
+                if began - (host.down_since or began) > self.timeouts.outage:
                     raise lost from None
                 raise
             host.note(None)

@@ -301,7 +301,7 @@ class Index:
 
     def _pages(self, source: str) -> Pages:
         """Build the pages of one source of the routing table."""
-        catalog = self._stored.catalog
+        catalog, timeouts = self._stored.catalog, self._settings.timeouts
         if source == DEFAULT_SOURCE:
             return self._pages_of(
                 self.upstream, self._default, catalog, valid_since=self._closed_since
@@ -313,13 +313,21 @@ class Index:
                 catalog=catalog,
                 policy=OF_TEAM,
                 now=time.time,
+                timeouts=timeouts,
                 available=AvailableFiles(catalog, time.time, None),
                 index_url=lambda: team.url,
                 **own,
             )
         if source in {PRIVATE, TEAM}:
             pages = PrivatePages(self._stored.private)
-            return Pages(upstream=pages, catalog=catalog, policy=LOCAL, now=time.time, **own)
+            return Pages(
+                upstream=pages,
+                catalog=catalog,
+                policy=LOCAL,
+                now=time.time,
+                timeouts=timeouts,
+                **own,
+            )
         client = self.client(source, "route")
         return self._pages_of(client, client, catalog, **own)
 
@@ -338,6 +346,7 @@ class Index:
             catalog=catalog,
             policy=policy,
             now=time.time,
+            timeouts=settings.timeouts,
             available=AvailableFiles(
                 catalog, time.time, self._remote_files if is_upstream else None
             ),

@@ -15,11 +15,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from dpip.peers.news.trust import BlockedNodes
+    from dpip.timeouts import Timeouts
     from koinode import NodeInterface
 
 POLL_INTERVAL = 0.25
-REPLY_TIMEOUT = 5.0
-"""Seconds to wait for a new peer to introduce itself."""
 
 
 class PeerCommandFailed(DpipError):
@@ -39,9 +38,10 @@ def _koi_errors() -> Iterator[None]:
 class PeerCommands:
     """Each command blocks, returns the RID that it was about, and raises PeerCommandFailed."""
 
-    def __init__(self, node: NodeInterface, blocked: BlockedNodes) -> None:
+    def __init__(self, node: NodeInterface, blocked: BlockedNodes, timeouts: Timeouts) -> None:
         self._node = node
         self._blocked = blocked
+        self._timeouts = timeouts
 
     @_koi_errors()
     def add(self, text: str) -> str:
@@ -54,7 +54,7 @@ class PeerCommands:
             if peer.rid is not None:
                 self._blocked.remove(peer.rid)
             await network.caller.introduce(peer, again=True)
-            for _ in range(int(REPLY_TIMEOUT / POLL_INTERVAL)):
+            for _ in range(int(self._timeouts.peer_introduction / POLL_INTERVAL)):
                 found = peer.rid or network.caller.node_at(contact.url)
                 if found is not None and network.graph.get_node_profile(found) is not None:
                     return found

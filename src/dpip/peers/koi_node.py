@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from dpip.peers.news.trust import BlockedNodes, Trust
     from dpip.simple.server.asgi import Receive, Scope, Send
     from dpip.store.catalog.catalog import Catalog
+    from dpip.timeouts import Timeouts
     from koinode import KnowledgeHandler
     from koinode.server import App
     from koinode.signing import PrivateKey
@@ -43,7 +44,6 @@ if TYPE_CHECKING:
     Work = Callable[[], Awaitable[object]]
 
 log = logging.getLogger(__name__)
-JOIN_TIMEOUT = 15.0
 HEAD_INTERVAL = 0.25
 """Seconds between checks for new IPNS records of published and subscribed indexes."""
 
@@ -111,7 +111,9 @@ class KoiNode:
         catalog: Catalog,
         pages: Pages,
         verdicts: KnowledgeHandler,
+        timeouts: Timeouts,
     ) -> None:
+        self._timeouts = timeouts
         self._verdicts = verdicts
         self._config = config
         self._contacted, self._joined = asyncio.Event(), asyncio.Event()
@@ -199,7 +201,7 @@ class KoiNode:
 
     async def commands(self) -> PeerCommands:
         """Return the owner's commands once the node has joined. Raises NodeStarting."""
-        return PeerCommands(await self._started(), self._config.blocked)
+        return PeerCommands(await self._started(), self._config.blocked, self._timeouts)
 
     async def key(self) -> PrivateKey:
         """Return the key of the node once it has joined. Raises NodeStarting."""
@@ -207,7 +209,7 @@ class KoiNode:
 
     async def _started(self) -> NodeInterface:
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._joined.wait(), JOIN_TIMEOUT)
+            await asyncio.wait_for(self._joined.wait(), self._timeouts.koi_start)
         if self.node is None or not self._joined.is_set():
             raise NodeStarting("the node is not in the network", hint="see `dpip status`")
         return self.node

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from dataclasses import replace
 from typing import TYPE_CHECKING, NoReturn
 
 from dpip.peers.client import PeerClient
@@ -20,14 +21,11 @@ if TYPE_CHECKING:
     from dpip.peers.discovery.koi import PeerGraph, StoredPeers
     from dpip.peers.peer import Discovery
     from dpip.settings import Settings
+    from dpip.timeouts import Timeouts
 
-LAN_TIMEOUT = 1.0
-TIMEOUT = 3.0
-"""Seconds for a peer to respond. A silent laptop is probably closed, a silent server busy."""
-JOIN_TIMEOUT = 3.0
-"""Seconds for which the first downloads wait for peers to be found."""
-GREETING_WAIT = 1.0
-"""Seconds for which downloads wait for a new node of the KOI network, which may be long gone."""
+LAN_HASTE = 3
+"""How many times sooner a peer on a LAN is given up. A silent laptop is probably closed, a silent
+server busy."""
 REFRESH_INTERVAL = 0.25
 SEARCH_INTERVAL = 15.0
 
@@ -36,11 +34,16 @@ class PeerNetwork:
     """The peers of a node, or of a command. `own_url`: see `LocalNode`."""
 
     def __init__(
-        self, koi: PeerGraph | StoredPeers, own_url: Callable[[], str] = lambda: ""
+        self,
+        koi: PeerGraph | StoredPeers,
+        timeouts: Timeouts,
+        own_url: Callable[[], str] = lambda: "",
     ) -> None:
         self.local = LocalNode(own_url)
         self.addresses = PeerAddresses()
-        self.client = PeerClient(self.local, koi, timeout=TIMEOUT)
+        self.timeouts = timeouts
+        """The time-outs for the kind of network that is searched."""
+        self.client = PeerClient(self.local, koi, timeout=timeouts.peer_response)
         self.table = PeerTable(self.client, self.addresses.is_allowed)
         self._koi = koi
         self._discoveries: list[Discovery] = [koi]
@@ -55,7 +58,8 @@ class PeerNetwork:
     async def search(self, settings: Settings, port: int = 0) -> NoReturn:
         """Keep the table up to date until cancelled. `port` is the peer port, if one is open."""
         self.local.port, self.local.secret = port, settings.cluster_secret
-        self.client.timeout = LAN_TIMEOUT if settings.lan and not settings.cluster else TIMEOUT
+        timeouts = self.timeouts = _timeouts_for(settings)
+        self.client.timeout = timeouts.peer_response
         self.addresses.configure(settings)
         if settings.lan:
             self._discoveries.append(MulticastDiscovery(self.local, self.addresses, self.table))
@@ -63,7 +67,10 @@ class PeerNetwork:
             cluster = DnsDiscovery(settings.cluster, settings.peer_port, self.addresses)
             self._discoveries.append(cluster)
         try:
-            pause, wait = 1.0, JOIN_TIMEOUT if settings.lan or settings.cluster else GREETING_WAIT
+            pause = 1.0
+            wait = (
+                timeouts.peer_search if settings.lan or settings.cluster else timeouts.peer_greeting
+            )
             while True:
                 await asyncio.gather(*(discovery.search() for discovery in self._discoveries))
                 self.refresh()
@@ -88,12 +95,12 @@ class PeerNetwork:
         if not self._has_searched.is_set():
             # Not `asyncio.wait_for`, which can lose a cancellation in Python 3.11.
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(JOIN_TIMEOUT):
+                async with asyncio.timeout(self.timeouts.peer_search):
                     await self._has_searched.wait()
             self._has_searched.set()
         if time.monotonic() - self._refreshed_at > REFRESH_INTERVAL:
             self.refresh()
-            await self.table.wait_greeted(GREETING_WAIT, only_new=True)
+            await self.table.wait_greeted(self.timeouts.peer_greeting, only_new=True)
 
     async def wait_for_all(self) -> None:
         """Give every known node another chance to answer, because there is no other source."""
@@ -114,3 +121,16 @@ class PeerNetwork:
         """Close all connections."""
         await self.client.aclose()
         await self.table.aclose()
+
+
+def _timeouts_for(settings: Settings) -> Timeouts:
+    """Return the node's time-outs, with shorter ones for peers if these are laptops on a LAN."""
+    timeouts = settings.timeouts
+    if settings.cluster or not settings.lan:
+        return timeouts
+    return replace(
+        timeouts,
+        peer_response=timeouts.peer_response / LAN_HASTE,
+        peer_progress=timeouts.peer_progress / LAN_HASTE,
+        peer_document=timeouts.peer_document / LAN_HASTE,
+    )

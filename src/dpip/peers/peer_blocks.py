@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from dpip.ipfs.connections import Dial
 
 MAX_PEERS = 5
-TIMEOUT = 5.0
 REFRESH_INTERVAL = 2.0
 """Seconds between two updates of the list of peers."""
 
@@ -26,12 +25,15 @@ class PeerBlockstore:
     """Read-only blockstore over reachable peers; blocks are verified by their hash.
 
     `urls` returns the base URLs of peers, preferred ones first. `dial` connects to them (default:
-    by host name).
+    by host name). They have `timeout` seconds to respond.
     """
 
-    def __init__(self, urls: Callable[[], Sequence[str]], dial: Dial | None = None) -> None:
+    def __init__(
+        self, urls: Callable[[], Sequence[str]], dial: Dial | None = None, *, timeout: float
+    ) -> None:
         self._urls = urls
         self._dial = dial
+        self._timeout = timeout
         self._lock = threading.Lock()
         self._refreshed = float("-inf")
         self._asked: tuple[str, ...] = ()
@@ -94,6 +96,6 @@ class PeerBlockstore:
         # Running requests to the old peers are finished, and then their threads end.
         self._asked = urls
         gateways = [
-            GatewayClient(DirectHttp(url, timeout=TIMEOUT, dial=self._dial)) for url in urls
+            GatewayClient(DirectHttp(url, timeout=self._timeout, dial=self._dial)) for url in urls
         ]
         self._gateways = GatewayBlockstore(gateways) if gateways else None

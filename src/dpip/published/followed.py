@@ -92,13 +92,11 @@ class FollowedIndexes:
             self.settings.followed_indexes[::-1], self.indexes[::-1], strict=True
         ):
             subscription = Subscription.parse(text)
+            timeout = merged.PublisherTimeout(self.settings.timeouts.publisher)
             if subscription.only:
-                pages = OrderedIndexes(
-                    [merged.ClosedPages(index, merged.PublisherTimeout()), pages]
-                )
+                pages = OrderedIndexes([merged.ClosedPages(index, timeout), pages])
                 continue
             saved = merged.SavedListings(subscription.folder(self.settings.home))
-            timeout = merged.PublisherTimeout()
             pages = merged.MergedPages(index, pages, saved, catalog, timeout)
             files = merged.MergedFiles(index, files, saved, timeout)
             self.publishers.append(files)
@@ -208,7 +206,7 @@ def open_followed_indexes(
     remotes = peers = None
     if not settings.offline:
         names = [one.name for one in subscriptions if one.name]
-        peers = PeerBlockstore(lambda: urls(names), dial)
+        peers = PeerBlockstore(lambda: urls(names), dial, timeout=settings.timeouts.peer_block)
         gateways = [url for one in subscriptions for url in one.urls]
         remotes = GatewayBlockstore(open_remotes(settings, gateways, peers))
         source = CachedBlockstore(SingleFlight(FailoverBlockstore([blocks, remotes])), CACHE)
@@ -220,7 +218,13 @@ def open_followed_indexes(
         add_archives=not splits_archives(settings),
     )
     indexes = tuple(
-        PublishedIndex(one.label, source, partial(one.path, settings.home), keeper(one.label))
+        PublishedIndex(
+            one.label,
+            source,
+            partial(one.path, settings.home),
+            settings.timeouts,
+            keeper(one.label),
+        )
         for one in subscriptions
     )
     return FollowedIndexes(settings, indexes, source, remotes, peers)

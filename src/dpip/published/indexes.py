@@ -27,6 +27,7 @@ from dpip.ipfs.names.dnslink import is_domain
 from dpip.ipfs.names.keys import parse_name
 from dpip.ipfs.names.records import DiskRecords
 from dpip.published.publish import Publisher, project_changes
+from dpip.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Iterator
@@ -48,8 +49,6 @@ UNFINISHED = ", being published"
 """Suffix of those of an unfinished publication."""
 LINK = "dnslink"
 """File with the last known root of an index that is followed by its domain alone."""
-LOCK_TIMEOUT = 1.0
-"""Seconds to wait for the lock of an index: enough for a node's renewal."""
 CHANGES_AT_ONCE = 500
 """Number of changes read from the catalog per query."""
 
@@ -214,8 +213,9 @@ def publish_changes(
 @contextlib.contextmanager
 def _lock(state: Path) -> Iterator[None]:
     """Lock a published index. Raises AlreadyRunning."""
+    seconds = Timeouts.from_environment().publishing_lock
     try:
-        with FileLock(state.with_suffix(".lock"), timeout=LOCK_TIMEOUT):
+        with FileLock(state.with_suffix(".lock"), timeout=seconds):
             yield
     except Timeout:
         raise AlreadyRunning(

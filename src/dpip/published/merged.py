@@ -46,8 +46,6 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
-TIMEOUT = 4.0
-"""Seconds to wait for a publisher if upstream may have the answer, too."""
 PAUSE = 60.0
 """Seconds for which nobody waits for a publisher after a timeout."""
 MAX_REMEMBERED = 10_000
@@ -147,8 +145,8 @@ class SavedListings:
 class PublisherTimeout:
     """Limits the wait for a publisher, so that a silent one delays one request, not each."""
 
-    def __init__(self, seconds: float | None = None) -> None:
-        self._seconds = TIMEOUT if seconds is None else seconds
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
         self._paused_until = 0.0
 
     @contextlib.asynccontextmanager

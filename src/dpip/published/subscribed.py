@@ -43,12 +43,12 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
     from dpip.published.keep import Keeper
     from dpip.simple.model import File, ProjectEntry
+    from dpip.timeouts import Timeouts
 
 
 T = TypeVar("T")
 READ_AHEAD = 8
 """Blocks of a file that are fetched in parallel."""
-HEAD_TIMEOUT = 10.0
 HEAD_POLL = 0.05
 MAX_PROJECTS = 5_000_000
 MAX_LEAF_SIZE = 2**21
@@ -83,12 +83,14 @@ class PublishedIndex:
         label: str,
         store: Blockstore,
         target: Callable[[], str | None],
+        timeouts: Timeouts,
         keeper: Keeper | None = None,
     ) -> None:
         self.keeper = keeper
         self.label = label
         self._store = store
         self._target = target
+        self._timeouts = timeouts
         self.first_search: asyncio.Future[Any] | None = None
         """The first search for a head. Without a head, requests for pages wait for it."""
         self.search_failure: DpipError | None = None
@@ -169,7 +171,7 @@ class PublishedIndex:
 
     async def _wait_for_head(self) -> None:
         """Wait for the first head, not for the slowest gateway."""
-        search, deadline = self.first_search, time.monotonic() + HEAD_TIMEOUT
+        search, deadline = self.first_search, time.monotonic() + self._timeouts.first_head
         while search and not search.done() and time.monotonic() < deadline:
             await asyncio.wait([search], timeout=HEAD_POLL)
             if await self._run(self._target) is not None:

@@ -28,6 +28,7 @@ from dpip.resolution.search.requirement_chain import with_requirement_chain
 from dpip.resolution.search.result import NeedMore, Solution
 from dpip.resolution.search.session import Session
 from dpip.simple.names import normalize
+from dpip.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -358,10 +359,6 @@ def _build_request(
     return ResolveRequest(given, current_target(), constraints, sources=tuple(sources))
 
 
-HINT_SECONDS = 2.0, 10.0
-"""Least and most time for hints. In between, it is as long as the search itself took."""
-
-
 def run_session(
     request: ResolveRequest,
     facts: Facts,
@@ -399,7 +396,8 @@ class _TimeForHints:
     def left(self) -> float:
         now = monotonic()
         if self.end is None:
-            shortest, longest = HINT_SECONDS
+            timeouts = Timeouts.from_environment()
+            shortest, longest = timeouts.hints, timeouts.longest_hints
             self.end = now + min(max(shortest, now - self.start), longest)
         return max(0.0, self.end - now)
 

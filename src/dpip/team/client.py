@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from dpip.invitation import Invitation
     from dpip.settings import Settings
 
-TIMEOUT = 10.0
-"""Seconds without data after which the team's node counts as unreachable."""
 LONGEST_ANSWER = 120.0
 """Seconds for a whole answer."""
 PROOF_AGE = 30.0
@@ -225,7 +223,7 @@ class TeamClient:
             login = FixedLogin(url, self._login["Authorization"])
             with_token = transport(timeout=self._settings.upstream_timeout, login=login)
             self._files = Upstream(url, transport=with_token)
-        timeout = TIMEOUT + protocol.HOLD if is_held else TIMEOUT
+        timeout = self._settings.timeouts.team_response + (protocol.HOLD if is_held else 0)
         return transport(timeout=timeout, login=FixedLogin(url, None))
 
 

@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from dpip.store.teams import Teams
     from dpip.team.client import TeamClient
     from dpip.team.protocol import Answer
+    from dpip.timeouts import Timeouts
 
 log = logging.getLogger(__name__)
 MAX_AGE = 2.0
@@ -47,10 +48,6 @@ INTERVAL = 15.0
 """Seconds between questions in the background, unless the team's node says when to ask."""
 PAUSE = 0.25
 """Seconds between an answer and the next open question, so that many changes cost few requests."""
-PATIENCE = 8.0
-"""Seconds for which a request waits for the rules. pip gives up after 15."""
-PATIENCE_SILENT = 1.0
-"""The same after a question took too long: away from the office, packets are often dropped."""
 SAVE_INTERVAL = 300.0
 """Seconds after which a confirmation is written to disk again."""
 
@@ -86,7 +83,10 @@ class Membership:
         apply: Callable[[], Awaitable[None]],
         copies: Callable[[Subject], Awaitable[list[Holding]]],
         machine: str,
+        *,
+        timeouts: Timeouts,
     ) -> None:
+        self._timeouts = timeouts
         self._copies = copies
         self._machine = machine
         self._client = client
@@ -123,7 +123,8 @@ class Membership:
         if self._asking is None or self._asking.done():
             self._asking = asyncio.create_task(self._ask(news))
         asking, is_brief = self._asking, self._is_silent and self._kept is not None
-        await asyncio.wait([asking], timeout=PATIENCE_SILENT if is_brief else PATIENCE)
+        seconds = self._timeouts.team_rules_after_silence if is_brief else self._timeouts.team_rules
+        await asyncio.wait([asking], timeout=seconds)
         if not asking.done():
             self._is_silent, self._asked_at = True, time.time()
 
@@ -172,7 +173,7 @@ class Membership:
             self._problem = error
         else:
             self._problem = None
-        was_slow = time.monotonic() - began > PATIENCE_SILENT
+        was_slow = time.monotonic() - began > self._timeouts.team_rules_after_silence
         self._is_silent, self._asked_at = was_slow and not self._client.is_connected, time.time()
 
     async def _update(self, news: RulesAnswer | None) -> None:

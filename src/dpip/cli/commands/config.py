@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import json
 import re
 import sys
@@ -79,9 +78,7 @@ def _joined(name: str, words: list[str]) -> str:
 
 
 def _list(config: settings.Settings, *, as_json: bool) -> int:
-    values = {
-        name: _masked(name, _plain(value)) for name, value in dataclasses.asdict(config).items()
-    }
+    values = {name: _masked(name, _plain(getattr(config, name))) for name in settings.names()}
     origins = settings.origins(config.home)
     width = max(map(len, values))
     texts = {name: settings.as_text(name, value) for name, value in values.items()}

@@ -18,7 +18,6 @@ from dpip.cli.output import print_result
 from dpip.client import control
 from dpip.errors import NotRunning
 from dpip.home import Home
-from dpip.ipc.admin import SETTLE_TIMEOUT
 from dpip.ipc.process import read_record
 from dpip.peers.news.trust import key_hash
 from dpip.peers.peer import PeerStatus
@@ -75,7 +74,8 @@ def run(args: argparse.Namespace) -> int:
 
 def _state(config: Settings) -> KoiState:
     """Return the state of the home. A new node creates it only after it has begun to answer."""
-    state, deadline = KoiState(Home(config.home).koi), time.monotonic() + SETTLE_TIMEOUT
+    state = KoiState(Home(config.home).koi)
+    deadline = time.monotonic() + config.timeouts.node_settling
     while read_record(config.home) is not None and time.monotonic() < deadline:
         with contextlib.suppress(NoNetworkState):
             if state.rid:

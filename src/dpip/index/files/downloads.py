@@ -41,18 +41,15 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.owner_files import Audience
+    from dpip.timeouts import Timeouts
 
 log = logging.getLogger(__name__)
 SPARE = 2**20
 """Bytes that a new file must leave free: the catalog has to grow with it."""
 MAX_ATTEMPTS = 3
 """Downloads of a file per request if the hash is wrong."""
-CHECK_DELAY = 0.1
-"""Seconds before clients get the first bytes. A file that is complete by then is verified first."""
 MAX_RETRY_DELAY = 600.0
 """Longest time in seconds until a file with a wrong hash is downloaded again."""
-MAX_STORE_WAIT = 3.0
-"""Seconds for which clients wait until a verified file is in the store."""
 STORING_THREADS = 16
 """Threads that wait for the disk or a bucket. A disk commits simultaneous syncs together."""
 MAX_INVALID_FILES = 1000
@@ -76,10 +73,9 @@ class _InvalidFile:
 class Downloader:
     """Downloads files into the archives and the catalog.
 
-    `sources` are asked in order. `now` returns seconds since the epoch. `check_delay`: see
-    `PartialDownload`. `on_invalid` is called
-    with the project of a file whose hash differs from its page. `traffic` counts where
-    files came from. `audience` marks those that only the owner may read.
+    `sources` are asked in order. `now` returns seconds since the epoch. `on_invalid` is called
+    with the project of a file whose hash differs from its page. `traffic` counts where files came
+    from. `audience` marks those that only the owner may read.
     """
 
     def __init__(
@@ -90,7 +86,7 @@ class Downloader:
         catalog: Catalog,
         now: Callable[[], float],
         max_size: int,
-        check_delay: float = 0.0,
+        timeouts: Timeouts,
         traffic: Traffic | None = None,
         audience: Audience | None = None,
         on_invalid: Callable[[str], None] = lambda _: None,
@@ -100,7 +96,7 @@ class Downloader:
         self._catalog = catalog
         self._now = now
         self._max_size = max_size
-        self._check_delay = check_delay
+        self._timeouts = timeouts
         self._traffic = traffic or Traffic()
         self._follow_ups: list[Callable[[FileRecord], Awaitable[None]]] = []
         self._on_invalid = on_invalid
@@ -199,7 +195,7 @@ class Downloader:
 
     async def _download(self, request: FileRequest, download: PartialDownload) -> StoredArchive:
         readers = [reader for source in self._sources if (reader := source.open(request))]
-        transfer = FileTransfer(request, readers, download, self.editions, self._check_delay)
+        transfer = FileTransfer(request, readers, download, self.editions, self._timeouts)
         stored, sizes = None, transfer.sizes
         try:
             stored = await self._transfer(request.record, download, transfer)
@@ -302,7 +298,7 @@ class Downloader:
         """Move a verified file into the store. Clients do not wait for a slow upload."""
         part, download = self._part(record), self._running[_download_id(record)]
         loop, size = asyncio.get_running_loop(), part.stat().st_size
-        timer = loop.call_later(MAX_STORE_WAIT, download.release, part, size)
+        timer = loop.call_later(self._timeouts.storing, download.release, part, size)
         try:
             put = self._archives.put
             return await loop.run_in_executor(self._storing, put, part, sha256, record.filename)

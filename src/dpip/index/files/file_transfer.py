@@ -31,13 +31,10 @@ if TYPE_CHECKING:
     from dpip.index.files.partial_download import Editions, PartialDownload
     from dpip.index.files.sources import BlobReader, FileRequest
     from dpip.simple.client.upstream import Range
+    from dpip.timeouts import Timeouts
 
-LONG_CHECK_DELAY = 5.0
-"""Seconds before clients get the first bytes, after a failed download. Installers wait for 15."""
 MAX_MISMATCHES = 6
 """Wrong files with untrusted bytes after which only trusted sources are asked."""
-PREVIEW_AFTER = 8.0
-"""Seconds without bytes after which clients get a preview."""
 PREVIEW_INTERVAL = 0.5
 PREVIEW_BYTES = 2**14
 """The most for one file. Each waiting node requests them, so small files get fewer."""
@@ -51,7 +48,7 @@ class Transferred(NamedTuple):
 
 
 class FileTransfer:
-    """The `Sink` of one download. `check_delay`: see `PartialDownload`."""
+    """The `Sink` of one download."""
 
     def __init__(
         self,
@@ -59,14 +56,14 @@ class FileTransfer:
         readers: Sequence[BlobReader],
         download: PartialDownload,
         editions: Editions,
-        check_delay: float,
+        timeouts: Timeouts,
     ) -> None:
         self._request = request
         self._record = request.record
         self._readers = readers
         self._download = download
         self._editions = editions
-        self._check_delay = check_delay
+        self._timeouts = timeouts
         self._writer: PartWriter
         self._reader = readers[-1]
         self._errors: dict[BlobReader, DpipError] = {}
@@ -116,7 +113,9 @@ class FileTransfer:
             await self._editions.increment(download.key)
         download.edition = self._editions.get(download.key)
         has_failed = download.edition or writer.found is not PartState.NOTHING
-        download.check_delay = LONG_CHECK_DELAY if has_failed else self._check_delay
+        download.check_delay = (
+            self._timeouts.hash_check_after_failure if has_failed else self._timeouts.hash_check
+        )
         if writer.found is PartState.UNKNOWN:
             download.check_delay = inf
 
@@ -182,13 +181,13 @@ class FileTransfer:
 
     async def _send_preview(self) -> None:
         """Return when clients cannot be kept waiting any longer."""
-        await asyncio.sleep(PREVIEW_AFTER)
+        await asyncio.sleep(self._timeouts.unverified_file)
         download, head = self._download, None
         offset = max(0, download.written - 1)
         length = min(PREVIEW_BYTES, 256 + (self._record.size or self._request.max_size) // 2**13)
         with contextlib.suppress(DpipError, TimeoutError):
             try:
-                async with asyncio.timeout(LONG_CHECK_DELAY):
+                async with asyncio.timeout(self._timeouts.preview):
                     head = None if download.preview else await self.sample(offset, length)
             except UpstreamInvalid:
                 return

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from dpip.simple.client.upstream import FileStream
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
+    from dpip.timeouts import Timeouts
 
     Metadata = Awaitable[bytes | None]
     ShareMetadata = Callable[[FileRecord, Callable[[], Metadata]], Metadata]
@@ -53,8 +54,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 MAX_CACHED = 100_000
 """Files whose size or verification is cached in memory."""
-STORE_TIMEOUT = 5.0
-"""Seconds for a remote store to respond, which leaves time to ask upstream."""
 STORE_PAUSE = 30.0
 """Seconds after a failure of a remote store in which upstream is asked first."""
 
@@ -70,6 +69,7 @@ class Files:
         downloader: Downloader,
         upstream: FileFetcher,
         offline: bool,
+        timeouts: Timeouts,
         rebuild_archive: Callable[[str], StoredArchive | None] = lambda _: None,
         on_use: Callable[[str], None] = lambda _: None,
         on_new_hashes: Callable[[str], None] = lambda _: None,
@@ -85,6 +85,7 @@ class Files:
         self._downloader = downloader
         self._upstream = upstream
         self._offline = offline
+        self._timeouts = timeouts
         self._rebuild_archive = rebuild_archive
         self._on_use = on_use
         self._on_new_hashes = on_new_hashes
@@ -231,7 +232,7 @@ class Files:
 
     async def _is_readable(self, archive: StoredArchive) -> bool:
         try:
-            async with asyncio.timeout(STORE_TIMEOUT):
+            async with asyncio.timeout(self._timeouts.object_store):
                 # The last byte, because any other read fetches more than it needs.
                 await asyncio.to_thread(archive.read, max(0, archive.size - 1))
         except (RemoteStoreError, TimeoutError) as error:

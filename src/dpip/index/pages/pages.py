@@ -51,10 +51,9 @@ if TYPE_CHECKING:
     from dpip.simple.model import Project
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
+    from dpip.timeouts import Timeouts
 
 log = logging.getLogger(__name__)
-CHANGE_TIMEOUT = 5.0
-"""Further seconds for a page that is known to have changed: more than peers can delay it."""
 SILENCE = 10.0
 """Seconds for which stored pages are served at once after upstream did not respond in time."""
 
@@ -63,8 +62,7 @@ class Pages:
     """The pages of one source; `simple.routing.RoutedPages` combines several.
 
     `source` is its name in the routing table: stored pages of other sources are ignored. `now`
-    returns seconds since the epoch. `max_wait` is the longest
-    time in seconds to wait for upstream if a page is stored.
+    returns seconds since the epoch.
 
     `available` selects the files that are listed during an outage; None lists all. While `is_down`
     is true, because another request to upstream failed, fresh pages are checked as well. `prepare`
@@ -84,7 +82,7 @@ class Pages:
         catalog: Catalog,
         policy: FreshnessPolicy,
         now: Callable[[], float],
-        max_wait: float = 5.0,
+        timeouts: Timeouts,
         on_files: Callable[[list[FileRecord]], None] | None = None,
         available: AvailableFiles | None = None,
         is_down: Callable[[], bool] = lambda: False,
@@ -102,7 +100,7 @@ class Pages:
         self._passes_refusals = passes_refusals
         self.policy = policy
         self._now = now
-        self._max_wait = max_wait
+        self._timeouts = timeouts
         self._on_files = on_files
         self._available = available
         self._is_down = is_down
@@ -371,9 +369,9 @@ class Pages:
         if self._prepare is not None:
             await self._prepare()
         answers = self._answers
-        await asyncio.wait([task], timeout=self._max_wait)
+        await asyncio.wait([task], timeout=self._timeouts.stored_page)
         if self._has_changed(name):
-            await asyncio.wait([task], timeout=CHANGE_TIMEOUT)
+            await asyncio.wait([task], timeout=self._timeouts.changed_page)
         if not task.done():
             return await self._before_response(name, task, answers)
         return await self._result(name, task)

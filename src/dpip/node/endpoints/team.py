@@ -47,8 +47,6 @@ if TYPE_CHECKING:
     from dpip.store.stores import Stores
     from koinode.signing import PrivateKey
 
-PAGE_TIMEOUT = 8.0
-"""Seconds after which a member is told to ask the index itself, before it gives up on this node."""
 _STALE = {"warning": '110 - "Response is Stale"'}
 
 
@@ -142,7 +140,9 @@ class TeamApplication(Router):
         if question.index != self._index.upstream.root:
             return Nothing()
         try:
-            page = await asyncio.wait_for(self._index.pages.confirmed(name), PAGE_TIMEOUT)
+            page = await asyncio.wait_for(
+                self._index.pages.confirmed(name), self._settings.timeouts.team_page
+            )
         except TimeoutError:
             return Nothing()
         record, stored = catalog.page_record(name), await asyncio.to_thread(catalog.response, name)

@@ -23,8 +23,6 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
-QUIET_TIME = 10.0
-"""Seconds without a new archive until a round starts: installs come in bursts."""
 MAINTENANCE_INTERVAL = 1.0
 """Seconds between checks whether a round is due."""
 ROUND_INTERVAL = 300.0
@@ -58,7 +56,8 @@ class StoreMaintenance:
     """Runs `dpip.node.maintenance.worker` in a separate process.
 
     `totals` returns those of the catalog. A round is due when the number of archives has changed
-    and then not for `QUIET_TIME`, once after the start, and while the store is above its limit.
+    and then not for `Timeouts.quiet_store`, once after the start, and while the store is above its
+    limit.
     """
 
     def __init__(self, settings: Settings, totals: Callable[[], Mapping[str, int]]) -> None:
@@ -83,7 +82,8 @@ class StoreMaintenance:
         now, archives = time.monotonic(), self._totals()["archives"]
         if archives != self._seen:
             self._seen, self._seen_at = archives, now
-        is_quiet = archives != self._done and now - self._seen_at >= QUIET_TIME
+        quiet_time = self._settings.timeouts.quiet_store
+        is_quiet = archives != self._done and now - self._seen_at >= quiet_time
         if not is_quiet and now - self._done_at < ROUND_INTERVAL:
             return
         use = await asyncio.to_thread(self.use)

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from dpip.node.index import Index
     from dpip.simple.server.asgi import Scope
     from dpip.store.stores import Stores
+    from dpip.timeouts import Timeouts
 
 PATHS = ("/simple/", "/files/", "/upstream/", "/packages/", "/pypi/")
 """Beginnings of the paths of pages and files."""
@@ -41,7 +42,6 @@ MAX_LOOKUPS = 3
 """Projects for which the rules of a mirror are applied again, to find a reason."""
 MAX_CHECKED = 256 * 2**20
 """Bytes of a failed command's files that are hashed again: about a second."""
-TIMEOUT = 5.0
 _PAGE = re.compile(r"/(?:simple|pypi)/([^/]+)/")
 _PAGE_ON_HOST = re.compile(r"/upstream/.+/([^/]+)/")
 """Other indexes have their pages below any path, such as /whl/cpu/."""
@@ -142,9 +142,11 @@ class Refusals:
         index: Index,
         stored: Stores,
         *,
+        timeouts: Timeouts,
         untrusted_peer: Callable[[str], str | None],
         withheld: Callable[[list[str]], Notice | None] = lambda _: None,
     ) -> None:
+        self._timeouts = timeouts
         self._withheld = withheld
         self._recent = recent
         self._index = index
@@ -237,7 +239,7 @@ class Refusals:
         with contextlib.suppress(DpipError, TimeoutError):
             try:
                 # A stored page does not tell what is missing from it.
-                async with asyncio.timeout(TIMEOUT):
+                async with asyncio.timeout(self._timeouts.refusal_reason):
                     left_out.update((await self._index.filtered.fetch(name)).left_out.values())
             except ProjectNotFound as error:
                 return Refusal(name, error.slug, error.message, error.hint) if error.hint else None

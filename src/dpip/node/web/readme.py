@@ -16,7 +16,6 @@ from importlib.util import find_spec
 
 from cachetools import LRUCache
 
-TIMEOUT = 10.0
 MAX_CACHED = 16
 _FORMATS = frozenset({"text/markdown", "text/x-rst"})
 _LIBRARIES = ("docutils", "markdown_it", "nh3")
@@ -26,7 +25,7 @@ _HINT = '<p class="note">To format READMEs, install dpip with the extra <code>re
 class ReadmeRenderer:
     """Renders one README at a time, and remembers the last ones."""
 
-    def __init__(self, timeout: float = TIMEOUT) -> None:
+    def __init__(self, timeout: float) -> None:
         self._timeout = timeout
         self._lock = asyncio.Lock()
         self._cache: LRUCache[tuple[str, str], str] = LRUCache(MAX_CACHED)

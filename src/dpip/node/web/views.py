@@ -42,8 +42,6 @@ View = tuple[str, dict[str, Any]]
 """The name of a template, and its values."""
 PAGE_SIZE = 40
 MAX_QUERY = 100
-SEARCH_TIMEOUT = 1.0
-"""Seconds that a search waits for the search index. Other pages wait a fraction of it."""
 COUNT_PAUSE = 50
 """Counting a mirror's files scans the catalog; the result is kept this many times as long."""
 
@@ -56,7 +54,8 @@ class Views:
         self._catalog = site.stored.catalog
         self._releases = ReleaseReader(site.stored, partial(may_describe, site.index))
         self._search = SearchIndex(self._catalog, self._releases.read)
-        self._readmes = ReadmeRenderer()
+        self._timeouts = site.settings.timeouts
+        self._readmes = ReadmeRenderer(self._timeouts.web_readme)
         self._thread = ThreadPoolExecutor(1, "web")
         self._indexing: asyncio.Task[None] | None = None
         self._coverage: tuple[float, queue.Coverage] | None = None
@@ -86,7 +85,7 @@ class Views:
             with suppress(DpipError):
                 alarms = await self.run(site.guarding.watch.alarms)
             with suppress(DpipError):
-                await self._update_index(SEARCH_TIMEOUT / 20)
+                await self._update_index(self._timeouts.web_search / 20)
                 recent = await self.run(self._search.recent, self._visible(visitor), 6)
             values |= {
                 "recent": recent,
@@ -110,7 +109,7 @@ class Views:
         """Show the projects that match a text; all of them without one."""
         text = text[:MAX_QUERY].strip()
         number = max(1, int(page[:4])) if page.isdecimal() else 1
-        is_complete = await self._update_index(SEARCH_TIMEOUT)
+        is_complete = await self._update_index(self._timeouts.web_search)
         found = await self.run(
             self._search.find, self._visible(visitor), text, PAGE_SIZE + 1, (number - 1) * PAGE_SIZE
         )
@@ -136,7 +135,7 @@ class Views:
             )
         readme, is_complete = await asyncio.gather(
             self._readmes.render(release.readme, release.readme_type),
-            self._update_index(SEARCH_TIMEOUT / 5),
+            self._update_index(self._timeouts.web_search / 5),
         )
         notices = await self.run(self._site.guarding.guard.notices, name)
         needs = [need.name for need in release.needs]

@@ -45,10 +45,6 @@ if TYPE_CHECKING:
 MAX_DOCUMENT_SIZE = 2**25
 MAX_DOCUMENTS = 4000
 MAX_FOLDER_SIZE = 2**27
-DOCUMENT_TIMEOUT = 4.0
-"""Time for a document, as a multiple of the time for a response."""
-UPDATE_TIMEOUT = 2.0
-"""Seconds for a changed page. With more, a peer could fake an outage and so hide a release."""
 MAX_CLAIMS = 2**16
 FALSE_CLAIM_PENALTY = 120.0
 
@@ -190,7 +186,9 @@ class PeerExchange:
         if (verifier := page_verifier(version, self._network.local.secret)) is None:
             return contextlib.nullcontext()
         page = self._page(project, verifier)
-        return self._document(page, verifier, UPDATE_TIMEOUT if is_update else None)
+        timeouts = self._network.timeouts
+        seconds = timeouts.peer_update if is_update else timeouts.peer_document
+        return self._document(page, verifier, seconds)
 
     async def offer_page(self, project: str, version: PageVersion, *encodings: bytes) -> None:
         """Keep a page from upstream for peers, if they can verify it."""
@@ -217,7 +215,8 @@ class PeerExchange:
             ContentKey(ContentKind.METADATA, record.key),
             partial(self._rules.shares_file, record.key, record.filename),
         )
-        async with self._document(document, verifier) as from_peer:
+        seconds = self._network.timeouts.peer_document
+        async with self._document(document, verifier, seconds) as from_peer:
             if from_peer is not None:
                 return from_peer
             if (body := await download()) is not None:
@@ -231,10 +230,7 @@ class PeerExchange:
 
     @contextlib.asynccontextmanager
     async def _document(
-        self,
-        content: SharedContent,
-        verifier: DocumentVerifier,
-        seconds: float | None = None,
+        self, content: SharedContent, verifier: DocumentVerifier, seconds: float
     ) -> AsyncIterator[bytes | None]:
         """Yield a document from a peer, or None: then peers wait until the block ends."""
         if self.contents.setdefault(content.id.path, content) is not content:
@@ -244,7 +240,6 @@ class PeerExchange:
         try:
             body = None
             with contextlib.suppress(DiskFull, HomeNotWritable, OSError):
-                seconds = seconds or DOCUMENT_TIMEOUT * self._network.client.timeout
                 body = await self._read_document(follower, content, verifier, seconds)
             yield body
         finally:

@@ -47,8 +47,6 @@ if TYPE_CHECKING:
     from dpip.peers.transfer.server import SharedContent
 
 log = logging.getLogger(__name__)
-PERIOD = 2.0
-"""Time over which the rate of a peer is measured, as a multiple of the time for a response."""
 MAX_SKIPPED = 6
 """Slow or lying peers after which a transfer gives up."""
 MAX_CHOICES = 40
@@ -89,7 +87,7 @@ class Follower:
         self._own_id = network.local.id
         self._content = content
         self._wanted = wanted
-        self._period = PERIOD * network.client.timeout
+        self._period = network.timeouts.peer_progress
         self._sink: Sink
         self._is_last_resort = self._has_overflowed = False
         self._skipped: set[Peer] = set()

@@ -29,6 +29,7 @@ import msgspec
 from dpip.resolution.bootstrap import wheel_install
 from dpip.resolution.errors import BadMetadata, BuildFailed
 from dpip.resolution.metadata.local_archives import wheel_metadata
+from dpip.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -253,10 +254,6 @@ def _text(path: Path, where: str) -> bytes:
         raise BuildFailed(f"{where}: the backend wrote no METADATA: {error}") from None
 
 
-CLEANUP_TIMEOUT = 0.5
-"""Seconds to wait for temporary directories to be removed at the end of a run."""
-
-
 class BuildProcesses:
     """Runs build programs in temporary directories, and can stop them all. Thread-safe."""
 
@@ -322,7 +319,8 @@ class BuildProcesses:
             self._stopped = True
             for child in self._running:
                 child.kill()
-            self._changed.wait_for(lambda: not self._directories, CLEANUP_TIMEOUT)
+            seconds = Timeouts.from_environment().build_cleanup
+            self._changed.wait_for(lambda: not self._directories, seconds)
         # Without the lock: unpacking a large wheel must not delay Ctrl-C.
         for remove in self._removals:
             remove()
