@@ -35,6 +35,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # Container images often set it. Every process that a test starts would compile all of dpip again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
+# No time-out of dpip expires, also in fixtures of a module. See `tests/timeouts.py`.
+os.environ["DPIP_TIMEOUTS"] = "all=3600"
+
 DEAD_PROXY = "http://127.0.0.1:9"
 # For the whole run: urllib remembers the dead proxy, and fixtures of a module ask nodes, too.
 os.environ |= dict.fromkeys(("NO_PROXY", "no_proxy"), "127.0.0.1,localhost,::1")
@@ -111,7 +114,9 @@ def no_node_is_left(tmp_path: Path) -> Iterator[None]:
         request_stop(found.pid)
 
 
-KEPT = frozenset({"DPIP_REQUIRE_PEERS", "DPIP_PEERS", "DPIP_BENCH_DATA", "PIP_CERT"})
+KEPT = frozenset(
+    {"DPIP_REQUIRE_PEERS", "DPIP_PEERS", "DPIP_BENCH_DATA", "DPIP_TIMEOUTS", "PIP_CERT"}
+)
 
 
 @pytest.hookimpl(wrapper=True)

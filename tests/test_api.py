@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 from tests.programs import ROOT
-from tests.resolution.hints import time_for_hints  # noqa: F401
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 import dpip
@@ -112,7 +111,6 @@ def test_a_password_is_in_no_result(index: FixtureIndex) -> None:
     assert "hunter2" not in f"{found!r} {found.packages!r}"
 
 
-@pytest.mark.usefixtures("time_for_hints")
 def test_a_conflict_is_an_error_with_its_explanation(index: FixtureIndex) -> None:
     index.add("click", wheel("click", "6.0"))
     with pytest.raises(dpip.ResolutionImpossible, match=r"click<7 \(the arguments\)") as raised:

@@ -20,7 +20,6 @@ from pathlib import Path
 import msgspec
 import pytest
 from tests.attacks.uploading import post, upload
-from tests.node.constants import with_constants
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist
 
@@ -220,10 +219,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         for kind in BOMBS:
             index.add(kind, bomb(kind))
         home = tmp_path_factory.mktemp("home")
-        # Maintenance of the bombs of earlier tests would count as growth in whichever runs then.
-        later = {"dpip.node.maintenance.schedule.QUIET_TIME": 3600.0}
-        environ = with_constants(tmp_path_factory.getbasetemp(), later)
-        with node(home, "--index-url", index.url, **environ) as process:
+        with node(home, "--index-url", index.url) as process:
             yield process
 
 

@@ -11,6 +11,7 @@ from tests.guard.records import ask, command
 from tests.node.nodes import node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.timeouts import patient
 
 from dpip.ipc.owner import Owner
 from dpip.node.compose import build
@@ -56,7 +57,9 @@ PATHS = {
 
 def test_every_route_is_visited(tmp_path: Path) -> None:
     async def paths() -> set[str]:
-        async with contextlib.aclosing(build(Settings(home=tmp_path, offline=True))) as built:
+        async with contextlib.aclosing(
+            build(Settings(home=tmp_path, offline=True, timeouts=patient()))
+        ) as built:
             return {route.path for route in built.routes}
 
     assert asyncio.run(paths()) == PATHS.keys()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
 import io
 import json
@@ -10,15 +11,16 @@ import urllib.request
 import zipfile
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, cast
 
 import msgspec
 import pytest
-from tests.node.constants import with_constants
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.node.uploading import token, upload
 from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.team.office import Office
 
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.traverse import walk
@@ -97,23 +99,23 @@ def test_an_index_does_not_take_a_private_file_over(tmp_path: Path) -> None:
         assert index.count(f"/packages/{secret.filename}") == 0
 
 
-UNCHANGING = {
-    "dpip.index.pages.freshness.CONFIRMED_FOR": 60.0,
-    "dpip.index.upstream.FIRST_PAUSE": 60.0,
-    "dpip.node.index.FIRST_PAUSE": 60.0,
-}
-"""No answer expires between two questions, and the node does not ask upstream by itself."""
-
-
 @pytest.mark.parametrize("state", ["up", "down", "offline"])
-def test_a_private_name_is_answered_like_an_unknown_one(tmp_path: Path, state: str) -> None:
+def test_a_private_name_is_answered_like_an_unknown_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str
+) -> None:
     """Neither status nor words tell a guessed name, and upstream is asked as often."""
-    flags = ["--offline"] if state == "offline" else []
-    environ = NOBODY_HERE | with_constants(tmp_path, UNCHANGING)
-    with (
-        FixtureIndex() as index,
-        node(tmp_path / "home", "--index-url", index.url, *flags, **environ) as found,
-    ):
+    # No answer expires between two questions.
+    monkeypatch.setattr("dpip.index.pages.freshness.CONFIRMED_FOR", 60.0)
+    monkeypatch.setattr("dpip.node.index.FIRST_PAUSE", 60.0)
+
+    async def story() -> None:
+        # This node has no background tasks, so it does not ask upstream by itself.
+        async with Office(tmp_path) as office:
+            await office.open(offline=state == "offline")
+            found = SimpleNamespace(url=office.url, home=office.server.settings.home)
+            await asyncio.to_thread(compare, cast("NodeProcess", found), office.index)
+
+    def compare(found: NodeProcess, index: FixtureIndex) -> None:
         assert upload(found, token(found), wheel("acme-tool", "1.0"))[0] == 200
         if state == "down":
             index.switches.status = 500
@@ -127,6 +129,8 @@ def test_a_private_name_is_answered_like_an_unknown_one(tmp_path: Path, state: s
             assert answers[0] == answers[1]
             assert questions[0] == questions[1], "else the time tells it"
         assert index.count("/simple/acme-tool") == 0
+
+    asyncio.run(story())
 
 
 def test_an_invalid_token_is_refused_for_every_name(tmp_path: Path) -> None:

@@ -12,12 +12,14 @@ import sys
 from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
 from tests.parity.network import Certificates
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.systems import needs_limits
+from tests.timeouts import expiring
 
 from dpip.client.certificates import certificate_for, trusted
 from dpip.client.proxy import NodeAccess, Proxy
@@ -87,9 +89,7 @@ def test_the_proxy_accepts_connections_after_an_error(
     assert not errors
 
 
-def test_a_slow_client_without_the_password_loses_its_connection(
-    proxy: Proxy, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_slow_client_without_the_password_loses_its_connection(tmp_path: Path) -> None:
     def trickle(client: socket.socket) -> None:
         client.sendall(b"GET http://index.invalid/")
         for _ in range(1000):
@@ -97,9 +97,13 @@ def test_a_slow_client_without_the_password_loses_its_connection(
             with contextlib.suppress(TimeoutError):
                 client.recv(1)
 
-    monkeypatch.setattr("dpip.client.proxy.HEAD_TIMEOUT", 0.2)
-    address = "127.0.0.1", urlsplit(proxy.url).port
-    with socket.create_connection(address, timeout=0.02) as client, pytest.raises(ConnectionError):
+    certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
+    with (
+        patch.dict(os.environ, expiring(proxy_request=0.2)),
+        Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings())) as proxy,
+        socket.create_connection(("127.0.0.1", urlsplit(proxy.url).port), timeout=0.02) as client,
+        pytest.raises(ConnectionError),
+    ):
         trickle(client)
 
 
@@ -107,7 +111,6 @@ def test_clients_without_the_password_cannot_keep_all_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dpip.client.proxy.MAX_CONNECTIONS", 4)
-    monkeypatch.setattr("dpip.client.proxy.HEAD_TIMEOUT", 3600)
     certificate, node = certificate_for({"index.invalid"}, tmp_path), NodeAccess(INDEX, "token")
     with contextlib.ExitStack() as stack:
         proxy = Proxy(node, [INDEX], certificate, ToolSettings(ConnectionSettings()))

@@ -4,12 +4,10 @@ from typing import Any
 
 import pytest
 from tests.cli.projects import Checkout, checkout_fixture  # noqa: F401
-from tests.resolution.hints import time_for_hints  # noqa: F401
 
 from dpip.resolution.search import diagnosis
 
 
-@pytest.mark.usefixtures("time_for_hints")
 def test_the_first_conflict_is_printed_before_more_are_looked_for(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:

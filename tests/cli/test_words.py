@@ -6,7 +6,6 @@ import json
 from pathlib import Path
 
 import pytest
-from tests.resolution.hints import time_for_hints  # noqa: F401
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.cli import main
@@ -64,7 +63,6 @@ def test_requirements_from_scripts(
         }
 
 
-@pytest.mark.usefixtures("time_for_hints")
 def test_pre_releases_by_name(index: FixtureIndex, capsys: pytest.CaptureFixture[str]) -> None:
     with index:
         assert pins(index, capsys, "app", "--pre") == {"app": "2.0a1"}

@@ -386,6 +386,7 @@ class Faults:
 def run(options: argparse.Namespace, folder: Path, disk: LoopDisk | None) -> dict[str, Any]:
     """Run everything, and return the summary."""
     clock, environ = None, {"DPIP_UPSTREAM_TIMEOUT": "2", "DPIP_PAGE_MAX_AGE": "5"}
+    environ["DPIP_TIMEOUTS"] = ""  # those of users, also under pytest
     library = next(iter(sorted(Path("/").glob(FAKETIME.lstrip("/")))), None)
     if library is not None and disk is not None:
         clock = folder / "clock"

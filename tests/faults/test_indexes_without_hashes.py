@@ -16,7 +16,6 @@ from typing import Any
 from urllib.parse import urljoin
 
 import pytest
-from tests.node.constants import VERIFIED_FIRST, with_constants
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 
@@ -129,13 +128,12 @@ def test_a_damaged_file_is_not_taken_for_the_right_one(tmp_path: Path) -> None:
     """Its first download decides for everybody: the archive's own checksums must hold."""
     flipped = bytearray(APP.content)
     flipped[55] ^= 1
-    environ = with_constants(tmp_path, VERIFIED_FIRST)
     for broken in (APP.content[:-100], bytes(flipped), b""):
         made = Archive(APP.filename, broken, APP.metadata)
         with FixtureIndex() as index:
             index.switches.hashes = index.switches.metadata = False
             index.add("app", made)
-            with node(tmp_path / str(len(broken)), "--index-url", index.url, **environ) as running:
+            with node(tmp_path / str(len(broken)), "--index-url", index.url) as running:
                 url = urljoin(
                     f"{running.simple}app/", page(running.simple, "app")["files"][0]["url"]
                 )

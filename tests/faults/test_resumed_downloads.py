@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 from tests.faults.upstream import FaultyIndex
-from tests.node.constants import VERIFIED_FIRST, with_constants
 from tests.node.nodes import NodeProcess, node
 from tests.simple.fixture_index import wheel
+from tests.timeouts import STREAMING
 
 pytestmark = pytest.mark.process
 
@@ -91,7 +91,7 @@ def test_download_with_a_corrupt_start_is_never_completed(
     tmp_path: Path, index: FaultyIndex, tool: str, then: str
 ) -> None:
     home, target = tmp_path / "home", tmp_path / BIG.filename
-    with node(home, "--index-url", index.url) as running:
+    with node(home, "--index-url", index.url, **STREAMING) as running:
         url = listed(running)
         _, beginning = corrupt_beginning(url, index)
         assert 0 < len(beginning) < len(BIG.content)
@@ -102,14 +102,14 @@ def test_download_with_a_corrupt_start_is_never_completed(
         if then != "after a restart":
             assert resume(tool, url, target) != 0 or target.read_bytes() == BIG.content
     if then == "after a restart":
-        with node(home, "--index-url", index.url) as running:
+        with node(home, "--index-url", index.url, **STREAMING) as running:
             resume(tool, running.url + PATH, target)
             assert get(running.url + PATH)[2] == BIG.content
     assert not is_wrong(target)
 
 
 def test_client_with_if_range_restarts_its_download(tmp_path: Path, index: FaultyIndex) -> None:
-    with node(tmp_path / "home", "--index-url", index.url) as running:
+    with node(tmp_path / "home", "--index-url", index.url, **STREAMING) as running:
         url = listed(running)
         etag, beginning = corrupt_beginning(url, index)
         status, newer, body = get(url, Range=f"bytes={len(beginning)}-", If_Range=etag)
@@ -123,7 +123,7 @@ def interrupted(home: Path, index: FaultyIndex) -> bytes:
     """Kill a node in the middle of a transfer; return what the client has by then."""
     index.last_byte = threading.Event()
     with (
-        node(home, "--index-url", index.url) as running,
+        node(home, "--index-url", index.url, **STREAMING) as running,
         urllib.request.urlopen(listed(running), timeout=20) as answer,
     ):
         beginning: bytes = answer.read(400_000)
@@ -139,7 +139,7 @@ def test_valid_partial_download_is_completed_after_a_kill(
 ) -> None:
     target = tmp_path / BIG.filename
     target.write_bytes(interrupted(tmp_path / "home", index))
-    with node(tmp_path / "home", "--index-url", index.url) as running:
+    with node(tmp_path / "home", "--index-url", index.url, **STREAMING) as running:
         assert resume(tool, running.url + PATH, target) == 0
     assert target.read_bytes() == BIG.content
 
@@ -161,7 +161,7 @@ def test_a_damaged_part_is_not_passed_on(
     if damage == "gone":
         part.unlink()
     index.switches.slow_piece = slow
-    with node(tmp_path / "home", "--index-url", index.url) as running:
+    with node(tmp_path / "home", "--index-url", index.url, **STREAMING) as running:
         _, _, body = get(running.url + PATH)
         assert hashlib.sha256(body).hexdigest() == BIG.sha256
         # What was sent before can no longer be proved: it is not completed blindly.
@@ -173,8 +173,7 @@ def test_a_flipped_bit_of_a_small_file_is_not_noticed(tmp_path: Path) -> None:
     with FaultyIndex() as index:
         index.add("small", small)
         index.fail("flipped", "half", "empty", under="/packages/")
-        environ = with_constants(tmp_path, VERIFIED_FIRST)
-        with node(tmp_path / "home", "--index-url", index.url, **environ) as running:
+        with node(tmp_path / "home", "--index-url", index.url) as running:
             urllib.request.urlopen(running.simple + "small/", timeout=20).close()
             url = f"{running.url}/files/{small.sha256}/{small.filename}"
             assert get(url)[2] == small.content

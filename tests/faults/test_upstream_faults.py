@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
@@ -16,9 +17,9 @@ from pathlib import Path
 import pytest
 from tests import programs
 from tests.faults.upstream import FaultyIndex
-from tests.node.constants import VERIFIED_FIRST, with_constants
 from tests.node.nodes import node
 from tests.simple.fixture_index import wheel
+from tests.team.office import Office
 
 pytestmark = pytest.mark.process
 
@@ -41,42 +42,49 @@ def answer(url: str) -> tuple[int, bytes, str | None]:
             return error.code, error.read(), error.headers["Retry-After"]
 
 
-PATIENT = {
-    "dpip.simple.client.upstream.PAUSES": (*[0.2] * 20, 60.0),
-    "dpip.index.files.sources.MAX_FAILED_STARTS": 20,
-    "dpip.index.upstream.OUTAGE": 60.0,
-}
-"""With a short time-out, every stall of the machine is one more fault."""
-
-
-@pytest.mark.parametrize("times_out", [False, True])
-def test_single_upstream_fault_is_hidden_from_the_client(
-    tmp_path: Path, index: FaultyIndex, times_out: bool
-) -> None:
-    """Pages, metadata files and packages, each with one fault that may pass, then another."""
-    index.delay = 1.0
-    faults = [fault for fault in ONCE if (fault == "late") == times_out]
+def check_faults_are_hidden(url: str, index: FaultyIndex, faults: Sequence[str]) -> None:
+    """Request pages, metadata files and packages, each of which meets one fault."""
     made = {fault: wheel(f"after-{fault}", "1.0", size=5000) for fault in faults}
     for fault, archive in made.items():
         index.add(f"after-{fault}", archive)
         if fault != "flipped":  # Nothing tells whether a page is right.
             index.fail(fault, under=f"/simple/after-{fault}/")
         index.fail(fault, under=f"/packages/{archive.filename}")
-    environ = with_constants(tmp_path, PATIENT if times_out else VERIFIED_FIRST)
-    environ |= {"DPIP_UPSTREAM_TIMEOUT": "0.5"} if times_out else {}
-    with node(tmp_path / "home", "--index-url", index.url, **environ) as running:
 
-        def check(fault: str) -> None:
-            archive = made[fault]
-            path = f"{running.url}/files/{archive.sha256}/{archive.filename}"
-            status, page, _ = answer(f"{running.simple}after-{fault}/")
-            assert (status, archive.sha256.encode() in page) == (200, True), fault
-            assert answer(f"{path}.metadata")[:2] == (200, archive.metadata), fault
-            assert answer(path)[:2] == (200, archive.content), fault
+    def check(fault: str) -> None:
+        archive = made[fault]
+        path = f"{url}/files/{archive.sha256}/{archive.filename}"
+        status, page, _ = answer(f"{url}/simple/after-{fault}/")
+        assert (status, archive.sha256.encode() in page) == (200, True), fault
+        assert answer(f"{path}.metadata")[:2] == (200, archive.metadata), fault
+        assert answer(path)[:2] == (200, archive.content), fault
 
-        with ThreadPoolExecutor(4) as threads:
-            list(threads.map(check, faults))
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(check, faults))
     assert all(index.failed[fault] == 3 for fault in faults if fault != "flipped"), index.failed
+
+
+def test_single_upstream_fault_is_hidden_from_the_client(
+    tmp_path: Path, index: FaultyIndex
+) -> None:
+    with node(tmp_path / "home", "--index-url", index.url) as running:
+        check_faults_are_hidden(running.url, index, [fault for fault in ONCE if fault != "late"])
+
+
+def test_single_late_response_is_hidden_from_the_client(
+    tmp_path: Path, index: FaultyIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    index.delay = 1.0
+    # With a short time-out, every stall of the machine is one more fault.
+    monkeypatch.setattr("dpip.simple.client.upstream.PAUSES", (*[0.2] * 20, 60.0))
+    monkeypatch.setattr("dpip.index.files.sources.MAX_FAILED_STARTS", 20)
+
+    async def story() -> None:
+        async with Office(tmp_path) as office:
+            await office.open(index_url=index.url, upstream_timeout=0.5)
+            await asyncio.to_thread(check_faults_are_hidden, office.url, index, ["late"])
+
+    asyncio.run(story())
 
 
 def test_hash_mismatch_refreshes_the_page_of_a_replaced_file(
@@ -84,8 +92,7 @@ def test_hash_mismatch_refreshes_the_page_of_a_replaced_file(
 ) -> None:
     old, new = wheel("demo", "1.0", size=1000), wheel("demo", "1.0", size=2000)
     index.add("demo", old)
-    environ = with_constants(tmp_path, VERIFIED_FIRST)
-    with node(tmp_path / "home", "--index-url", index.url, **environ) as running:
+    with node(tmp_path / "home", "--index-url", index.url) as running:
         assert old.sha256.encode() in answer(f"{running.simple}demo/")[1]
         index.projects["demo"] = [new]
         assert answer(f"{running.url}/files/{old.sha256}/{old.filename}")[0] == 502

@@ -17,6 +17,7 @@ from tests.node.nodes import NodeProcess, dpip, node
 from tests.peers.processes import filenames, page, until
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.timeouts import STREAMING
 
 from dpip.cli.main import main
 from dpip.client import control
@@ -132,7 +133,7 @@ def test_blocks_on_an_index_without_hashes(home: Path, index: FixtureIndex) -> N
     index.add("demo", large)
     for archive in (NEW, large):
         command(home, "block", archive.sha256, "--why", "bad")
-    with node(home) as running:
+    with node(home, **STREAMING) as running:
         files = (page(running.url, "demo") or {})["files"]
         old, *blocked = (running.url + file["url"].removeprefix("../..") for file in files)
         for url in blocked:

@@ -1,12 +1,12 @@
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import pytest
 from tests.index.fakes import Clock, FakeIndex
+from tests.timeouts import patient
 
-from dpip.index.files import downloads
 from dpip.index.files.downloads import Downloader
 from dpip.index.files.files import Files
 from dpip.index.files.sources import OriginSource
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.index.protocols import PageFetcher
+    from dpip.timeouts import Timeouts
 
 
 @dataclass
@@ -32,15 +33,29 @@ class Mirror:
     clock: Clock
     catalog: Catalog
     archives: LocalArchives
-    downloader: Downloader
     home: Path
     origin: OriginSource
+    downloader: Downloader = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.download_with(hash_check=0)
+
+    def download_with(self, **seconds: float) -> None:
+        """Begin with a new downloader, in which only these time-outs expire."""
+        self.downloader = Downloader(
+            sources=[self.origin],
+            archives=self.archives,
+            catalog=self.catalog,
+            now=self.clock,
+            max_size=200 * 2**20,
+            timeouts=patient(**seconds),
+        )
 
     def pages(
         self,
         *,
         offline: bool = False,
-        max_wait: float = 60.0,
+        timeouts: Timeouts | None = None,
         source: str = DEFAULT_SOURCE,
         through: PageFetcher | None = None,
         available: AvailableFiles | None = None,
@@ -51,7 +66,7 @@ class Mirror:
             catalog=self.catalog,
             policy=FreshnessPolicy(offline=offline),
             now=self.clock,
-            max_wait=max_wait,
+            timeouts=timeouts or patient(),
             available=available,
             is_down=lambda: self.index.down,
         )
@@ -64,23 +79,15 @@ class Mirror:
             downloader=self.downloader,
             upstream=self.index,
             offline=offline,
+            timeouts=patient(),
         )
 
 
 @pytest.fixture
-def mirror(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Mirror]:
-    # Tests expect a file in the store once they have received it, however slow the disk is.
-    monkeypatch.setattr(downloads, "MAX_STORE_WAIT", 60.0)
+def mirror(tmp_path: Path) -> Iterator[Mirror]:
     index, clock = FakeIndex(), Clock()
     catalog = Catalog(tmp_path / "cache.db")
     archives = LocalArchives(tmp_path / "archives")
     origin = OriginSource(index, retry_delay=0.001)
-    downloader = Downloader(
-        sources=[origin],
-        archives=archives,
-        catalog=catalog,
-        now=clock,
-        max_size=200 * 2**20,
-    )
-    yield Mirror(index, clock, catalog, archives, downloader, tmp_path, origin)
+    yield Mirror(index, clock, catalog, archives, tmp_path, origin)
     catalog.close()

@@ -14,7 +14,7 @@ from tests.index.homes import Mirror
 
 from dpip.errors import DiskFull
 from dpip.home import from_os
-from dpip.index.files import downloads, partial_download
+from dpip.index.files import partial_download
 from dpip.index.files.files import Files
 from dpip.index.files.partial_download import Editions
 from dpip.ipfs.unixfs.importer import FileHasher
@@ -70,7 +70,7 @@ def test_clients_do_not_wait_for_a_slow_store(
         return put(*arguments)
 
     monkeypatch.setattr(mirror.archives, "put", slow_put)
-    monkeypatch.setattr(downloads, "MAX_STORE_WAIT", 0)
+    mirror.download_with(hash_check=0, storing=0)
 
     async def story() -> None:
         assert await receive(await listed(mirror)) == DATA
@@ -328,7 +328,7 @@ def test_small_invalid_file_is_retried_unnoticed(
     sent = iter([DATA[:-1] + b"?", DATA])
 
     async def story() -> None:
-        mirror.downloader._check_delay = 60.0
+        mirror.download_with(hash_check=60)
         files = await listed(mirror)
         monkeypatch.setattr(mirror.index, "_data", lambda _: next(sent))
         assert await receive(files) == DATA
@@ -358,8 +358,8 @@ def test_sent_invalid_data_causes_a_new_edition(mirror: Mirror) -> None:
 
 def test_repeatedly_invalid_file_has_growing_retry_delays(mirror: Mirror) -> None:
     async def story() -> None:
+        mirror.download_with(hash_check=60)
         files = await listed(mirror)
-        mirror.downloader._check_delay = 60.0
         mirror.index.files[BASE + NAME] = b"?" * 1000
         fetches = []
         for _ in range(600):

@@ -86,8 +86,8 @@ def page(mirror: Mirror) -> None:
 
 
 @pytest.fixture
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(file_transfer, "PREVIEW_AFTER", 0.0)
+def impatient(mirror: Mirror, monkeypatch: pytest.MonkeyPatch) -> None:
+    mirror.download_with(hash_check=0, unverified_file=0)
     monkeypatch.setattr(file_transfer, "PREVIEW_INTERVAL", 0.001)
 
 

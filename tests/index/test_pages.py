@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 from tests.index.homes import Mirror
+from tests.timeouts import patient, skip_time
 
 from dpip.index.pages.available import AvailableFiles
 from dpip.mirror.rules.config import parse_config
@@ -137,7 +138,7 @@ def test_stale_page_is_served_while_upstream_is_down(mirror: Mirror) -> None:
 
 def test_stored_page_is_served_if_upstream_is_slow(mirror: Mirror) -> None:
     mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
-    pages = mirror.pages(max_wait=0.01)
+    pages = mirror.pages(timeouts=patient(stored_page=0.01))
 
     async def story() -> None:
         await pages.page("thing")
@@ -421,12 +422,7 @@ def test_releases_are_not_hidden_while_upstream_answers_others(mirror: Mirror) -
     mirror.index.add("thing", "thing-2.0.tar.gz", b"2")
     mirror.index.add("other", "other-1.0.tar.gz", DATA)
     available = AvailableFiles(mirror.catalog, mirror.clock)
-    pages = mirror.pages(max_wait=3600, available=available)
-
-    def run_out_of_time() -> None:
-        loop = asyncio.get_running_loop()
-        now = loop.time
-        loop.time = lambda: now() + 3600  # type: ignore[method-assign]
+    pages = mirror.pages(available=available)
 
     async def story() -> None:
         await asyncio.gather(pages.page("thing"), pages.page("other"))
@@ -440,14 +436,17 @@ def test_releases_are_not_hidden_while_upstream_answers_others(mirror: Mirror) -
         await asyncio.sleep(0)
         mirror.index.gate = None
         assert not (await pages.page("other")).stale
-        run_out_of_time()
+        skip_time(patient().stored_page)
         page = await waiting
         assert (page.stale, len(names(page))) == (True, 2)
         mirror.clock.time += 301
         mirror.index.gate = asyncio.Event()
-        pages._max_wait = 0.01
-        for name in ("thing", "other"):
-            assert (await pages.page(name)).stale
+        waiting = asyncio.create_task(pages.page("other"))
+        while mirror.index.asked["other"] < 3:  # noqa: ASYNC110 - there is no event
+            await asyncio.sleep(0)
+        skip_time(patient().stored_page)
+        assert (await waiting).stale
+        assert (await pages.page("thing")).stale
         assert len(names(await pages.page("thing"))) == 1, "upstream answers nothing"
         gate.set()
         mirror.index.gate.set()

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from tests.index.fakes import FakeIndex
 from tests.index.homes import Mirror
+from tests.timeouts import patient
 
 from dpip.errors import UsageError
 from dpip.index.pages.freshness import FreshnessPolicy
@@ -27,6 +28,7 @@ def sources(mirror: Mirror, other: FakeIndex, table: dict[str, str]) -> PageSour
             catalog=mirror.catalog,
             policy=FreshnessPolicy(),
             now=mirror.clock,
+            timeouts=patient(),
         )
 
     return PageSources(table, make)

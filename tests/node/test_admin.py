@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import pytest
@@ -14,6 +16,7 @@ from tests.contract.make_home import upload
 from tests.node.nodes import NodeProcess, node
 from tests.peers.processes import filenames, page, until
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.timeouts import expiring
 
 from dpip.cli.main import main
 from dpip.client import changes, control
@@ -120,10 +123,8 @@ def test_errors_are_the_same_with_and_without_a_node(running: NodeProcess, tmp_p
         control.admin(running.home).post("nothing")
 
 
-def test_nothing_is_changed_behind_a_node_that_cannot_be_reached(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(client, "SETTLE_TIMEOUT", 0.1)
+@patch.dict(os.environ, expiring(node_settling=0.1))
+def test_nothing_is_changed_behind_a_node_that_cannot_be_reached(tmp_path: Path) -> None:
     with home_lock(tmp_path), pytest.raises(client.NodeUnreachable):
         changes.change(tmp_path, changes.set_route, pattern="demo", source="private")
     assert routes_at(tmp_path).source_of("demo") == "upstream"

@@ -16,20 +16,20 @@ from typing import Any
 
 import pytest
 from tests import programs
-from tests.node.constants import with_constants
 from tests.node.installers import INSTALLERS, install
 from tests.node.nodes import NodeProcess, dpip, node
 from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.timeouts import expiring
 
 from dpip.client import control
 from dpip.home import Home
 from dpip.store.catalog.catalog import Catalog
+from dpip.timeouts import Timeouts
 
 pytestmark = pytest.mark.process
 
 JSON = "application/vnd.pypi.simple.v1+json"
-CONFIRMED_FOR = "dpip.index.pages.freshness.CONFIRMED_FOR"
 REFRESH = {"Cache-Control": "max-age=0"}
 OLD, NEW = wheel("demo", "1.0"), wheel("demo", "2.0")
 
@@ -61,20 +61,24 @@ def store(running: NodeProcess, archive: Archive) -> None:
         until(lambda: catalog.archive(archive.sha256))
 
 
+def age_page(running: NodeProcess) -> None:
+    """Leave the page fresh, but too old for clients that ask for a confirmed one."""
+    with closing(Catalog(Home(running.home).catalog)) as catalog:
+        record = catalog.page_record("demo")
+        assert record is not None
+        catalog.put_page_record(replace(record, confirmed_at=time.time() - 10)).result()
+
+
 def test_refreshing_clients_see_a_new_release(tmp_path: Path, index: FixtureIndex) -> None:
-    environ = with_constants(tmp_path, {CONFIRMED_FOR: 100})
-    with node(tmp_path / "home", "--index-url", index.url, **environ) as running:
-        assert listed(running) == [OLD.filename]
-        # Still fresh, but too old for clients that ask for a confirmed page.
-        with closing(Catalog(Home(running.home).catalog)) as catalog:
-            record = catalog.page_record("demo")
-            assert record is not None
-            catalog.put_page_record(replace(record, confirmed_at=time.time() - 101)).result()
-        index.add("demo", NEW)
-        assert listed(running) == [OLD.filename]
-        for directive in ("max-age=0", "no-cache"):
-            assert listed(running, {"Cache-Control": directive}) == [OLD.filename, NEW.filename]
-        assert index.count("/simple/demo/") == 2, "the second client shared the confirmation"
+    with node(tmp_path / "home", "--index-url", index.url) as running:
+        known = listed(running)
+        for directive, release in (("max-age=0", NEW), ("no-cache", wheel("demo", "3.0"))):
+            age_page(running)
+            index.add("demo", release)
+            assert listed(running) == known
+            known.append(release.filename)
+            assert listed(running, {"Cache-Control": directive}) == known
+        assert index.count("/simple/demo/") == 3
 
 
 @pytest.mark.parametrize("tool", ["pip", "uv"])
@@ -101,12 +105,14 @@ def test_a_release_made_a_moment_ago_installs(
 def test_a_slow_upstream_is_no_outage_but_a_silent_one_is(
     tmp_path: Path, index: FixtureIndex
 ) -> None:
-    environ = with_constants(tmp_path, {CONFIRMED_FOR: 0})
+    environ = expiring(stored_page=Timeouts().stored_page)
     with node(tmp_path / "home", "--index-url", index.url, **environ) as running:
         assert listed(running) == [OLD.filename]
         store(running, OLD)
+        age_page(running)
         index.switches.delay = 1.5
         assert "x-dpip-stale" not in ask(f"{running.simple}demo/", REFRESH)[1]
+        age_page(running)
         index.switches.delay = 20
         began = time.monotonic()
         page, headers = ask(f"{running.simple}demo/", REFRESH)
@@ -134,7 +140,8 @@ def test_an_outage_page_lists_what_can_be_served(
         index.stop()
     index.switches.delay = 60 if outage == "silent" else 0
     flags = ["--offline"] if outage == "offline" else ["--index-url", index.url]
-    with node(tmp_path, *flags, DPIP_PAGE_MAX_AGE="0") as running:
+    environ = expiring(stored_page=0.1) if outage == "silent" else {}
+    with node(tmp_path, *flags, DPIP_PAGE_MAX_AGE="0", **environ) as running:
         known = {**REFRESH, "If-None-Match": headers["etag"]}
         page, headers = ask(f"{running.simple}demo/", known)
         assert [file["filename"] for file in page["files"]] == [OLD.filename, built.filename]
@@ -180,7 +187,7 @@ def test_unavailable_file_is_refused_without_retries(tmp_path: Path, index: Fixt
     with node(tmp_path, "--index-url", index.url) as running:
         assert listed(running) == [OLD.filename]
     index.stop()
-    with node(tmp_path, "--index-url", index.url) as running:
+    with node(tmp_path, "--index-url", index.url, **expiring(outage=0.1)) as running:
         url = f"{running.url}/files/{OLD.sha256}/{OLD.filename}"
 
         def refusal(url: str) -> tuple[int, str]:

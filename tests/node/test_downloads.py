@@ -14,6 +14,7 @@ from tests.node.nodes import NodeProcess, node
 from tests.peers.processes import until
 from tests.peers.transfer.lab import CountingIndex
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.timeouts import STREAMING
 
 pytestmark = pytest.mark.process
 
@@ -58,7 +59,7 @@ def fifty(running: NodeProcess, path: str) -> list[str]:
 def test_fifty_clients_cause_one_upstream_request(tmp_path: Path, size: int) -> None:
     with FixtureIndex() as index:
         archive, path = served(index, size)
-        with node(tmp_path / "home", "--index-url", index.url) as running:
+        with node(tmp_path / "home", "--index-url", index.url, **STREAMING) as running:
             read_page(running)
             assert fifty(running, path) == [archive.sha256] * CLIENTS
         assert index.count("/packages/") == 1
@@ -68,7 +69,7 @@ def test_fifty_clients_cause_one_upstream_request(tmp_path: Path, size: int) -> 
 def test_a_download_is_resumed_after_a_kill(tmp_path: Path, size: int) -> None:
     with CountingIndex(hold_at=size / 2) as index:
         archive, path = served(index, size)
-        with node(tmp_path / "home", "--index-url", index.url) as running:
+        with node(tmp_path / "home", "--index-url", index.url, **STREAMING) as running:
             read_page(running)
             reader = threading.Thread(target=read_until_cut, args=(running.url, path))
             reader.start()
@@ -77,7 +78,7 @@ def test_a_download_is_resumed_after_a_kill(tmp_path: Path, size: int) -> None:
             running.kill()
             reader.join()
         index.resume.set()
-        with node(tmp_path / "home", "--index-url", index.url) as running:
+        with node(tmp_path / "home", "--index-url", index.url, **STREAMING) as running:
             assert sha256_of(running.url, path) == archive.sha256
         last = index.requests[-1]
         assert last.headers["range"].startswith("bytes=")
@@ -93,7 +94,7 @@ def test_a_truncated_download_is_resumed(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         archive, path = served(index, 2 * 2**20)
         index.switches.truncate, index.switches.truncate_times = 500_000, 3
-        with node(tmp_path / "home", "--index-url", index.url) as running:
+        with node(tmp_path / "home", "--index-url", index.url, **STREAMING) as running:
             read_page(running)
             assert sha256_of(running.url, path) == archive.sha256
 
@@ -103,7 +104,7 @@ def test_wrong_bytes_never_come_as_a_complete_response(tmp_path: Path, sizes: bo
     with FixtureIndex() as index:
         archive, path = served(index, 300_000)
         index.switches.wrong_bytes, index.switches.sizes = True, sizes
-        with node(tmp_path / "home", "--index-url", index.url) as running:
+        with node(tmp_path / "home", "--index-url", index.url, **STREAMING) as running:
             read_page(running)
             read_until_cut_or_refused(running.url, path)
             assert list((tmp_path / "home" / "archives").rglob("*.whl")) == []

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import asyncio
 
-import pytest
+from tests.timeouts import patient, skip_time
 
 from dpip.ipc.relay_protocol import RelayContext
-from dpip.node import hosts
 from dpip.node.hosts import LOOKUPS, Hosts, ToolRequest
 from dpip.settings import Settings
 
 
 class Lookups:
     def __init__(self) -> None:
-        self._hosts = Hosts(Settings())
+        self._hosts = Hosts(Settings(timeouts=patient()))
         self._tasks: list[asyncio.Task[None]] = []
         self.begun: list[str] = []
         self.may_end = asyncio.Event()
@@ -36,9 +35,7 @@ class Lookups:
             await self.may_end.wait()
 
 
-def test_each_host_is_asked_for_a_few_pages_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hosts, "MAX_LOOKUP_WAIT", 3600)
-
+def test_each_host_is_asked_for_a_few_pages_at_a_time() -> None:
     async def story() -> None:
         lookups = Lookups()
         await lookups.start("one.invalid", 50)
@@ -50,17 +47,16 @@ def test_each_host_is_asked_for_a_few_pages_at_a_time(monkeypatch: pytest.Monkey
     asyncio.run(story())
 
 
-def test_slow_pages_do_not_hold_up_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hosts, "MAX_LOOKUP_WAIT", 0)
-
+def test_slow_pages_do_not_hold_up_the_others() -> None:
     async def story() -> None:
         lookups = Lookups()
         await lookups.start("one.invalid", 50)
+        skip_time(patient().lookup_turn)
+        await lookups.start("one.invalid", 0)
         assert len(lookups.begun) == 50
         await lookups.finish()
 
         # Those that went without a turn have not added any.
-        monkeypatch.setattr(hosts, "MAX_LOOKUP_WAIT", 3600)
         lookups.may_end.clear()
         await lookups.start("one.invalid", 50)
         assert len(lookups.begun) == 50 + LOOKUPS

@@ -6,14 +6,16 @@ import contextlib
 import hashlib
 import http.client
 import json
+import os
+import subprocess
+import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.node.constants import STORED_FIRST, with_constants
-from tests.node.nodes import dpip, node
+from tests.node.nodes import NodeProcess, dpip
 from tests.node.test_relay import FILE, FORGED, INDEX, LAMP, PAGE, World
 from tests.parity.indexes import JSON, Index
 from tests.parity.network import COMPANY, Certificates, Network, Response
@@ -26,13 +28,13 @@ from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process
-NO_PAUSE = {
-    "dpip.node.page_writes.PAUSE": 3600,
-    "dpip.node.page_writes.MAX_DELAY": 3600,
-    # Each round of the guard stores the postponed pages, also the first one after the start.
-    "dpip.node.guarding.INTERVAL": 3600,
-    "dpip.node.supervisor.START_DELAY": 3600,
-}
+NO_PAUSE = """
+from dpip.node import guarding, page_writes, supervisor
+
+page_writes.PAUSE = page_writes.MAX_DELAY = 3600
+# Each round of the guard stores the postponed pages, also the first one after the start.
+guarding.INTERVAL = supervisor.START_DELAY = 3600
+"""
 OLD = 3000
 
 
@@ -59,15 +61,23 @@ class Upstream:
     folder: Path
 
     @contextlib.contextmanager
-    def running(self, constants: Mapping[str, int] = NO_PAUSE) -> Iterator[World]:
+    def running(self, prelude: str = NO_PAUSE) -> Iterator[World]:
         """Run a node that stores a postponed page only when it has to."""
         environ = {
-            **with_constants(self.folder, {**STORED_FIRST, **constants}),
+            **os.environ,
             "SSL_CERT_FILE": str(self.network.certificates.bundle),
             **dict.fromkeys(("HTTPS_PROXY", "https_proxy"), self.network.address),
         }
-        with node(self.folder / "dpip-home", "--index-url", INDEX, port=0, **environ) as running:
-            yield World(self.network, running, self.folder, self.index)
+        home, program = self.folder / "dpip-home", f"{prelude}import dpip.cli.main as m; m.entry()"
+        flags = ("--home", str(home), "--index-url", INDEX, "--port", "0")
+        command = [sys.executable, "-c", program, "node", "run", *flags]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environ) as process:
+            try:
+                assert process.stdout is not None
+                running = NodeProcess(process, process.stdout.readline().split()[1], home)
+                yield World(self.network, running, self.folder, self.index)
+            finally:
+                process.terminate()
 
     def catalog(self) -> contextlib.closing[Catalog]:
         return contextlib.closing(Catalog(Home(self.folder / "dpip-home").catalog))
@@ -102,7 +112,7 @@ def test_a_file_outlasts_a_kill_that_loses_its_page(upstream: Upstream, is_down:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
         world.node.kill()
     upstream.network.is_down = is_down
-    with upstream.running({}) as world, world.command() as command, upstream.catalog() as catalog:
+    with upstream.running("") as world, world.command() as command, upstream.catalog() as catalog:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
         # Without the page, a quarantine would never be noticed.
         until(lambda: is_down or catalog.page_record("lamp") is not None)

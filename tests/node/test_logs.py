@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 from tests.faults.test_background_work import ask
 from tests.faults.upstream import FaultyIndex
-from tests.node.constants import VERIFIED_FIRST, with_constants
 from tests.node.nodes import node
 from tests.simple.fixture_index import wheel
 
@@ -43,8 +42,7 @@ def test_a_file_that_is_always_wrong_does_not_fill_the_log(tmp_path: Path) -> No
         index.add("demo", archive)
         index.fail("flipped", under="/packages/", chance=1)
         # A response that begins before the hash is known is cut off, and has no message.
-        patient = with_constants(tmp_path, VERIFIED_FIRST)
-        with node(tmp_path / "home", "--index-url", index.url, **patient) as running:
+        with node(tmp_path / "home", "--index-url", index.url) as running:
             assert ask(f"{running.simple}demo/")[0] == 200
             said: set[str] = set()
             while len(said) < 4:

@@ -13,7 +13,6 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from tests.node.constants import VERIFIED_FIRST, with_constants
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
@@ -201,9 +200,7 @@ def test_a_full_disk_is_reported_and_no_partial_file_served(tmp_path: Path) -> N
         index.add("demo", archive)
         home, flags = str(tmp_path / "home"), ("--port", "0", "--index-url", index.url)
         command = [sys.executable, "-c", code, "node", "run", "--home", home, *flags]
-        # A response that begins before the disk is full is cut off, for the client to retry.
-        environ = os.environ | with_constants(tmp_path, VERIFIED_FIRST)
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environ) as process:
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None
             url = process.stdout.readline().split()[1]
             get(f"{url}/simple/demo/")

@@ -5,11 +5,9 @@ from __future__ import annotations
 import json
 import urllib.error
 from pathlib import Path
-from typing import Any
 
 import pytest
 from tests.ipfs.s3 import s3_server
-from tests.node.constants import STORED_FIRST, with_constants
 from tests.node.nodes import node
 from tests.published.test_following import ask, get, run
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
@@ -20,26 +18,18 @@ from dpip.store.content_store import opened
 pytestmark = pytest.mark.process
 
 
-@pytest.fixture
-def patient(tmp_path: Path) -> dict[str, Any]:
-    """Variables for a node whose responses end only when the file is in the bucket."""
-    return with_constants(tmp_path, STORED_FIRST)
-
-
 def download(url: str, file: Archive) -> bytes:
     get(f"{url}/simple/{file.filename.partition('-')[0]}/")
     return get(f"{url}/files/{file.sha256}/{file.filename}")
 
 
-def test_files_come_from_upstream_while_the_bucket_is_down(
-    tmp_path: Path, patient: dict[str, Any]
-) -> None:
+def test_files_come_from_upstream_while_the_bucket_is_down(tmp_path: Path) -> None:
     demo = wheel("demo", "1.0")
     with s3_server(tmp_path / "s3") as server, FixtureIndex() as index:
         index.add("demo", demo)
         bucket = server.bucket("down")
         run(tmp_path / "home", "config", "set", "archive_url", bucket)
-        with node(tmp_path / "home", DPIP_INDEX_URL=index.url, **patient) as running:
+        with node(tmp_path / "home", DPIP_INDEX_URL=index.url) as running:
             url = f"{running.url}/files/{demo.sha256}/{demo.filename}"
             assert download(running.url, demo) == get(url) == demo.content
             assert index.count("/packages/") == 1
@@ -65,10 +55,7 @@ def test_files_come_from_upstream_while_the_bucket_is_down(
 
 
 def test_homes_share_public_archives(
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-    patient: dict[str, Any],
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     demo, secret = wheel("demo", "1.0", size=1_500_000), wheel("secret", "1.0")
     mirror, home = tmp_path / "mirror", tmp_path / "home"
@@ -81,7 +68,7 @@ def test_homes_share_public_archives(
         run(mirror, "mirror", "init", "--allow", "demo", "--publish", "self")
         name = ask(mirror, "mirror", "sync")["published"]["name"]
         run(home, "rules", "route", "set", "secret", company.url)
-        with node(mirror) as first, node(home, **patient) as second:
+        with node(mirror) as first, node(home) as second:
             assert get(f"{first.url}/ipns/{name}/demo/{demo.filename}") == demo.content
             assert download(second.url, demo) == demo.content
             assert index.count("/packages/") == 1

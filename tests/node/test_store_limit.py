@@ -9,6 +9,9 @@ from typing import Any
 
 import pytest
 from tests.cli.test_gc import FETCHED, UPLOADED, store
+from tests.node.nodes import node
+from tests.peers.processes import until
+from tests.timeouts import expiring, patient
 
 from dpip.cli.commands.status import _store_lines
 from dpip.client import projects, readiness
@@ -54,14 +57,14 @@ def test_a_large_store_survives_a_start_without_the_earlier_options(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
 ) -> None:
     (tmp_path / "archives").mkdir()
-    monkeypatch.setattr(schedule, "QUIET_TIME", 0.0)
 
     def limit_of_round(size: int, **given: Any) -> int:
         """Start a node with a store of some gigabytes, alone on a disk of 500."""
         disk, limits = (500 * GB, size * GB, (500 - size) * GB), []
         monkeypatch.setattr("shutil.disk_usage", lambda _: disk)
         totals = {"archives": 1, "archive_bytes": size * GB}
-        maintenance = StoreMaintenance(Settings(home=tmp_path, **given), lambda: totals)
+        settings = Settings(home=tmp_path, timeouts=patient(quiet_store=0), **given)
+        maintenance = StoreMaintenance(settings, lambda: totals)
 
         async def run_round(limit: int) -> dict[str, int]:
             limits.append(limit)
@@ -134,7 +137,8 @@ def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     totals, rounds = {"archives": 0, "archive_bytes": 0}, []
-    maintenance = StoreMaintenance(Settings(home=tmp_path, store_size=2 * GB), lambda: totals)
+    settings = Settings(home=tmp_path, store_size=2 * GB, timeouts=patient())
+    maintenance = StoreMaintenance(settings, lambda: totals)
     monkeypatch.setattr(schedule, "ROUND_INTERVAL", 0.0)
 
     async def run_round(limit: int) -> dict[str, int]:
@@ -150,3 +154,9 @@ def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(
     first, warning, _ = _store_lines(dataclasses.asdict(maintenance.use()))
     assert first.startswith("store: 3 GB of at most 2 GB; ")
     assert "3 GB are never removed" in warning
+
+
+@pytest.mark.process
+def test_a_quiet_node_maintains_its_store(tmp_path: Path) -> None:
+    with node(tmp_path, "--offline", **expiring(quiet_store=0)):
+        until(lambda: "store maintenance: {" in (tmp_path / "node.log").read_text())

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from tests.contract.make_home import fetch
 from tests.guard.records import command
-from tests.node.constants import with_constants
 from tests.node.nodes import node
 from tests.peers.processes import until
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.timeouts import patient
 
 from dpip.cli.main import main
 from dpip.client import control
@@ -53,8 +53,6 @@ def test_an_offline_sync_sends_no_request(
 
 def test_a_sync_takes_files_from_the_fleet(home: Path, index: FixtureIndex, tmp_path: Path) -> None:
     fleet: dict[str, Any] = {"DPIP_PEER_PORT": "0", "DPIP_CLUSTER": "http://127.0.0.1:9"}
-    # A peer that stalls for some seconds would be left for upstream.
-    fleet |= with_constants(tmp_path, {"dpip.peers.network.TIMEOUT": 60})
     with (
         node(tmp_path / "first", "--index-url", index.url, **fleet) as first,
         node(home, **fleet | {"DPIP_CLUSTER": first.url}) as second,
@@ -83,7 +81,7 @@ def test_the_command_finishes_a_sync_whose_node_is_killed(home: Path, index: Fix
             running.kill()
             index.switches.status = None
 
-        settings = Settings(home=home, index_url=index.url)
+        settings = Settings(home=home, index_url=index.url, timeouts=patient())
         assert mirror.sync(settings, limits=SyncLimits(), progress=kill)[1].complete
 
 

@@ -234,7 +234,7 @@ def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
 @pytest.mark.process
 def test_a_readme_is_plain_text_without_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "nh3", None)
-    html = asyncio.run(ReadmeRenderer().render("# <b>", "text/markdown"))
+    html = asyncio.run(ReadmeRenderer(timeout=3600).render("# <b>", "text/markdown"))
     assert "the extra <code>readme</code>" in html
     assert html.endswith("<pre># &lt;b&gt;</pre>")
 

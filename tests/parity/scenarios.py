@@ -68,6 +68,7 @@ def _release(side: Side, *wheels: Wheel) -> None:
 
 @scenario(where="user-file")
 def long_timeout(side: Side) -> str:
+    side.has_default_timeouts = True
     side.gate.delays[LAMP_FILE] = 33
     command = side.command()
     command.append(PIP_CONF, "timeout = 180")
@@ -358,6 +359,7 @@ def new_release(side: Side) -> str:
 
 @scenario(tool="uv-pip")
 def new_release_on_slow_index(side: Side) -> str:
+    side.has_default_timeouts = True
     side.prepare(_also_in_pip_conf(side, side.command()))
     _release(side, Wheel("lamp", "2.0", "company"))
     side.gate.delays["/lamp/"] = 4

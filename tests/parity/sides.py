@@ -67,6 +67,8 @@ class Side:
             unknown_status=404 if case.answer == "slow" else int(case.answer),
             delays={"/lamp/": SLOW, ".html": SLOW} if case.answer == "slow" else {},
         )
+        self.has_default_timeouts = case.answer == "slow"
+        """Whether dpip has the time-outs of users, as a slow index needs. Else none expires."""
         self.password = ""
         if case.login not in {"none", "certificate"}:
             self.issue_password("first")
@@ -178,6 +180,7 @@ class Side:
             "LC_ALL": "C.UTF-8",
             "DPIP_HOME": str(folder / "dpip"),
             "DPIP_PORT": "0",
+            "DPIP_TIMEOUTS": "" if self.has_default_timeouts else "all=3600",
         }
 
     def _execute(self, command: Command, keep_lock: bool) -> Outcome:

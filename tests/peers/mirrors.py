@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from tests.index.fakes import FakeIndex
+from tests.timeouts import patient
 
 from dpip.index.pages.freshness import FreshnessPolicy
 from dpip.index.pages.pages import Pages
@@ -105,6 +106,7 @@ class Mirrors(Ring):
             catalog=catalog,
             policy=policy,
             now=lambda: self.clock().timestamp(),
+            timeouts=patient(),
         )
 
     def kill(self, number: int) -> None:

@@ -77,12 +77,15 @@ class Network:
     stack: ExitStack
     trusted: str = ""
 
-    def join(self, name: str, *flags: str, trusted: str | None = None) -> NodeProcess:
+    def join(
+        self, name: str, *flags: str, trusted: str | None = None, **environ: Any
+    ) -> NodeProcess:
         """Start a new or stopped node and return it."""
         contact = ("--first-contact", self.nodes[0].url) if self.nodes else ()
         believed = self.trusted if trusted is None else trusted
+        environ["DPIP_TRUSTED_NODES"] = believed
         return self.stack.enter_context(
-            node(self.home / name, *contact, *flags, "--name", name, DPIP_TRUSTED_NODES=believed)
+            node(self.home / name, *contact, *flags, "--name", name, **environ)
         )
 
     def again(self, number: int) -> None:
@@ -108,14 +111,17 @@ class Network:
 
 
 @contextmanager
-def network(home: Path, count: int) -> Iterator[Network]:
-    """Run `count` nodes: the first one mirrors an index, the others trust it."""
+def network(home: Path, count: int, **of_first: Any) -> Iterator[Network]:
+    """Run `count` nodes: the first one mirrors an index, the others trust it.
+
+    `of_first` are variables for the first one.
+    """
     with ExitStack() as stack:
         index = stack.enter_context(FixtureIndex())
         found = Network(home, index, [], stack)
         os.environ["DPIP_PAGE_MAX_AGE"] = "0"
         try:
-            found.nodes.append(found.join("node-0", "--index-url", index.url))
+            found.nodes.append(found.join("node-0", "--index-url", index.url, **of_first))
         finally:
             del os.environ["DPIP_PAGE_MAX_AGE"]
         found.trusted = rid(found.nodes[0].url)

@@ -10,6 +10,7 @@ from random import Random
 import pytest
 from tests.peers.processes import Network, fetch, filenames, network, page, until
 from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.timeouts import expiring
 
 pytestmark = pytest.mark.process
 
@@ -20,7 +21,8 @@ pytestmark = pytest.mark.process
 )
 def test_news_spreads_in_a_network_of_processes(tmp_path: Path, count: int) -> None:
     first = wheel("demo", "1.0", size=100_000)
-    with network(tmp_path, count) as net:
+    # The first node has to give up on a peer that is stopped.
+    with network(tmp_path, count, **expiring(peer_response=0.5)) as net:
         net.index.add("demo", first)
         _news_reaches_all(net)
         _a_file_comes_from_peers(net, first.content)

@@ -46,7 +46,7 @@ def gateways(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 def test_block_from_any_peer(gateways: list[str]) -> None:
-    near = PeerBlockstore(lambda: ["http://none", "http://has"])
+    near = PeerBlockstore(lambda: ["http://none", "http://has"], timeout=3600)
     assert near.get(BLOCK) == DATA
     assert near.has(BLOCK)
     assert near.size(BLOCK) == len(DATA)
@@ -56,7 +56,7 @@ def test_block_from_any_peer(gateways: list[str]) -> None:
 
 def test_peers_change() -> None:
     urls: list[str] = []
-    near = PeerBlockstore(lambda: urls)
+    near = PeerBlockstore(lambda: urls, timeout=3600)
     assert not near.has(BLOCK)
     with pytest.raises(NotFound):
         near.get(BLOCK)
@@ -69,14 +69,14 @@ def test_peers_change() -> None:
 
 
 def test_number_of_asked_peers_is_limited(gateways: list[str]) -> None:
-    near = PeerBlockstore(lambda: [f"http://none-{number}" for number in range(50)])
+    near = PeerBlockstore(lambda: [f"http://none-{number}" for number in range(50)], timeout=3600)
     assert not near.has(BLOCK)
     assert len(gateways) == peer_blocks.MAX_PEERS
     near.close()
 
 
 def test_peers_are_read_only() -> None:
-    near = PeerBlockstore(list)
+    near = PeerBlockstore(list, timeout=3600)
     for refused in (lambda: near.put([]), lambda: near.delete([]), near.multihashes):
         with pytest.raises(InvalidArgument):
             refused()

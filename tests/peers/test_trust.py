@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from tests.timeouts import patient
 
 from dpip.node.compose import build
 from dpip.peers.news.records import ProjectClaim, is_newer
@@ -105,7 +106,9 @@ def test_serials_take_precedence_over_times(
 
 def test_no_news_of_what_needed_a_login(tmp_path: Path) -> None:
     async def scenario() -> None:
-        async with contextlib.aclosing(build(Settings(home=tmp_path, offline=True))) as node:
+        async with contextlib.aclosing(
+            build(Settings(home=tmp_path, offline=True, timeouts=patient()))
+        ) as node:
             trust = node.koi_node._config.trust
             hidden = trust.hidden_from(STRANGER)
             assert not hidden(str(DEMO))

@@ -15,7 +15,6 @@ from unittest import mock
 
 import pytest
 from tests.ipfs.name_server import name_server
-from tests.node.constants import with_constants
 from tests.node.nodes import node
 from tests.peers.processes import until
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
@@ -34,8 +33,6 @@ pytestmark = pytest.mark.process
 OLD, LISTED, NEW = (wheel("demo", version) for version in ("0.9", "1.0", "2.0"))
 FORGED = wheel("demo", "1.0", files={"demo/extra.py": b""})
 DOMAIN = "packages.example.org"
-PATIENT = {"dpip.published.merged.TIMEOUT": 60.0}
-"""For a follower that must not turn to upstream because its publisher is busy."""
 
 
 def run(home: Path, *words: str, code: int = 0) -> str:
@@ -98,7 +95,7 @@ def test_follower_gets_all_of_upstream_with_and_without_the_publisher(
     upstream.add("other", wheel("other", "1.0"))
     with node(tmp_path / "mirror") as publisher:
         follow(tmp_path / "home", f"{head['name']}@{publisher.url}")
-        with node(tmp_path / "home", **with_constants(tmp_path, PATIENT)) as follower:
+        with node(tmp_path / "home") as follower:
             assert offered(f"{follower.simple}demo/") == [OLD, LISTED, NEW]
             before = upstream.count("/packages/")
             assert get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}") == OLD.content
@@ -117,7 +114,7 @@ def test_use_and_drop_apply_to_the_next_request(
     with node(tmp_path / "mirror") as publisher:
         index = f"{head['name']}@{publisher.url}"
         run(home, "index", "use", index)
-        with node(home, **with_constants(tmp_path, PATIENT)) as follower:
+        with node(home) as follower:
             page = f"{follower.simple}demo/"
             assert offered(page) == [OLD, LISTED, NEW]
             run(home, "index", "remove", index)
@@ -198,8 +195,7 @@ def test_outage_of_upstream_leaves_what_can_be_installed(
 ) -> None:
     with node(tmp_path / "mirror") as publisher:
         follow(tmp_path / "home", f"{head['name']}@{publisher.url}")
-        patient = with_constants(tmp_path, PATIENT)
-        with node(tmp_path / "home", DPIP_PAGE_MAX_AGE="0", **patient) as follower:
+        with node(tmp_path / "home", DPIP_PAGE_MAX_AGE="0") as follower:
             get(f"{follower.simple}demo/")
             get(f"{follower.url}/files/{OLD.sha256}/{OLD.filename}")
             upstream.switches.status = 503
@@ -222,7 +218,7 @@ def test_conflict_is_found_by_verify_and_refused_by_followers(
         report = ask(home, "store", "verify", "--index", index, code=1)
         assert [one["kind"] for one in report["findings"]] == ["extra", "different"]
         run(home, "index", "use", index)
-        with node(home, **with_constants(tmp_path, PATIENT)) as follower:
+        with node(home) as follower:
             assert offered(f"{follower.simple}demo/") == [OLD, NEW]
         assert f"refused: {LISTED.filename}: hash mismatch" in run(home, "index", "list")
         run(home, "rules", "route", "set", "demo", "private")

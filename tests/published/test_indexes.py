@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import subprocess
 import sys
@@ -10,10 +11,12 @@ from concurrent.futures import Future
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from filelock import FileLock
 from tests.simple.fixture_index import Archive, wheel
+from tests.timeouts import expiring
 
 from dpip.errors import AlreadyRunning, UsageError
 from dpip.ipfs.disk.archive_store import LocalArchives
@@ -205,10 +208,8 @@ def test_killed_publication_is_resumed(tmp_path: Path) -> None:
     assert_whole(tmp_path, done, 70)
 
 
-def test_concurrent_publications_are_refused(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(indexes, "LOCK_TIMEOUT", 0)
+@patch.dict(os.environ, expiring(publishing_lock=0))
+def test_concurrent_publications_are_refused(tmp_path: Path) -> None:
     fill(tmp_path, 1)
     done = published(tmp_path)
     with FileLock(state_path(tmp_path, KEY).with_suffix(".lock")):

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from tests.index.fakes import BASE, FakeIndex
 from tests.index.homes import Mirror
+from tests.timeouts import patient
 
 from dpip.index.pages.storing import store_page
 from dpip.ipfs.blockstore import MemoryBlockstore
@@ -110,7 +111,7 @@ def test_running_request_uses_a_new_source(mirror: Mirror) -> None:
 
 
 def test_head_with_a_path_is_refused() -> None:
-    index = PublishedIndex("demo", MemoryBlockstore(), lambda: "/ipfs/bafkqaaa/other")
+    index = PublishedIndex("demo", MemoryBlockstore(), lambda: "/ipfs/bafkqaaa/other", patient())
     with pytest.raises(UpstreamInvalid, match="points to a path"):
         index.root()
 

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 from tests.simple.fixture_index import Archive, noise, sdist, wheel
+from tests.timeouts import patient
 
 from dpip import settings
 from dpip.cli import main
@@ -219,7 +220,9 @@ def test_only_a_snapshot_stands_in_for_another_index(use: Use, tmp_path: Path) -
     async def stands_in(name: str, routes: dict[str, str]) -> object:
         with opened(settings.load().home) as archives:
             store = ArchiveBlockstore(archives)
-            indexes = [PublishedIndex(str(cid), store, cid.__str__) for cid in (plain, snapshot)]
+            indexes = [
+                PublishedIndex(str(cid), store, cid.__str__, patient()) for cid in (plain, snapshot)
+            ]
             index: Any = SimpleNamespace(
                 routes=lambda: Routes.from_patterns(routes),
                 following=SimpleNamespace(indexes=indexes),

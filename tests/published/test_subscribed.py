@@ -5,6 +5,7 @@ import os
 from pathlib import Path
 
 import pytest
+from tests.timeouts import patient
 
 from dpip.errors import DpipError
 from dpip.ipfs.blockstore import MemoryBlockstore
@@ -31,7 +32,9 @@ class Index(PublishedIndex):
 
     def __init__(self, store: MemoryBlockstore) -> None:
         self.head: PublishedHead | None = None
-        super().__init__("name", store, lambda: self.head.record.value if self.head else None)
+        super().__init__(
+            "name", store, lambda: self.head.record.value if self.head else None, patient()
+        )
 
 
 def publish(folder: Path, store: MemoryBlockstore, content: bytes) -> PublishedHead:

@@ -43,14 +43,6 @@ def prepare_metadata_for_build_wheel(directory, config_settings=None):
         out.write(f"Metadata-Version: 2.1\\nName: {name}\\nVersion: {version}\\n")
     return made
 """
-PATIENT_DPIP = f"""
-from dpip.cli.main import entry
-from dpip.resolution.metadata import isolated_build
-
-isolated_build.CLEANUP_TIMEOUT = {PATIENCE}
-entry()
-"""
-"""On a busy machine, dpip itself would rather leave a directory behind than delay Ctrl-C."""
 
 
 def source(name: str, requires: list[str], backend: str = BACKEND) -> Archive:
@@ -174,7 +166,7 @@ def test_builds_stop_when_the_run_ends(index: FixtureIndex, tmp_path: Path, how:
     sleepy = "import os, pathlib, time\n"
     sleepy += f"pathlib.Path({str(told)!r}).write_text(str(os.getpid()))\ntime.sleep(600)\n"
     index.add("slow", source("slow", [], sleepy))
-    command = [sys.executable, "-c", PATIENT_DPIP, "resolve", "slow", "--index-url", index.url]
+    command = [sys.executable, "-m", "dpip", "resolve", "slow", "--index-url", index.url]
     run = subprocess.Popen(command, env={**os.environ, "TMPDIR": str(room)})
     until(lambda: told.exists() and told.read_text() != "")
     run.send_signal(signal.Signals[how])

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 from tests import programs
-from tests.resolution.hints import time_for_hints  # noqa: F401
 from tests.resolution.indexes import (
     LINUX,
     World,
@@ -113,7 +112,6 @@ def test_universal_solution_is_valid_for_the_target(name: str) -> None:
     assert active == read_pins(data / "expected" / f"{name}.uv.txt")
 
 
-@pytest.mark.usefixtures("time_for_hints")
 def test_explanation_does_not_wait_for_an_index_that_fails_now() -> None:
     world, known = World(), InMemoryFacts()
     world.release("a", "1", ["b"])

@@ -10,6 +10,7 @@ import pytest
 from tests.index.homes import Mirror
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.archive_store import put
+from tests.timeouts import patient
 
 from dpip.index.files.files import Files
 from dpip.ipfs.disk import size_limit
@@ -51,7 +52,7 @@ async def remove_and_fetch_again(mirror: Mirror, monkeypatch: pytest.MonkeyPatch
         files = Files(
             archives=mirror.archives, catalog=mirror.catalog, downloader=mirror.downloader,
             upstream=mirror.index, offline=False, rebuild_archive=partial(rebuild_archive, store),
-            on_use=used.append,
+            on_use=used.append, timeouts=patient(),
         )  # fmt: skip
         for n, key in enumerate(keys):
             assert await fetch(files, key, name(n)) == data[n]

@@ -13,15 +13,14 @@ import sys
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from unittest import mock
 
 import pytest
 from tests import programs
 from tests.docs.tutorial import STEP, TUTORIALS
-from tests.node.constants import with_constants
 from tests.simple.fixture_index import wheel
 from tests.simple.public_index import PublicIndex
 from tests.system.laptop import PATIENCE, Laptop, until
+from tests.timeouts import STREAMING
 
 from dpip.home import Home
 from dpip.ipc.process import read_record
@@ -121,10 +120,8 @@ def test_files_are_stored_and_deleted_while_clients_read_them(
     large = wheel("large", "1.0", size=3 * 2**20)
     index.add("large", large)
     index.switches.slow_piece = 0.02
-    # A file that the node's maintenance is just splitting would survive the collection.
-    quiet = with_constants(laptop.folder, {"dpip.node.maintenance.schedule.QUIET_TIME": 3600})
-    with mock.patch.dict(laptop.environ, quiet):
-        url = laptop.json("node", "start")["url"]
+    laptop.environ |= STREAMING
+    url = laptop.json("node", "start")["url"]
     get(f"{url}/simple/large/")
     address = f"{url}/files/{large.sha256}/{large.filename}"
     assert get(address) == get(address) == large.content

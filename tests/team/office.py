@@ -16,6 +16,7 @@ from unittest.mock import patch
 
 import aiohttp
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.timeouts import patient
 
 from dpip.cli.main import main
 from dpip.guard.rules import Action, Ruling, Subject
@@ -69,7 +70,9 @@ class Office(contextlib.AsyncExitStack):
 
     def node(self, name: str, **settings: Any) -> Node:
         (self.folder / name).mkdir(exist_ok=True)
-        node = build(Settings(home=self.folder / name, **{"index_url": self.index.url} | settings))
+        settings.setdefault("index_url", self.index.url)
+        settings.setdefault("timeouts", patient())
+        node = build(Settings(home=self.folder / name, **settings))
         self.push_async_callback(node.aclose)
         return node
 
@@ -161,9 +164,7 @@ def in_office(**settings: Any) -> Callable[[Scenario], Callable[[Path], None]]:
                 await scenario(office)
 
         def test(tmp_path: Path) -> None:
-            # So a file is stored when its client has it, however slow the disk is.
-            with patch("dpip.index.files.downloads.MAX_STORE_WAIT", 100.0):
-                asyncio.run(run(tmp_path))
+            asyncio.run(run(tmp_path))
 
         functools.update_wrapper(test, scenario)
         del test.__wrapped__  # type: ignore[attr-defined] # pytest would read its parameters

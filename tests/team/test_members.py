@@ -7,7 +7,6 @@ import json
 from contextlib import aclosing
 from dataclasses import replace
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 from tests.guard.records import aged, command, record
@@ -76,11 +75,10 @@ async def test_a_route_does_not_follow_a_redirect_to_the_public_index(office: Of
 async def test_members_nearby_share_public_files(office: Office) -> None:
     alice = await office.member("alice", cluster="127.0.0.1", peer_port=0)
     bob = await office.member("bob", cluster=alice.url, peer_port=0)
-    with patch("dpip.peers.network.TIMEOUT", 30.0):
-        for member in (alice, bob):
-            member.node.supervisor.start("peer discovery", member.node.peer_port.run)
-            await member.node.peers.wait_ready()
-        await until(bob.node.peers.table.usable)
+    for member in (alice, bob):
+        member.node.supervisor.start("peer discovery", member.node.peer_port.run)
+        await member.node.peers.wait_ready()
+    await until(bob.node.peers.table.usable)
     for member in (alice, bob):
         await member.versions("demo")
         assert await member.download(GOOD) == (200, GOOD.content)

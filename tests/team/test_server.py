@@ -12,6 +12,7 @@ from unittest.mock import patch
 import pytest
 from tests.guard.records import command
 from tests.team.office import BAD, GOOD, Office, in_office
+from tests.timeouts import patient
 
 from dpip.cli.main import main
 from dpip.errors import UsageError
@@ -122,7 +123,7 @@ def test_a_removed_setting_is_explained_and_can_be_unset(
 @in_office()
 async def test_members_are_not_told_the_url_of_upstream(office: Office) -> None:
     """It may have a token in its path."""
-    client = TeamClient(await office.invite(), Settings(home=office.folder))
+    client = TeamClient(await office.invite(), Settings(home=office.folder, timeouts=patient()))
     async with aclosing(client):
         answer = await client.ask(AskRules())
     assert isinstance(answer, RulesAnswer)
@@ -166,7 +167,9 @@ async def test_an_idle_member_hears_of_changes_without_waiting_for_an_interval(
 @in_office()
 async def test_a_token_that_is_revoked_while_it_waits_gets_no_rules(office: Office) -> None:
     invitation, members = await office.invite(), office.server.guarding.members
-    async with aclosing(TeamClient(invitation, Settings(home=office.folder))) as client:
+    async with aclosing(
+        TeamClient(invitation, Settings(home=office.folder, timeouts=patient()))
+    ) as client:
         rules = await client.ask(AskRules())
         assert isinstance(rules, RulesAnswer)
         waiting = asyncio.create_task(client.await_news(AwaitNews(rules.serial, "")))
@@ -181,7 +184,9 @@ async def test_a_token_that_is_revoked_while_it_waits_gets_no_rules(office: Offi
 @in_office()
 async def test_only_so_many_members_may_wait(office: Office) -> None:
     invitation, members = await office.invite(), office.server.guarding.members
-    async with aclosing(TeamClient(invitation, Settings(home=office.folder))) as client:
+    async with aclosing(
+        TeamClient(invitation, Settings(home=office.folder, timeouts=patient()))
+    ) as client:
         rules = await client.ask(AskRules())
         assert isinstance(rules, RulesAnswer)
         assert await client.await_news(AwaitNews(rules.serial - 1, "")) == rules

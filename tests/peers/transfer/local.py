@@ -12,6 +12,7 @@ from typing import Any
 import aiohttp
 from tests.peers.transfer.lab import CountingIndex
 from tests.simple.fixture_index import Archive, wheel
+from tests.timeouts import patient
 
 from dpip.node.compose import build
 from dpip.node.http.server import serve
@@ -89,6 +90,7 @@ class LocalNetwork(contextlib.AsyncExitStack):
         home = self.folder / str(len(self.urls))
         home.mkdir(exist_ok=True)
         settings.setdefault("cluster", self.urls[0] if self.urls else "127.0.0.1")
+        settings.setdefault("timeouts", patient())
         node = build(Settings(home=home, index_url=self.index.url, peer_port=0, **settings))
         self.push_async_callback(node.aclose)
         node.supervisor.start("peer discovery", node.peer_port.run)

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from unittest.mock import patch
 
 import pytest
-from tests.node.constants import with_constants
 from tests.node.nodes import dpip
 from tests.peers.processes import until
 from tests.peers.transfer.lab import CLUSTER, Lab, Machine, inside, is_supported
@@ -15,8 +13,6 @@ from tests.programs import absent
 from tests.simple.fixture_index import wheel
 
 pytestmark = pytest.mark.process
-PATIENT = {"dpip.peers.network.LAN_TIMEOUT": 30.0}
-"""After one second, a busy laptop would count as closed."""
 
 
 @pytest.fixture
@@ -33,9 +29,8 @@ def open_ports(machine: Machine) -> set[int]:
     return {int(row[1][9:], 16) for row in rows if row[3] == "0A" and row[1][:8] != "0100007F"}
 
 
-def test_two_laptops_need_one_setting(lab: Lab, tmp_path: Path) -> None:
-    with patch.dict("os.environ", with_constants(tmp_path, PATIENT)):
-        first, second = lab.start(2)
+def test_two_laptops_need_one_setting(lab: Lab) -> None:
+    first, second = lab.start(2)
     archive = wheel("demo", "1.0", size=10**6)
     lab.index.add("demo", archive)
     first.download([archive])

@@ -21,6 +21,7 @@ from tests.peers.transfer.local import (
     until,
 )
 from tests.simple.fixture_index import wheel
+from tests.timeouts import patient, skip_time
 
 from dpip.cli.main import main
 from dpip.index.files import file_transfer
@@ -33,8 +34,10 @@ from dpip.published.publish import ProjectChange, Publisher
 from dpip.published.tree import PublishedFile, put_file
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
-from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.asgi import Scope, Send, header
+
+HEDGING = patient(peer_progress=0.15)
+"""For a node that soon notices a slow peer."""
 
 
 @pytest.mark.parametrize("has_etag", [True, False])
@@ -82,17 +85,14 @@ HOSTILE = {
 
 @pytest.mark.parametrize("target", ["page", "file"])
 @pytest.mark.parametrize("kind", HOSTILE)
-def test_a_hostile_peer_changes_nothing(
-    run: Run, monkeypatch: pytest.MonkeyPatch, kind: str, target: str
-) -> None:
+def test_a_hostile_peer_changes_nothing(run: Run, kind: str, target: str) -> None:
     async def scenario(local: LocalNetwork) -> None:
         local.index.switches.etag = target == "page"
         peer = await local.fake(HOSTILE[kind]())
-        await local.install(await local.node())
+        await local.install(await local.node(timeouts=HEDGING))
         assert peer.seen
         assert len(local.index.downloaders) <= 2
 
-    monkeypatch.setattr("dpip.peers.transfer.follow.PERIOD", 0.005)
     run(scenario)
 
 
@@ -125,14 +125,12 @@ def test_failure_is_counted_against_the_peer(run: Run, kind: type[FakePeer]) -> 
     run(scenario)
 
 
-def test_a_page_has_a_deadline(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_page_has_a_deadline(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         await local.fake(FakePeer("complete", bytes(2**25), 1))
-        url = await local.node()
+        url = await local.node(timeouts=patient(peer_document=0.3))
         assert DEMO.sha256 in str(await local.get(f"{url}/simple/demo/"))
 
-    monkeypatch.setattr("dpip.index.files.hedging.MIN_RATE", 0)
-    monkeypatch.setattr("dpip.peers.transfer.exchange.DOCUMENT_TIMEOUT", 0.01)
     run(scenario)
 
 
@@ -142,7 +140,7 @@ def test_clients_get_no_unverified_bytes_while_they_wait(
     async def scenario(local: LocalNetwork) -> None:
         local.index.switches.etag = False
         peer = await local.fake(FakePeer("fetching", bytes(SIZE)))
-        url = await local.node()
+        url = await local.node(timeouts=patient(hash_check=0, unverified_file=0))
         await local.get(f"{url}/simple/demo/")
         async with local.session.get(url + FILE) as response:
             start = await response.content.readexactly(5)
@@ -151,7 +149,6 @@ def test_clients_get_no_unverified_bytes_while_they_wait(
             is_right = start + await response.read() == DEMO.content
         assert is_right
 
-    monkeypatch.setattr(file_transfer, "PREVIEW_AFTER", 0.0)
     monkeypatch.setattr(file_transfer, "PREVIEW_INTERVAL", 0.02)
     run(scenario)
 
@@ -308,24 +305,22 @@ def test_without_upstream_a_node_serves_what_its_peers_have(run: Run, offline: b
     run(scenario)
 
 
-def test_a_stalling_peer_cannot_hide_a_release(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stalling_peer_cannot_hide_a_release(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         peer = await local.fake(FakePeer(""))
-        index = local.nodes[await local.node(page_max_age=0)].index
-        pages = index.pages
+        timeouts = patient(stored_page=600, peer_update=600)
+        url = await local.node(page_max_age=0, upstream_timeout=3600, timeouts=timeouts)
+        pages = local.nodes[url].index.pages
         await pages.page("demo")
-        monkeypatch.setattr(index.sources.pages[DEFAULT_SOURCE], "_max_wait", 100.0)
         local.index.add("demo", newer := wheel("demo", "2.0"))
         peer.stage = "fetching"
         peer.seen.clear()
         update = asyncio.create_task(pages.page("demo"))
         await until(lambda: peer.seen)
         # Not before upstream has answered: it would count as silent.
-        monkeypatch.setattr(index.sources.pages[DEFAULT_SOURCE], "_max_wait", 0.01)
-        assert newer.sha256.encode() in (await pages.confirmed("demo")).json
-        await update
+        skip_time(600)
+        assert newer.sha256.encode() in (await update).json
 
-    monkeypatch.setattr("dpip.index.pages.pages.CHANGE_TIMEOUT", 100.0)
     run(scenario)
 
 
@@ -420,19 +415,16 @@ def test_a_long_transfer_is_compared_with_upstream(
     async def scenario(local: LocalNetwork) -> None:
         local.index.switches.etag = False
         await local.fake(FakePeer("complete", DEMO.content, 1))
-        url = await local.node()
+        url = await local.node(timeouts=HEDGING)
         await local.install(url)
         assert local.nodes[url].traffic.total["SLOW"] > SIZE / 2
 
-    monkeypatch.setattr("dpip.peers.transfer.follow.PERIOD", 0.005)
     for name in ("MIN_RATE", "USELESS_RATE"):
         monkeypatch.setattr(f"dpip.index.files.hedging.{name}", 0)
     run(scenario)
 
 
-def test_a_slow_peer_is_replaced_without_asking_upstream(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_slow_peer_is_replaced_without_asking_upstream(run: Run) -> None:
     class Late(FakePeer):
         async def __call__(self, scope: Scope, receive: object, send: Send) -> None:
             self.stage = "complete" if scope["path"] == HELLO or len(slow.seen) > 1 else ""
@@ -441,7 +433,7 @@ def test_a_slow_peer_is_replaced_without_asking_upstream(
     async def scenario(local: LocalNetwork) -> None:
         local.index.switches.etag = False
         await local.fake(slow)
-        url = await local.node()
+        url = await local.node(timeouts=HEDGING)
         late = await local.fake(Late(content=DEMO.content))
         await local.get(url + HELLO, **local.proof(url), **{"dpip-port": str(late.port)})
         await until(lambda: len(local.peers_of(url)) == 2)
@@ -449,7 +441,6 @@ def test_a_slow_peer_is_replaced_without_asking_upstream(
         assert local.index.file_bytes == 0
 
     slow = FakePeer("complete", DEMO.content, 1)
-    monkeypatch.setattr("dpip.peers.transfer.follow.PERIOD", 0.005)
     run(scenario)
 
 

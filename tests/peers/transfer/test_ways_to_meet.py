@@ -18,6 +18,7 @@ from tests.peers.transfer.local import (
     until,
 )
 from tests.simple.fixture_index import Archive, wheel
+from tests.timeouts import patient
 
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
@@ -66,7 +67,7 @@ def test_a_sync_without_a_node_downloads_from_the_cluster(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         await local.install(url := await local.node())
         mirror.write(home := local.folder / "mirror", {"changelog": False})
-        settings = Settings(home=home, index_url=local.index.url, cluster=url)
+        settings = Settings(home=home, index_url=local.index.url, cluster=url, timeouts=patient())
         done, _ = await asyncio.to_thread(
             mirror.sync, settings, limits=SyncLimits(), progress=lambda _: None
         )
