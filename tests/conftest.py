@@ -36,6 +36,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # Container images often set it. Every process that a test starts would compile all of dpip again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
+# No time-out of dpip expires, also in fixtures of a module. See `tests/timeouts.py`.
+os.environ["DPIP_TIMEOUTS"] = "all=3600"
+
 _may_start_processes = True
 
 
@@ -103,7 +106,9 @@ def no_node_is_left(tmp_path: Path) -> Iterator[None]:
         request_stop(found.pid)
 
 
-KEPT = frozenset({"DPIP_REQUIRE_PEERS", "DPIP_PEERS", "DPIP_BENCH_DATA", "PIP_CERT"})
+KEPT = frozenset(
+    {"DPIP_REQUIRE_PEERS", "DPIP_PEERS", "DPIP_BENCH_DATA", "DPIP_TIMEOUTS", "PIP_CERT"}
+)
 
 
 @pytest.hookimpl(wrapper=True)

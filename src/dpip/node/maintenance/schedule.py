@@ -23,8 +23,6 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
-QUIET_TIME = 10.0
-"""Seconds without a new archive until a round starts: installs come in bursts."""
 MAINTENANCE_INTERVAL = 1.0
 """Seconds between checks whether a round is due."""
 ROUND_INTERVAL = 300.0
@@ -58,7 +56,8 @@ class StoreMaintenance:
     """Runs `dpip.node.maintenance.worker` in a separate process.
 
     `totals` and `additions` return those of the catalog. A round is due when archives came or went
-    and then none for `QUIET_TIME`, once after the start, and while the store is above its limit.
+    and then none for `Timeouts.quiet_store`, once after the start, and while the store is above its
+    limit.
     """
 
     def __init__(
@@ -90,7 +89,8 @@ class StoreMaintenance:
         now, archives = time.monotonic(), (self._totals()["archives"], self._additions())
         if archives != self._seen:
             self._seen, self._seen_at = archives, now
-        is_quiet = archives != self._done and now - self._seen_at >= QUIET_TIME
+        quiet_time = self._settings.timeouts.quiet_store
+        is_quiet = archives != self._done and now - self._seen_at >= quiet_time
         if not is_quiet and now - self._done_at < ROUND_INTERVAL:
             return
         use = await asyncio.to_thread(self.use)
