@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import gzip
 import io
 import json
@@ -11,15 +10,13 @@ import urllib.request
 import zipfile
 from dataclasses import dataclass
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 import pytest
-from tests.node.nodes import AnyNode, NodeProcess, dpip, node
+from tests.node.nodes import AnyNode, dpip, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.team.office import Office
 from tests.waiting import until
 
 from dpip.ipfs.cid import CID, RAW
@@ -104,18 +101,15 @@ def test_a_private_name_is_answered_like_an_unknown_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str
 ) -> None:
     """Neither status nor words tell a guessed name, and upstream is asked as often."""
-    # No answer expires between two questions.
+    # No answer expires between two questions, and the node does not ask upstream by itself.
     monkeypatch.setattr("dpip.index.pages.freshness.CONFIRMED_FOR", 60.0)
     monkeypatch.setattr("dpip.node.index.FIRST_PAUSE", 60.0)
-
-    async def story() -> None:
-        # This node has no background tasks, so it does not ask upstream by itself.
-        async with Office(tmp_path) as office:
-            await office.open(offline=state == "offline")
-            found = SimpleNamespace(url=office.url, home=office.server.settings.home)
-            await asyncio.to_thread(compare, cast("NodeProcess", found), office.index)
-
-    def compare(found: NodeProcess, index: FixtureIndex) -> None:
+    monkeypatch.setattr("dpip.index.upstream.FIRST_PAUSE", 60.0)
+    flags = ["--offline"] if state == "offline" else []
+    with (
+        FixtureIndex() as index,
+        node(tmp_path / "home", "--index-url", index.url, *flags, **NOBODY_HERE) as found,
+    ):
         assert upload(found, token(found), wheel("acme-tool", "1.0"))[0] == 200
         if state == "down":
             index.switches.status = 500
@@ -129,8 +123,6 @@ def test_a_private_name_is_answered_like_an_unknown_one(
             assert answers[0] == answers[1]
             assert questions[0] == questions[1], "else the time tells it"
         assert index.count("/simple/acme-tool") == 0
-
-    asyncio.run(story())
 
 
 def test_an_invalid_token_is_refused_for_every_name(tmp_path: Path) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import subprocess
@@ -19,7 +18,6 @@ from tests import programs
 from tests.faults.upstream import FaultyIndex
 from tests.node.nodes import node
 from tests.simple.fixture_index import wheel
-from tests.team.office import Office
 
 pytestmark = pytest.mark.process
 
@@ -78,13 +76,8 @@ def test_single_late_response_is_hidden_from_the_client(
     # With a short time-out, every stall of the machine is one more fault.
     monkeypatch.setattr("dpip.simple.client.upstream.PAUSES", (*[0.2] * 20, 60.0))
     monkeypatch.setattr("dpip.index.files.sources.MAX_FAILED_STARTS", 20)
-
-    async def story() -> None:
-        async with Office(tmp_path) as office:
-            await office.open(index_url=index.url, upstream_timeout=0.5)
-            await asyncio.to_thread(check_faults_are_hidden, office.url, index, ["late"])
-
-    asyncio.run(story())
+    with node(tmp_path / "home", "--index-url", index.url, DPIP_UPSTREAM_TIMEOUT="0.5") as running:
+        check_faults_are_hidden(running.url, index, ["late"])
 
 
 def test_hash_mismatch_refreshes_the_page_of_a_replaced_file(

@@ -61,7 +61,7 @@ def store(running: AnyNode, archive: Archive) -> None:
         until(lambda: catalog.archive(archive.sha256))
 
 
-def age_page(running: NodeProcess) -> None:
+def age_page(running: AnyNode) -> None:
     """Leave the page fresh, but too old for clients that ask for a confirmed one."""
     with closing(Catalog(Home(running.home).catalog)) as catalog:
         record = catalog.page_record("demo")
@@ -69,7 +69,9 @@ def age_page(running: NodeProcess) -> None:
         catalog.put_page_record(replace(record, confirmed_at=time.time() - 10)).result()
 
 
-def test_refreshing_clients_see_a_new_release(tmp_path: Path, index: FixtureIndex) -> None:
+def test_refreshing_clients_see_a_new_release(
+    tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with node(tmp_path / "home", "--index-url", index.url) as running:
         known = listed(running)
         for directive, release in (("max-age=0", NEW), ("no-cache", wheel("demo", "3.0"))):
@@ -79,6 +81,9 @@ def test_refreshing_clients_see_a_new_release(tmp_path: Path, index: FixtureInde
             known.append(release.filename)
             assert listed(running, {"Cache-Control": directive}) == known
         assert index.count("/simple/demo/") == 3
+        monkeypatch.setattr("dpip.index.pages.freshness.CONFIRMED_FOR", 3600)
+        assert listed(running, REFRESH) == known
+        assert index.count("/simple/demo/") == 3, "the next client shared the confirmation"
 
 
 @pytest.mark.parametrize("tool", ["pip", "uv"])

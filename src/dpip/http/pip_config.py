@@ -146,7 +146,8 @@ def public_index(python: Path | None = None) -> PublicIndex:
     """Return the index that pip uses without any configuration."""
     words = ("-c", _PUBLIC)
     python = python or environment_python()
-    found = cached_output(python, words, os.environ, lambda: _run([python, *words], os.environ))
+    # No variable changes this answer, so commands with other variables share it.
+    found = cached_output(python, words, {}, lambda: _run([python, *words], os.environ))
     return PublicIndex(*found.split())
 
 

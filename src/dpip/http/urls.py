@@ -19,7 +19,10 @@ USER_AGENT = f"dpip/{__version__} pip/compatible"
 MAX_REDIRECTS = 10
 _URL_IN_TEXT = re.compile(r"""\b\w+://(?:[^\s/]*@)?(?P<host>[\w.-]*)\S*(?<![.,:;'")])""")
 _LONGEST_MESSAGE = 1000
-_USUAL_FOLDERS = frozenset({"", "simple"})
+_USUAL_FOLDERS = frozenset(
+    {"", "simple", "+simple", "pypi", "packages", "web", "whl", "root", "api", "repository"}
+)
+"""Parts of a path that mirrors and index servers have in common, and so are no token."""
 
 
 @lru_cache(256)
@@ -60,7 +63,7 @@ def without_urls(text: str) -> str:
 def may_hold_token(url: str, index_url: str) -> bool:
     """Return whether a URL repeats a part of the path of an index, which may be a token.
 
-    A token cannot be told from the name of a folder, so only `simple` counts as none.
+    A token cannot be told from the name of a folder, so only the usual names count as harmless.
     """
     folders = set(urlsplit(index_url).path.split("/")) - _USUAL_FOLDERS
     return not folders.isdisjoint(re.split("[/?&=]", url))
