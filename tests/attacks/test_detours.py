@@ -14,7 +14,7 @@ import pytest
 from tests import programs
 from tests.attacks.test_browser import BROWSER
 from tests.attacks.test_web_pages import ask
-from tests.node.nodes import AnyNode, dpip, node
+from tests.node.nodes import AnyNode, dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.waiting import until
 
@@ -80,16 +80,18 @@ def test_a_path_is_decoded_once(running: AnyNode) -> None:
 
 
 @pytest.mark.skipif(user_id() != 0, reason="only root can act as another user")
-def test_another_user_cannot_open_the_link_of_the_owner(running: AnyNode) -> None:
+def test_another_user_cannot_open_the_link_of_the_owner(tmp_path: Path) -> None:
     """It stands in the command line of the owner's browser, for everybody to read."""
-    link = dpip("node", "open", "--print", DPIP_HOME=str(running.home)).stdout.strip()
-    path = link.removeprefix(running.url)
-    os.seteuid(65534)
-    try:
-        assert ask(running.url, path).status == 403
-    finally:
-        os.seteuid(0)
-    assert ask(running.url, path).status == 303
+    # All threads of a process have the same user.
+    with node_process(tmp_path / "home", "--offline") as running:
+        link = dpip("node", "open", "--print", DPIP_HOME=str(running.home)).stdout.strip()
+        path = link.removeprefix(running.url)
+        os.seteuid(65534)
+        try:
+            assert ask(running.url, path).status == 403
+        finally:
+            os.seteuid(0)
+        assert ask(running.url, path).status == 303
 
 
 class Hostile(FixtureIndex):

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from tests.node.nodes import AnyNode, dpip, node
+from tests.node.nodes import AnyNode, dpip, node, node_process
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
@@ -156,7 +156,7 @@ def test_other_users_read_nothing_in_a_home_among_other_things(tmp_path: Path) -
     home = tmp_path / "project"
     home.mkdir(mode=0o755)
     (home / "setup.py").touch()
-    with FixtureIndex() as index, node(home, "--index-url", index.url) as found:
+    with FixtureIndex() as index, node_process(home, "--index-url", index.url) as found:
         assert upload(found, token(found), wheel("acme-tool", "1.0"))[0] == 200
         made = [path for path in home.iterdir() if path.name != "setup.py"]
         assert home / "archives" in made

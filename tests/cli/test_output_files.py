@@ -11,7 +11,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import dpip
+from tests.node.nodes import dpip, dpip_process
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 from tests.test_output import names, root_only
 
@@ -83,7 +83,7 @@ def test_a_resolve_writes_to_standard_output_by_its_name(
         log.flush()
         for path in paths * 2:
             words = ["resolve", "-q", "app", "--index-url", index.url, "-o", path]
-            assert dpip(*words).stdout.startswith("app==1.0")
+            assert dpip_process(*words).stdout.startswith("app==1.0")
             command = [sys.executable, "-m", "dpip", *words]
             subprocess.run(command, stdout=log, check=True)
     lines = (tmp_path / "log").read_text().splitlines()
@@ -150,7 +150,7 @@ def test_backup_does_not_write_to_an_existing_temporary_file(tmp_path: Path) -> 
 def test_content_and_cars_are_written_to_pipes(tmp_path: Path) -> None:
     (tmp_path / "a.txt").write_text("hi")
     cid = dpip("ipfs", "add", "-Q", str(tmp_path / "a.txt")).stdout.strip()
-    got = dpip("ipfs", "get", cid, "-o", "/dev/stdout")
+    got = dpip_process("ipfs", "get", cid, "-o", "/dev/stdout")
     assert (got.stdout, got.stderr) == ("hi", "/dev/stdout\n")
     (tmp_path / "link").symlink_to("all.car")
     assert dpip("ipfs", "car", "export", cid, "-o", str(tmp_path / "link")).returncode == 0

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -24,10 +25,19 @@ def index() -> Iterator[FixtureIndex]:
         yield fixture
 
 
+@pytest.fixture(scope="module")
+def with_pip(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """An environment to copy, because installing pip takes seconds."""
+    folder = tmp_path_factory.mktemp("with-pip")
+    venv.create(folder, with_pip=True, symlinks=os.name != "nt")
+    return folder
+
+
 @pytest.fixture
-def project(tmp_path: Path) -> Iterator[dict[str, str]]:
+def project(tmp_path: Path, with_pip: Path) -> Iterator[dict[str, str]]:
     """An environment of its own, and a node that is stopped at the end."""
-    venv.create(tmp_path / "venv", with_pip=True, symlinks=os.name != "nt")
+    venv.create(tmp_path / "venv", symlinks=os.name != "nt")
+    shutil.copytree(with_pip / "lib", tmp_path / "venv" / "lib", dirs_exist_ok=True)
     yield {"VIRTUAL_ENV": str(tmp_path / "venv"), "DPIP_PORT": "0", "PIP_NO_CACHE_DIR": "1"}
     dpip("node", "stop")
 

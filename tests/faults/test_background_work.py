@@ -164,6 +164,7 @@ def test_an_ipfs_daemon_that_does_not_answer_is_reported(tmp_path: Path) -> None
     address = f"http://ann:s3cret@127.0.0.1:{free_port()}"
     home = tmp_path / "home"
     with node(home, "--offline", DPIP_KUBO=address) as running:
+        running.schedule_tasks("IPFS daemon")
         until(lambda: "IPFS daemon" in str(ask(f"{running.url}/readyz")[1]))
         shown = dpip("status", "--home", str(home)).stdout
         assert "cannot reach Kubo" in shown

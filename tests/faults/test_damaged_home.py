@@ -21,6 +21,8 @@ from tests.peers.processes import page
 from tests.peers.processes import rid as rid_of
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.errors import DpipError
+
 pytestmark = pytest.mark.process
 
 NAMES = ("acme-tool", "secret-thing")
@@ -87,9 +89,9 @@ def problems(home: Path, name: str, index: FixtureIndex) -> Iterator[str]:
             yield f"in the network as {found!r}"
         if not private and name not in log:
             yield "the private package is gone, and the log does not say why"
-    except AssertionError as error:
-        if "Traceback" in str(error) or name not in str(error):
-            yield f"refused to start: {str(error)[-1500:]}"
+    except DpipError as error:
+        if name not in error.message + error.hint:
+            yield f"refused to start: {error.message}"
     for request in index.requests:
         if any(word in str(request) for word in NAMES):
             yield f"asked upstream: {request}"

@@ -124,6 +124,7 @@ def test_a_new_node_catches_up_but_learns_no_private_name(tmp_path: Path) -> Non
     command(a, "block", "acme-early", "--why", WHY)
     command(a, "block", "early", "--why", WHY)
     with FixtureIndex() as index, node(a, "--index-url", index.url) as first:
+        first.schedule_tasks("guard: rules", "guard: alarms")
         for name in ("walrus", "walrvs"):
             index.add(name, wheel(name, "1.0"))
         assert all(filenames(first.url, "walrus") for _ in range(5))

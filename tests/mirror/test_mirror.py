@@ -84,13 +84,8 @@ def test_the_changelog_can_be_disabled(tmp_path: Path, rules: dict[str, Any]) ->
 
 
 @pytest.fixture
-def beside(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[tuple[AnyNode, FixtureIndex, Archive]]:
+def beside(tmp_path: Path) -> Iterator[tuple[AnyNode, FixtureIndex, Archive]]:
     """Yield a node with a file, and a home `b` whose stopped node knows it as a peer."""
-    # A sync goes on without a peer that answers late.
-    for name in ("GREETING_WAIT", "JOIN_TIMEOUT", "TIMEOUT"):
-        monkeypatch.setattr(f"dpip.peers.network.{name}", 30.0)
     made = wheel("thing", "1.0", size=200_000)
     with FixtureIndex() as index:
         index.add("thing", made)

@@ -135,13 +135,14 @@ def dpip(*words: str, **environ: str) -> Done:
             contextlib.redirect_stdout(stdout),
             contextlib.redirect_stderr(stderr),
             _warnings_on_stderr(),
-            # A command counts as a user of its node until its process ends.
-            control.using(_home_of(words)),
         ):
             try:
                 code = main(words)
             except SystemExit as exited:
                 code = int(exited.code or 0)
+            # A command counts as a user of its node until its process ends, or such a block.
+            with control.using(_home_of(words)):
+                pass
         stdout.seek(0)
         stderr.seek(0)
         return Done(["dpip", *words], code, stdout.read(), stderr.read())

@@ -12,6 +12,7 @@ import pytest
 from tests.node.nodes import AnyNode, dpip, node
 from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.timeouts import STREAMING
 
 from dpip.client import control
 from dpip.ipc.owner import Owner
@@ -31,7 +32,7 @@ def index() -> Iterator[FixtureIndex]:
 
 @pytest.fixture
 def running(tmp_path: Path, index: FixtureIndex) -> Iterator[AnyNode]:
-    with node(tmp_path / "dpip-home", PIP_INDEX_URL=index.url) as found:
+    with node(tmp_path / "dpip-home", PIP_INDEX_URL=index.url, **STREAMING) as found:
         control.indexes(found.home, found.url)
         yield found
 

@@ -100,12 +100,11 @@ def test_a_misspelled_value_is_an_error() -> None:
 
 
 def test_dpip_is_a_black_box() -> None:
+    allowed = ("isolation", "parity", "ports", "programs", "waiting")
     for path in Path(__file__).parent.glob("*.py"):
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
             if isinstance(node, ast.Import | ast.ImportFrom):
                 prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
                 for name in (prefix + alias.name for alias in node.names):
                     if name.startswith(("dpip", "tests")):
-                        assert name.startswith(("tests.parity", "tests.ports", "tests.programs")), (
-                            path
-                        )
+                        assert name.startswith(tuple(f"tests.{each}" for each in allowed)), path

@@ -109,8 +109,9 @@ def test_whole_index_is_kept_and_followed(tmp_path: Path) -> None:
         upstream.add("unused", newer)
         root = ask(a, "mirror", "sync")["published"]["root"]
         assert root != head["root"]
-        with node(b, *NO_UPSTREAM):
-            until(lambda: set(pins().values()) == {root}, 60)
+        with node(b, *NO_UPSTREAM) as follower:
+            follower.schedule_tasks("index heads", "whole indexes")
+            until(lambda: set(pins().values()) == {root})
     run(b, "store", "gc", "--cache", "--grace", "0")
     run(b, "ipfs", "verify", f"/ipns/{head['name']}")
     assert newer.filename in run(b, "ipfs", "ls", f"{root}/unused")

@@ -80,8 +80,10 @@ def look_ahead(command: Sequence[str], node: NodeAccess, indexes: Collection[str
             missing = protocol.decode_missing(response.read(protocol.MAX_RESPONSE))
 
         def download(path: str) -> None:
-            # The last byte arrives when the node has the whole file.
-            last_byte = Request(node.url + path, {**headers, "Range": "bytes=-1"})
+            # The last byte arrives when the node has the whole file. Without If-Range, the node
+            # would take this for a look at the metadata, and fetch only that byte.
+            resumed = {"Range": "bytes=-1", "If-Range": f'"{path.split("/")[-2]}"'}
+            last_byte = Request(node.url + path, headers | resumed)
             with contextlib.suppress(DpipError), transport.send(last_byte) as response:
                 response.read(1)
 

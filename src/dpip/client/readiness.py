@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.client import prefetch, projects
+from dpip.client.stored_packages import offline_packages
 from dpip.client.trial_install import Trial
 from dpip.errors import DpipError
 from dpip.home import Home
@@ -26,8 +27,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
     from pathlib import Path
 
-    from dpip.client.prefetch import Plan, StoredPackages
+    from dpip.client.prefetch import Plan
     from dpip.client.projects import InstallTask
+    from dpip.client.stored_packages import StoredPackages
     from dpip.settings import Settings
 
 MAX_FOLDERS = 2000
@@ -70,7 +72,7 @@ def check(tasks: Sequence[InstallTask], settings: Settings) -> list[OfflineAnswe
         return [OfflineAnswer(["nothing is stored yet"]) for _ in tasks]
     with Databases(settings.home) as databases:
         trials = [_trial(task, databases.catalog.get_mark(_key(task))) for task in tasks]
-    with prefetch.offline_packages(tasks, settings) as stored:
+    with offline_packages(tasks, settings) as stored:
         plans = map(prefetch.Planner(stored).plan, tasks)
         return [_answer(*each, stored) for each in zip(plans, trials, strict=True)]
 
