@@ -11,8 +11,8 @@ STAMP := $(VENV)/.installed
 # Tests and benchmarks start many processes, which must not compile dpip each time.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo docs test fix lint types imports unit test-slow test-outside soak fuzz simulate clean
-.PHONY: lock newest test-newest
+.PHONY: environment demo docs test fix lint types types-dpip types-koinode imports unit
+.PHONY: test-processes test-full test-outside soak fuzz simulate clean lock newest test-newest
 
 $(VENV)/.complete: $(LOCKS)/dev.txt
 	$(if $(PYTHON),,$(error Python 3.11 or later is needed; name one with PYTHON=))
@@ -23,10 +23,14 @@ $(STAMP): $(VENV)/.complete pyproject.toml setup.py koinode/pyproject.toml
 	$(BIN)/python -m pip install --quiet --no-deps --no-build-isolation --editable . --editable koinode
 	touch $@
 
+environment: $(STAMP)
+
 demo: $(STAMP)
 	@$(BIN)/python -m demo
 
-test: lint types imports unit
+test: $(STAMP)
+	@$(MAKE) --no-print-directory -j 2 lint types imports
+	@$(MAKE) --no-print-directory unit
 
 lint: $(STAMP)
 	$(BIN)/ruff check
@@ -62,26 +66,34 @@ release: dist
 test-image: $(STAMP)
 	DPIP_REQUIRE_PEERS=1 $(BIN)/python -m pytest -q -m outside tests/release/test_image.py
 
-types: $(STAMP)
+types: types-dpip types-koinode
+
+types-dpip: $(STAMP)
 	$(BIN)/mypy
+
+types-koinode: $(STAMP)
 	cd koinode && ../$(BIN)/mypy
 
 imports: $(STAMP)
 	$(BIN)/lint-imports --no-logo
 	cd koinode && ../$(BIN)/lint-imports --no-logo
 
-unit: $(STAMP)
-	$(BIN)/python -m pytest -n auto -q
-	cd koinode && ../$(BIN)/python -m pytest -n auto -q
-
-# Tests that start processes or take long. The short soak test and the cold fleet run alone.
-# They often wait, so there is one worker more than there are cores.
+# Tests often wait, so there is one worker more than there are cores.
 WORKERS = $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
-test-slow: $(STAMP)
-	$(BIN)/python -m pytest -n $(WORKERS) --dist worksteal -q \
-		-m "(process or slow) and not (alone or laptop or long or outside)"
+PYTEST = $(abspath $(BIN))/python -m pytest -q -n $(WORKERS) --dist worksteal
+
+unit: $(STAMP)
+	$(PYTEST)
+	cd koinode && $(PYTEST) -n auto
+
+test-processes: $(STAMP)
+	$(PYTEST) -m "process and not (full or alone or laptop or long or outside)"
+	cd koinode && $(PYTEST) -n auto -m "process and not full"
+
+test-full: $(STAMP)
+	$(PYTEST) -m "full and not (alone or laptop or long or outside)"
 	$(BIN)/python -m pytest -q -m "alone and not long"
-	cd koinode && ../$(BIN)/python -m pytest -n auto -q -m slow
+	cd koinode && $(PYTEST) -n auto -m full
 
 # Windows under Wine, and the conditions of a Mac: see docs/development/platforms.md.
 .PHONY: types-platforms test-without-proc test-windows test-windows-short test-platforms
@@ -128,10 +140,13 @@ soak: $(STAMP)
 		--json soak.json
 
 # Commands with and without dpip: see docs/development/parity.md.
-.PHONY: test-parity parity
+.PHONY: test-parity test-parity-pairs parity
 COUNT ?= 1000
 test-parity: $(STAMP)
-	$(BIN)/python -m tests.parity
+	$(BIN)/python -m tests.parity scenario=everyday
+
+test-parity-pairs: $(STAMP)
+	$(BIN)/python -m tests.parity scenario=none
 
 parity: $(STAMP)
 	$(BIN)/python -m tests.parity scenario=reports

@@ -72,7 +72,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     global _may_start_processes
     if item.get_closest_marker("outside") and not _is_outside_run(item.config):
         pytest.skip("needs the real index: run it with `-m outside`")
-    _may_start_processes = any(map(item.get_closest_marker, ("process", "slow", "outside")))
+    _may_start_processes = any(map(item.get_closest_marker, ("process", "full", "outside")))
 
 
 @pytest.fixture(autouse=True)

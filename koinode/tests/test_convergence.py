@@ -95,7 +95,7 @@ class FaultyNetwork(RuleBasedStateMachine):
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
-SEEDS = [*range(10), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(10, 150))]
+SEEDS = [*range(10), *(pytest.param(seed, marks=pytest.mark.full) for seed in range(10, 150))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -133,7 +133,7 @@ class LongFaultyNetwork(FaultyNetwork):
     """The same for longer."""
 
 
-TestLongFaultyNetwork = pytest.mark.slow(pytest.mark.timeout(1800)(LongFaultyNetwork.TestCase))
+TestLongFaultyNetwork = pytest.mark.full(pytest.mark.timeout(1800)(LongFaultyNetwork.TestCase))
 TestLongFaultyNetwork.settings = settings(
     TestFaultyNetwork.settings, max_examples=60, stateful_step_count=50
 )

@@ -103,7 +103,7 @@ def test_node_endpoint_returns_the_profile(example: Served) -> None:
         assert json.loads(answer.read())["manifest"]["rid"] == example.rid
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("release", SIGNED)
 def test_koi_net_2_joins_a_node_with_custom_routes(
     example: Served, tmp_path: Path, release: str

@@ -19,7 +19,7 @@ from tests.node.nodes import AnyNode
 from dpip.resolution.closure import protocol
 from dpip.system.files import user_id
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.full
 
 running = pytest.fixture(scope="module")(node_with_private_package)
 BROWSER = [

@@ -60,6 +60,7 @@ def test_host_name_that_starts_with_the_nodes_address_is_refused(running: AnyNod
         assert (found.status, b"acme" in found.body) == (400, False)
 
 
+@pytest.mark.full
 def test_browser_is_refused_under_a_lookalike_host_name(running: AnyNode, tmp_path: Path) -> None:
     """Whoever owns evil.example may point all names below it at this machine."""
     port = running.url.rpartition(":")[2]

@@ -62,7 +62,7 @@ def test_strangers_cannot_fill_the_disk(tmp_path: Path, strangers: int, *, profi
         assert size(victim.home) < 64 * MB
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_records_of_unfollowed_names_are_limited(tmp_path: Path) -> None:
     followed, *others = [PrivateKey.from_seed(n.to_bytes(32, "big")) for n in range(1101)]
     expires, headers = time.time_ns() + ipns.DEFAULT_LIFETIME, {"Content-Type": RECORD}

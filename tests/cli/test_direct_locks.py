@@ -126,7 +126,7 @@ def test_contents_of_the_lock(kind: str, index: FixtureIndex, tree: Path, tmp_pa
         assert entry["archive"]["hashes"]["sha256"] == index.projects["packed"][0].sha256
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("installer", ["pip", "uv"])
 def test_installers_accept_the_lock(

@@ -171,7 +171,7 @@ def test_an_output_file_that_cannot_be_read_is_an_error(
     checkout.run(f"resolve lamp -o {name} --upgrade")
 
 
-@pytest.mark.slow
+@pytest.mark.process
 @pytest.mark.process
 @pytest.mark.parametrize(
     ("installer", "output"), [("pip", "out.txt"), ("uv", "out.txt"), ("uv", "locks/pylock.toml")]

@@ -25,6 +25,7 @@ ORDER = (
 
 
 @pytest.mark.timeout(1200)
+@pytest.mark.full
 def test_the_tutorials_run_one_after_another_on_the_same_homes(tmp_path: Path) -> None:
     guides = [page for page in GUIDES.glob("*.md") if "## Tutorial" in page.read_text("utf-8")]
     # Installing needs the real index: see tests/release/test_wheels.py.
@@ -48,6 +49,7 @@ def test_a_wrong_tutorial_fails(text: str, message: str, tmp_path: Path) -> None
     assert message in done.stdout
 
 
+@pytest.mark.full
 def test_the_site_has_every_page_and_no_broken_link(tmp_path: Path) -> None:
     sphinx = require("sphinx", "sphinx/bin/sphinx-build")
     subprocess.run([sphinx, "-qW", "-c", ROOT / "docs", ROOT, tmp_path], check=True)

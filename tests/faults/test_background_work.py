@@ -134,7 +134,7 @@ def test_a_route_is_obeyed_without_a_free_file_descriptor(
         until(lambda: ask(f"{running.url}/readyz")[1]["status"] == "ok")
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_long_time_without_file_descriptors(tmp_path: Path, index: FixtureIndex) -> None:
     with node_process(tmp_path / "home", "--index-url", index.url) as running:
         time.sleep(2)

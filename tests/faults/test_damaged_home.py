@@ -42,7 +42,7 @@ def rubbish(path: Path) -> None:
 
 ESSENTIAL = ("cache.db", "state.db", "blocks/index.sqlite", "keys/self.pem",
              "koi/identity.json", "koi/identity.pem")  # fmt: skip
-ALL = [pytest.param(damage, (), marks=pytest.mark.slow) for damage in (emptied, halved, rubbish)]
+ALL = [pytest.param(damage, (), marks=pytest.mark.full) for damage in (emptied, halved, rubbish)]
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.process
 
 
 @pytest.mark.alone
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(sys.platform != "linux", reason="the run reads /proc and uses prlimit")
 def test_short_soak_keeps_all_invariants(tmp_path: Path) -> None:

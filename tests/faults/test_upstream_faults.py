@@ -168,7 +168,7 @@ def test_pip_succeeds_through_a_node_where_it_does_alone(tmp_path: Path) -> None
     assert direct == through == {"500", "503"}
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_pip_succeeds_through_a_node_after_every_fault(tmp_path: Path) -> None:
     """A page with a bit flipped is left out: nothing tells that it is wrong."""
     faults = [fault for fault in ONCE if fault != "flipped"]

@@ -20,7 +20,7 @@ from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.errors import InvalidArgument
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.full
 
 
 @pytest.fixture(scope="module")

@@ -119,7 +119,7 @@ def test_one_change_in_many_writes_only_its_path() -> None:
     assert again.write() == root
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.timeout(600)
 def test_one_change_in_a_million_writes_three_blocks(tmp_path: Path) -> None:
     """Directory with a million entries, of which one is replaced and one removed."""

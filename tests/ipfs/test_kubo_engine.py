@@ -105,7 +105,7 @@ def test_incomplete_dag_does_not_block_others(rpc: Kubo) -> None:
     assert rpc.is_pinned(holed)
 
 
-@pytest.mark.slow
+@pytest.mark.process
 def test_import_is_repeated_after_the_daemon_was_killed(tmp_path: Path) -> None:
     store = MemoryBlockstore()
     root = add(store, os.urandom(20_000_000))

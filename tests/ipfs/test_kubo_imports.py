@@ -59,12 +59,12 @@ def add(data: bytes, chosen: Profile, store: MemoryBlockstore | None = None) -> 
 
 SIZES: list[Any] = [0, 1, 262144, 262145, MiB, MiB + 1, 3 * MiB + 5]
 LARGE = [174 * 262144, 174 * 262144 + 1, 100 * 10**6]
-SIZES += [pytest.param(size, marks=pytest.mark.slow) for size in LARGE]
+SIZES += [pytest.param(size, marks=pytest.mark.full) for size in LARGE]
 
 
 @pytest.mark.parametrize("name", KUBO_OPTIONS)
 @pytest.mark.parametrize(
-    "size", [*SIZES, *(pytest.param(n, marks=pytest.mark.slow) for n in LARGE)]
+    "size", [*SIZES, *(pytest.param(n, marks=pytest.mark.full) for n in LARGE)]
 )
 def test_files(kubo: Kubo, name: str, size: int) -> None:
     data = content(size)
@@ -96,7 +96,7 @@ def test_trickle_layout(kubo: Kubo, version: int, raw: bool) -> None:
         assert b"".join(files.read(store, file.cid)) == data
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.parametrize("text", CHUNKERS)
 def test_chunkers_over_100_megabytes(kubo: Kubo, text: str) -> None:
     data = content(100 * 10**6)

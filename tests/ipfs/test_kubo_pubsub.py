@@ -164,7 +164,7 @@ def test_names_enabled_is_false_without_pubsub(kubo: scratch.Kubo) -> None:
             client.pubsub.names()
 
 
-@pytest.mark.slow
+@pytest.mark.process
 def test_names_published_on_one_daemon_are_followed_on_another(tmp_path: Path) -> None:
     with clients(tmp_path, pubsub=True) as (first, second):
         assert second.pubsub.names_enabled()
@@ -183,7 +183,7 @@ def test_names_published_on_one_daemon_are_followed_on_another(tmp_path: Path) -
         assert second.pubsub.names() == []
 
 
-@pytest.mark.slow
+@pytest.mark.process
 def test_messages_between_two_daemons(tmp_path: Path) -> None:
     with clients(tmp_path, pubsub=True) as (first, second):
         heard: list[PubSubMessage] = []
@@ -200,7 +200,7 @@ def test_messages_between_two_daemons(tmp_path: Path) -> None:
         assert heard[0].sender == first.identity()["ID"]
 
 
-@pytest.mark.slow
+@pytest.mark.process
 def test_without_pubsub_or_another_router_a_name_stays_unknown(tmp_path: Path) -> None:
     with clients(tmp_path, pubsub=False) as (first, second):
         first.name_put(NAME, record(1))

@@ -39,7 +39,7 @@ def without_proxies() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if "proxy" not in name.lower()}
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_bandersnatch_mirrors_from_a_node(tmp_path: Path) -> None:
     program = programs.require("bandersnatch")
     made = [wheel("alpha", "1.0"), sdist("alpha", "1.0"), wheel("Beta.Two", "2.0")]

@@ -116,7 +116,7 @@ def release(index: FixtureIndex, name: str, *requires: str) -> None:
         index.add(name, sdist(name, version, requires=requires))
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_upstream_on_loopback_is_cut_off(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         release(index, "flask", "werkzeug>=2", "jinja2>=2", "itsdangerous", "click>=2", "blinker")
@@ -145,7 +145,7 @@ def recorded() -> Iterator[str]:
         process.stdout.close()
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_recorded_upstream_is_cut_off(recorded: str, tmp_path: Path) -> None:
     home, wanted = tmp_path / "home", "boto3"
     rules = ["--allow", wanted, "--with-dependencies", "--latest", "1", "--no-sdists"]

@@ -37,7 +37,7 @@ def travels(home: Path, folder: Path) -> None:
             install(f"{daemon.gateway}/ipns/{name}/", "from-kubo")
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_small_mirror_installs_in_all_three_ways(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         index.add("flask", *(wheel("flask", v, requires=["click<3"]) for v in ("1.0", "2.0")))

@@ -93,6 +93,7 @@ def pip(index_url: str, what: str, into: Path) -> subprocess.CompletedProcess[st
     )  # fmt: skip
 
 
+@pytest.mark.full
 def test_two_nodes_with_one_key_behind_one_address(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0", requires=["other"]))
@@ -138,7 +139,7 @@ def _one_dies_in_the_middle(url: str, victim: NodeProcess, name: str, folder: Pa
         assert (folder / f"one-{number}" / "other-1.0.dist-info").is_dir()
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_follower_goes_on_when_the_first_gateway_of_a_name_dies(tmp_path: Path) -> None:
     with FixtureIndex() as index:
         index.add("demo", wheel("demo", "1.0", requires=["other"]))

@@ -55,7 +55,7 @@ def fifty(running: AnyNode, path: str) -> list[str]:
         return list(clients.map(lambda _: sha256_of(running.url, path), range(CLIENTS)))
 
 
-@pytest.mark.parametrize("size", [2 * 2**20, pytest.param(64 * 2**20, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("size", [2 * 2**20, pytest.param(64 * 2**20, marks=pytest.mark.full)])
 def test_fifty_clients_cause_one_upstream_request(tmp_path: Path, size: int) -> None:
     with FixtureIndex() as index:
         archive, path = served(index, size)
@@ -65,7 +65,7 @@ def test_fifty_clients_cause_one_upstream_request(tmp_path: Path, size: int) -> 
         assert index.count("/packages/") == 1
 
 
-@pytest.mark.parametrize("size", [4 * 2**20, pytest.param(64 * 2**20, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("size", [4 * 2**20, pytest.param(64 * 2**20, marks=pytest.mark.full)])
 def test_a_download_is_resumed_after_a_kill(tmp_path: Path, size: int) -> None:
     with CountingIndex(hold_at=size / 2) as index:
         archive, path = served(index, size)

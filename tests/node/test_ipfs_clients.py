@@ -72,6 +72,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
             yield Site(running.url, home, head["name"], head["root"].removeprefix("/ipfs/"))
 
 
+@pytest.mark.full
 def test_helia_fetches_through_the_router(site: Site) -> None:
     providers = json.loads(get(f"{site.url}/routing/v1/providers/{site.root}"))["Providers"]
     assert providers[0]["ID"].startswith("12D3Koo")

@@ -22,7 +22,7 @@ from tests.programs import ROOT, require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 RULES = ROOT / "deploy" / "monitoring" / "alerts.yml"
 DASHBOARD = RULES.with_name("grafana-dashboard.json")
 SERIES = {

@@ -15,7 +15,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip.ipfs.bucket import connect
 from dpip.store.content_store import opened
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.full
 
 
 def download(url: str, file: Archive) -> bytes:

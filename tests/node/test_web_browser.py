@@ -12,7 +12,7 @@ from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex
 from tests.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(400)]
 expect.set_options(timeout=60_000)
 Office = tuple[AnyNode, FixtureIndex]
 SERIOUS = """async () => (await axe.run({resultTypes: ["violations"], preload: false})).violations

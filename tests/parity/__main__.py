@@ -29,6 +29,10 @@ from tests.parity.sides import Side
 
 GOOD = ("same", "known", "skipped")
 STEPS = SCENARIOS | REPORTS
+GROUPS = {
+    "everyday": [case.scenario for case in SCENARIOS],
+    "reports": [case.scenario for case in REPORTS],
+}
 
 
 def select(words: list[str], count: int | None, seed: int) -> list[Case]:
@@ -38,8 +42,7 @@ def select(words: list[str], count: int | None, seed: int) -> list[Case]:
     selection = cases.parse(wanted)
     scenarios = [case for case in SCENARIOS if case.is_in(selection)]
     if names is not None and names != ["none"]:
-        if "reports" in names:
-            names = [*(name for name in names if name != "reports"), *(x.scenario for x in REPORTS)]
+        names = [each for name in names for each in GROUPS.get(name, [name])]
         if unknown := set(names) - {"all", *(case.scenario for case in STEPS)}:
             raise ValueError(f"no scenario {', '.join(sorted(unknown))}")
         return [x for x in STEPS if x.is_in(selection) and {"all", x.scenario} & set(names)]
@@ -102,7 +105,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tests.parity",
         description="Compare commands with and without dpip: scenarios and a pairwise selection.",
-        epilog=f"dimensions:\n{dimensions}\n  scenario=NAME,reports,all,none",
+        epilog=f"dimensions:\n{dimensions}\n  scenario=NAME,everyday,reports,all,none",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument

@@ -74,7 +74,7 @@ def test_known_differences_name_scenarios_that_exist() -> None:
     assert named <= {case.scenario for case in SCENARIOS}
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_pairwise_selection_has_all_pairs_and_shows_every_known_difference() -> None:
     chosen = cases.pairwise()
     possible = set().union(*map(cases.pairs_of, cases.seeded(20_000, 7, {})))

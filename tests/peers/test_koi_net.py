@@ -19,7 +19,7 @@ from dpip.peers.status import KoiState
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.process
 
 FILE, PROJECT = "orn:pypi.file", "orn:pypi.project"
 DEMO = f"{FILE}:demo/demo-1.0-py3-none-any.whl"

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
     from pathlib import Path
 
-MANY = [6, pytest.param(20, marks=[pytest.mark.slow, pytest.mark.timeout(600)])]
+MANY = [6, pytest.param(20, marks=[pytest.mark.full, pytest.mark.timeout(600)])]
 NAMES = [f"project-{number}" for number in range(4)]
 
 
@@ -191,7 +191,7 @@ def test_news_of_a_lost_node_spreads_through_its_peers(tmp_path: Path) -> None:
     story(told, tmp_path, 4)
 
 
-SEEDS = [*range(3), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 40))]
+SEEDS = [*range(3), *(pytest.param(seed, marks=pytest.mark.full) for seed in range(3, 40))]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -98,7 +98,7 @@ def _a_quarantine_hides_everywhere(net: Network) -> None:
     [
         (3, 2, 1),
         *(
-            pytest.param(6, 15, seed, marks=[pytest.mark.slow, pytest.mark.timeout(600)])
+            pytest.param(6, 15, seed, marks=[pytest.mark.full, pytest.mark.timeout(600)])
             for seed in (2, 3, 4)
         ),
     ],

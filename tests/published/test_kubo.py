@@ -33,7 +33,7 @@ from dpip.ipfs.kubo.rpc import Kubo
 from dpip.store.content_store import opened
 from dpip.store.owner_files import OwnerFiles
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.process
 
 
 def mounted(rpc: Kubo, name: str) -> CID | None:
@@ -57,6 +57,8 @@ def publisher(home: Path, *flags: str, **environ: str) -> Iterator[AnyNode]:
         index.add("demo", wheel("demo", "1.0", size=3_000_000))
         port = free_port()
         with node(home, "--index-url", index.url, *flags, port=port, **environ) as running:
+            if "DPIP_KUBO" in environ:
+                running.schedule_tasks("IPFS daemon")
             install(running.simple, home.parent / "first")
             yield running
 
@@ -187,6 +189,7 @@ def test_a_follower_gets_a_new_head_from_its_daemon_over_pubsub(tmp_path: Path) 
                 tmp_path / "other", "--index-url", "http://127.0.0.1:9/",
                 DPIP_KUBO=second.api, DPIP_FOLLOWED_INDEXES=name,
             ) as follower:  # fmt: skip
+                follower.schedule_tasks("changes of other processes", "index heads")
                 until(lambda: b"demo-1.0" in page(follower.simple + "demo/"))
                 install(follower.simple, tmp_path / "into")
                 assert (tmp_path / "into" / "demo-1.0.dist-info").is_dir()
@@ -235,6 +238,7 @@ def test_daemon_holds_what_the_home_holds(tmp_path: Path, monkeypatch: pytest.Mo
         assert pins(rpc) == set()
         run(home, "config", "set", "share_upstream", "on")
     with node(home, "--offline") as running:
+        running.schedule_tasks("IPFS daemon")
         until(lambda: not page(f"{running.url}/readyz"))
         with daemon("second") as rpc:
             until(lambda: pins(rpc) == {root} and bool(page(f"{running.url}/readyz")))

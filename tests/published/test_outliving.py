@@ -167,7 +167,7 @@ def test_mirror_of_a_closed_index_needs_no_upstream(tmp_path: Path) -> None:
         assert ask(b, "mirror", "sync")["stored"] == 1
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_with_kubo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     a, b, c = (tmp_path / name for name in "abc")
     at_a, at_b, at_c = swarms.members(tmp_path, "ABC", pubsub=False, routing="dhtserver")
@@ -195,6 +195,7 @@ def test_with_kubo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         use(at_b)
         run(b, "index", "use", "--only", name)
         with node(b, *NO_UPSTREAM) as follower, Kubo(at_b.api) as rpc:
+            follower.schedule_tasks("used projects of indexes", "IPFS daemon")
             assert installs(follower.simple, tmp_path / "at-b")
             at_a.stop()
             until(

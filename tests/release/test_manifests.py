@@ -25,20 +25,20 @@ SCHEMAS = {
 }
 
 
-@pytest.mark.process
+@pytest.mark.full
 @pytest.mark.parametrize("name", SCHEMAS)
 def test_schema(name: str) -> None:
     check = require("schemas", "schemas/bin/check-jsonschema")
     subprocess.run([check, f"--builtin-schema=vendor.{SCHEMAS[name]}", ROOT / name], check=True)
 
 
-@pytest.mark.process
+@pytest.mark.full
 def test_actionlint_accepts_the_workflows() -> None:
     workflows = sorted((ROOT / ".github" / "workflows").iterdir())
     subprocess.run([require("actionlint"), *workflows], cwd=ROOT, check=True)
 
 
-@pytest.mark.process
+@pytest.mark.full
 def test_kubernetes_schemas(tmp_path: Path) -> None:
     check = require("schemas", "schemas/bin/kubernetes-validate")
     subprocess.run([check, "--strict", KUBERNETES], check=True)

@@ -32,7 +32,7 @@ def lift(into: Path) -> None:
         text = re.sub(r"\bdpip\.system\b", f"{NAME}_system", path.read_text("utf-8"))
         path.write_text(re.sub(r"\bdpip([./])ipfs\b", NAME, text), "utf-8")
     (into / "pytest.ini").write_text(
-        "[pytest]\nmarkers =\n  slow: \n  long: \n  outside: \n", "utf-8"
+        "[pytest]\nmarkers =\n  full: \n  long: \n  outside: \n", "utf-8"
     )
 
 
@@ -62,8 +62,8 @@ def test_some_ipfs_tests_pass_without_the_rest_of_dpip(tmp_path: Path) -> None:
     run(tmp_path, *(f"tests/ipfs/{name}" for name in LEAN))
 
 
-@pytest.mark.slow
+@pytest.mark.full
 @pytest.mark.timeout(600)
 def test_all_ipfs_tests_pass_without_the_rest_of_dpip(tmp_path: Path) -> None:
     lift(tmp_path)
-    run(tmp_path, "tests/ipfs", "-m", "not slow and not long and not outside", "-n", "2")
+    run(tmp_path, "tests/ipfs", "-m", "not full and not long and not outside", "-n", "2")

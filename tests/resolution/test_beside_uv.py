@@ -25,7 +25,7 @@ from tests.resolution.validity import Judge, environment, tags_of
 
 from dpip.cli import main
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 EXAMPLES = int(os.environ.get("DPIP_EXAMPLES") or 200)
 TIES = 0.02

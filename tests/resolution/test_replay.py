@@ -14,7 +14,7 @@ from tests import programs
 
 from dpip.cli import main
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
 DEFAULTS = {"pep658": 1, "range": 1, "lie_range": 0, "suffix_range": 1, "head": 1, "html": 0}
 SWITCHES = {

@@ -307,7 +307,7 @@ def inheriting_index(devpi: Server) -> str:
     return "/company/dev/+simple/"
 
 
-@pytest.mark.process
+@pytest.mark.full
 @pytest.mark.parametrize("program", ["devpi", "pypiserver"])
 def test_the_command_imports_from_a_real_server(program: str, tmp_path: Path) -> None:
     start = datetime.now(UTC) - timedelta(seconds=2)

@@ -21,7 +21,7 @@ from tests.programs import ROOT, absent, require
 from tests.simple.fixture_index import wheel
 from tests.waiting import until
 
-pytestmark = [pytest.mark.process, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
 TEAM = f"https://{TEAM_HOST}/python"
 REASON = "demo==1.1 is blocked by the team's node: steals tokens"
 LOCKS = ("uv.lock", "poetry.lock", "pylock.toml")

@@ -21,7 +21,7 @@ from tests.listener import FullPeer
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.process
 NOTE = "orn:test.note"
 
 

@@ -14,7 +14,7 @@ from tests.listener import FullPeer
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.process
 
 
 def joining(home: Path, contact: str) -> Child:

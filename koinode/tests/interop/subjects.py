@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def _subjects(wire: str, releases: tuple[str, ...]) -> list[Any]:
-    real = (pytest.param((v, wire), id=f"{v}", marks=pytest.mark.slow) for v in releases)
+    real = (pytest.param((v, wire), id=f"{v}", marks=pytest.mark.full) for v in releases)
     return [*real, pytest.param((OURS, wire), id=f"{OURS}-{wire}")]
 
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = [pytest.mark.slow, DEPRECATED]
+pytestmark = [pytest.mark.full, DEPRECATED]
 NOTE = Bundle.generate(RID.from_string("orn:test.note:1"), {"text": "é", "none": None})
 
 

@@ -16,7 +16,7 @@ from tests.interop.child import EDGE, NODE, OURS, PLAIN, SIGNED, Child, eventual
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.full
 releases = pytest.mark.parametrize("release", [*PLAIN, *SIGNED])
 kinds = pytest.mark.parametrize("kind", ["partial", "full"])
 NOTE = "orn:test.note"

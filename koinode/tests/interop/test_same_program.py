@@ -25,7 +25,7 @@ from koinode.protocol import EdgeStatus
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.full
 
 PROGRAM = '''
 import json, sys

@@ -48,7 +48,7 @@ async def start(local: LocalNetwork, way: str, count: int) -> list[str]:
         ("cluster", 12),
         ("first_contact", 4),
         # Twelve nodes of KOI-net need ten seconds to subscribe to each other.
-        pytest.param("first_contact", 12, marks=[pytest.mark.slow, pytest.mark.timeout(300)]),
+        pytest.param("first_contact", 12, marks=[pytest.mark.full, pytest.mark.timeout(300)]),
     ],
 )
 def test_cold_nodes_take_one_copy(run: Run, way: str, count: int) -> None:

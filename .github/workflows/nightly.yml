@@ -1,0 +1,33 @@
+# The full level of tests, each night. Checked by actionlint; untried on GitHub.
+# See docs/development/tests.md.
+name: nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+defaults:
+  run:
+    shell: bash
+jobs:
+  full:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    # The scripts in .ci/peers install Debian's packages, and tests make namespaces and mounts.
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: tools
+          create-args: --channel conda-forge python=3.12 nodejs
+          init-shell: none
+      - name: Run all tests, each night in another order
+        run: |
+          git config --global --add safe.directory "$PWD"
+          PATH="$PATH:$MAMBA_ROOT_PREFIX/envs/tools/bin" SEED="$GITHUB_RUN_NUMBER" .ci/run full
