@@ -55,6 +55,10 @@ _FOR_BUILDS = frozenset(
 _FOR_PIP = frozenset({"--pip-args", "--extra-pip-args"})
 """Options of pip-tools, pipx and pipenv."""
 _COMMANDS = frozenset({"download", "index", "install", "list", "lock", "search", "wheel"})
+_LOCAL_COMMANDS = frozenset(
+    {"cache", "check", "completion", "config", "freeze", "hash", "inspect", "show", "uninstall"}
+)
+"""These ask no index, whatever their options are."""
 _HANDLED = frozenset({"PIP_PROXY", "PIP_CONFIG_FILE"})
 """dpip replaces the first, and reads the file of the second."""
 _FALSE = frozenset({"0", "n", "no", "f", "false", "off"})
@@ -76,7 +80,7 @@ def unsafe_options(
     if Path(command[0]).stem == "uv" and "run" not in command and not pips:
         # uv reads nothing of this.
         return []
-    found = [option for words in pips for option in _in_arguments(words)]
+    found = [option for words in pips if not _is_local(words) for option in _in_arguments(words)]
     found += _in_settings(pips, folder, environ)
     for text in read_files(command, folder, environ).texts if pips else ():
         for line in re.findall(r"(?m)^[ \t]*(-[^#\n]*)", text):
@@ -128,6 +132,11 @@ def _shell_commands(text: str) -> list[list[str]]:
     # Parentheses end no command, as in `pip install $(cat names) --upgrade`.
     groups = groupby(words, lambda word: bool(re.fullmatch(r"[;&|\n]+", word.strip("()"))))
     return [list(group) for is_separator, group in groups if not is_separator]
+
+
+def _is_local(words: Sequence[str]) -> bool:
+    # Either word may be a value, as in `pip --log show install six`.
+    return _COMMANDS.isdisjoint(words) and not _LOCAL_COMMANDS.isdisjoint(words)
 
 
 def _in_arguments(words: Sequence[str]) -> Iterator[PipOption]:
