@@ -36,6 +36,11 @@ def test_harmless_settings_are_not_reported() -> None:
     assert found({"global": {"timeout": "5", "index-url": f"{NODE}/simple/"}}) == []
 
 
+def test_the_node_with_a_login_against_netrc_is_no_other_index() -> None:
+    settings = PipSettings({"global": {"index-url": NODE.replace("://", "://a:b@") + "/simple/"}})
+    assert find_bypasses(settings, {}, {}, NODE, upstream="http://a.invalid/simple/") == []
+
+
 def test_a_variable_may_name_the_nodes_upstream() -> None:
     upstream = "http://a.invalid/simple/"
     other = "http://b.invalid/simple"

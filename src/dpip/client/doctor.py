@@ -79,7 +79,7 @@ def _in_pip(settings: PipSettings, node_url: str, upstream: str) -> Iterator[Fin
     for section, values in settings.values.items():
         for key, value in values.items():
             effect, bypasses = _PIP_OPTIONS.get(key, ("", False))
-            if not effect or value.startswith(node_url):
+            if not effect or _shown(value).startswith(node_url):
                 continue
             if key == "index-url" and names_another_index(value, upstream):
                 if value != settings.get(key):
