@@ -163,3 +163,19 @@ def test_the_node_of_the_python_api(company: FixtureIndex, monkeypatch: pytest.M
     with running_node() as address:
         assert filenames(address.url, "lamp") == [OURS.filename]
     assert dpip("status").returncode == 6, "the index of this process does not outlive it"
+
+
+def test_prefetch_finds_the_pages_of_an_index_that_a_tool_has_asked_without_the_login(
+    company: FixtureIndex, tmp_path: Path
+) -> None:
+    """The refusal is stored under the URL of the index, and the page as the node's own."""
+    Path("netrc").write_text("machine 127.0.0.1 login alice password secret\n")
+    Path("pip.conf").write_text(f"[global]\nindex-url = {company.url}\n")
+    company.switches.credentials = ("alice", "secret")
+    pip = {"PIP_CONFIG_FILE": str(tmp_path / "pip.conf"), "NETRC": str(tmp_path / "netrc")}
+    Path("requirements.txt").write_text("lamp\n")
+    assert dpip("node", "start", **pip).returncode == 0
+    anonymous = [sys.executable, "-m", "pip", "download", "--no-input", "lamp"]
+    assert dpip("run", "--", "env", "NETRC=none", *anonymous, **pip).returncode == 1
+    done = dpip("prefetch", **pip)
+    assert done.returncode == 0, done.stdout + done.stderr

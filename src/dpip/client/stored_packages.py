@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from dpip.resolution.search.facts import Dependencies
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
-    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.catalog import Catalog, PageRecord
     from dpip.store.catalog.file_records import FileRecord
 
 MAX_PAGES = 300
@@ -83,6 +83,9 @@ class StoredIndex:
     def __init__(
         self, index: str, catalog: Catalog, archives: Archives, guard: Guard | None = None
     ) -> None:
+        self.upstream: StoredIndex | None = None
+        """The node's own index, if that has pages of the same URL, from the node's own login."""
+        self._index = index
         self._guard = guard
         self._base = f"http://node.invalid{path_on_node(index)}"
         self._catalog = catalog
@@ -115,6 +118,20 @@ class StoredIndex:
         """Return what the catalog knows of a file."""
         return self._catalog.file(_key(file.url), file.filename)
 
+    def answering(self, name: str) -> StoredIndex:
+        """Return this index or `upstream`: as the relay does in an outage, take the newest page."""
+        theirs = self.upstream and self.upstream.page_record(name)
+        if not (self.upstream and theirs and theirs.is_from(self._index)):
+            return self
+        ours = self.page_record(name)
+        records = [(ours, self)] if ours else []
+        records.append((theirs, self.upstream))
+        return max(records, key=lambda pair: (not pair[0].absent, pair[0].confirmed_at))[1]
+
+    def page_record(self, name: str) -> PageRecord | None:
+        """Return the last answer of this index about a project."""
+        return self._catalog.page_record(name)
+
     def has_page(self, name: str) -> bool:
         """Return whether the page of a project is stored."""
         return self._page(name) is not None
@@ -128,7 +145,7 @@ class StoredIndex:
 
     def has_answer(self, name: str) -> bool:
         """Return whether the page of a project is stored, or that the index has none."""
-        return self._catalog.page_record(name) is not None
+        return self.answering(name).page_record(name) is not None
 
     def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
         """Import the files that pip's cache has; return their names."""
@@ -231,7 +248,8 @@ class StoredPackages:
         """Return the first index that has a project, else the last one."""
         if OTHER_SOURCES in self.order and self.indexes[UPSTREAM].has_other_source(name):
             return self.indexes[UPSTREAM]
-        *first, last = (self.indexes[index] for index in self.order if index != OTHER_SOURCES)
+        order = (self.indexes[index] for index in self.order if index != OTHER_SOURCES)
+        *first, last = (index.answering(name) for index in order)
         return next((index for index in first if index.has_page(name)), last)
 
     def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
@@ -246,9 +264,8 @@ class StoredPackages:
     def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project with the files that are stored."""
         name, source = split_page_key(key)
-        return (self.indexes[index_named_in(source)] if source else self.for_project(name)).project(
-            name
-        )
+        index = self.indexes[index_named_in(source)] if source else self.for_project(name)
+        return index.answering(name).project(name)
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
@@ -296,6 +313,7 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
         indexes = {UPSTREAM: StoredIndex(UPSTREAM, catalog, archives, guards.main)}
         for url in extra:
             indexes[url] = StoredIndex(url, catalog.for_index(url), archives, guards.of(url))
+            indexes[url].upstream = indexes[UPSTREAM] if url in upstream else None
         yield StoredPackages(indexes, routes)
 
 
