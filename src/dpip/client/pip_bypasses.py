@@ -59,6 +59,7 @@ _LOCAL_COMMANDS = frozenset(
     {"cache", "check", "completion", "config", "freeze", "hash", "inspect", "show", "uninstall"}
 )
 """These ask no index, whatever their options are."""
+_SUBSTITUTION = re.compile(r"\$\(([^()]*)\)|`([^`]*)`")
 _HANDLED = frozenset({"PIP_PROXY", "PIP_CONFIG_FILE"})
 """dpip replaces the first, and reads the file of the second."""
 _FALSE = frozenset({"0", "n", "no", "f", "false", "off"})
@@ -123,13 +124,16 @@ def _pip_commands(command: Sequence[str]) -> Iterator[Sequence[str]]:
 
 def _shell_commands(text: str) -> list[list[str]]:
     """Return the commands that a word has for a shell."""
+    if inner := _SUBSTITUTION.search(text):
+        # In `pip install $(find . -name x) --upgrade`, pip gets the last option but not the first.
+        outer = f"{text[: inner.start()]}VALUE{text[inner.end() :]}"
+        return _shell_commands(outer) + _shell_commands(inner[1] or inner[2] or "")
     lexer = shlex.shlex(text.replace("\\\n", ""), posix=True, punctuation_chars=";&|()\n")
     lexer.whitespace, lexer.whitespace_split, lexer.commenters = " \t\r", True, ""
     try:
         words = list(lexer)
     except ValueError:
         words = text.split()
-    # Parentheses end no command, as in `pip install $(cat names) --upgrade`.
     groups = groupby(words, lambda word: bool(re.fullmatch(r"[;&|\n]+", word.strip("()"))))
     return [list(group) for is_separator, group in groups if not is_separator]
 
