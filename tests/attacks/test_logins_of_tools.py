@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from tests.attacks.test_claims_of_indexes import STRANGER, LinkingIndex, World
 from tests.node.nodes import node
-from tests.simple.fixture_index import IndexHandler, wheel
+from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 
 from dpip.client import control
+from dpip.home import Home
 from dpip.http.credentials import basic
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, PASS_THROUGH, plan_headers
@@ -42,10 +44,11 @@ class ClosedFiles(LinkingIndex):
 def world(tmp_path: Path) -> Iterator[World]:
     with (
         ClosedFiles() as upstream,
+        FixtureIndex() as company,
         node(tmp_path / "dpip-home", "--index-url", upstream.url) as running,
     ):
         control.indexes(running.home, running.url)
-        yield World(running, upstream, upstream)
+        yield World(running, upstream, company)
 
 
 def as_tool(world: World, path: str, headers: dict[str, str]) -> tuple[int, bytes]:
@@ -80,3 +83,15 @@ def test_a_file_that_needed_the_login_of_a_tool_is_for_the_owner_alone(world: Wo
         [file] = world.upstream.projects[name]
         # uv tries without its login first.
         assert as_tool(world, f"/packages/{file.filename}", {}) == (200, file.content)
+
+
+def test_a_file_that_was_deleted_by_hand_is_fetched_with_the_login(world: World) -> None:
+    """The catalog still has its row, and the node alone would be refused."""
+    world.upstream.add("lamp", file := wheel("lamp", "1.0"))
+    world.company.add("lamp", file)
+    assert world.relay(f"{world.company.url}lamp/")[0] == 200
+    path = f"/packages/{file.filename}"
+    assert world.relay(world.company.origin + path) == (200, file.content)
+    world.link("lamp")
+    shutil.rmtree(Home(world.node.home).whole_archives)
+    assert as_tool(world, path, WAYS["password"][1]) == (200, file.content)

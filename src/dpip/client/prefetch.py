@@ -37,7 +37,7 @@ from dpip.http.credentials import basic
 from dpip.http.errors import HttpFailure
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root
-from dpip.ipc.owner import Owner
+from dpip.ipc.owner import Owner, with_token
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, OTHER_SOURCES
 from dpip.resolution.fetch.cache import ResolveCache
 from dpip.resolution.fetcher import in_parallel
@@ -358,7 +358,7 @@ class PrefetchClient:
     ) -> None:
         self.home = home
         self.url = url
-        self._as_owner = url.replace("://", f"://__token__:{Owner(home).token()}@")
+        self._as_owner = with_token(url, Owner(home).token())
         self._reading = reading
         self._loading = loading
         self._transport = Transport([self._as_owner], ConnectionSettings())

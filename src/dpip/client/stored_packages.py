@@ -246,9 +246,8 @@ class StoredPackages:
     def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project with the files that are stored."""
         name, source = split_page_key(key)
-        return (self.indexes[index_named_in(source)] if source else self.for_project(name)).project(
-            name
-        )
+        index = self.indexes[index_named_in(source)] if source else self.for_project(name)
+        return index.project(name)
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""

@@ -548,7 +548,7 @@ class Relay:
         """Return whether to fetch the tool's own page, under which a file is kept for the owner."""
         if not self._has_other_login(request, file) or self._hosts.is_down(request):
             return False
-        return not (file.sha256 and self._indexes.own.catalog.archive(file.sha256))
+        return not self._indexes.own.catalog.is_stored(file.sha256)
 
     def _may_offer_metadata(self, request: ToolRequest, file: FileRecord) -> bool:
         """Return whether a page may have offered a metadata file: the index's, or the node's."""

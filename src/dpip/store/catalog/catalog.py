@@ -522,7 +522,7 @@ class Catalog:
     # Archives
 
     def archive(self, sha256: str) -> ArchiveRecord | None:
-        """Return the record of a stored archive."""
+        """Return the record of an archive. It outlasts a deletion by hand: see `is_stored`."""
         row = self._one(f"SELECT {_ARCHIVE} FROM archives WHERE sha256=?", sha256)
         return ArchiveRecord(*row) if row else None
 
