@@ -261,6 +261,7 @@ def test_another_site_starts_no_download(tmp_path: Path, headers: dict[str, Any]
         assert ask(found.url, "/simple/demo/", **headers).status == 200
         for suffix in ("", ".metadata"):
             assert ask(found.url, path + suffix, **headers).status == 504
+        found.wait_until_idle()
         assert index.count("/packages/") == 0
         assert ask(found.url, path).body == made.content
         assert ask(found.url, path, **headers).body == made.content

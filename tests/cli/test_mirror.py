@@ -171,6 +171,7 @@ def test_a_running_node_applies_new_rules(tmp_path: Path) -> None:
         (tmp_path / "kept.txt").write_text("flask<3.1\n")
         becomes("2.0", "3.0")
         rules.write_text("[mirror")
+        served.run_tasks("changes of other processes")
         assert shown() == ["2.0", "3.0"], "what is stored is served meanwhile"
         rules.unlink()
         becomes("2.0", "3.0", "3.1", "3.1.tar.gz")

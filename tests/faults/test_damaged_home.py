@@ -81,6 +81,7 @@ def problems(home: Path, name: str, index: FixtureIndex) -> Iterator[str]:
             private = page(running.url, "acme-tool")
             page(running.url, "secret-thing")
             found = rid_of(running.url)
+            running.run_tasks()
             running.stop()
         log = (home / "node.log").read_text("utf-8", "replace")
         if "Traceback" in log:

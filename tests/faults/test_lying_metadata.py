@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.waiting import until
 
 from dpip.store.catalog.catalog import Catalog
 
@@ -83,13 +82,10 @@ def test_corrected_metadata_reaches_resolvers_and_pages(tmp_path: Path) -> None:
         with node(tmp_path / "home", "--index-url", index.url) as running:
             assert "lib" not in dpip("resolve", "app", "--node", running.url, *cache).stdout
             get(f"{running.url}/files/{HONEST.sha256}/{HONEST.filename}")
-
-            def names_hash() -> bool:
-                [file] = json.loads(get(f"{running.simple}app/")[1])["files"]
-                return file["core-metadata"] is not True
-
             # The node compares the two after it has sent the wheel.
-            until(names_hash)
+            running.wait_until_idle()
+            [file] = json.loads(get(f"{running.simple}app/")[1])["files"]
+            assert file["core-metadata"] is not True
             for places in (("--node", running.url), ("--index-url", running.simple)):
                 done = dpip("resolve", "app>=1", *places, *cache)
                 assert "lib==2.0" in done.stdout, done.stderr

@@ -50,7 +50,7 @@ def test_upstream_outage_and_recovery(tmp_path: Path) -> None:
     with node(tmp_path, "--index-url", f"http://127.0.0.1:{port}/simple/") as running:
         assert parts(running) == []
         assert ask(f"{running.simple}demo/")[0] >= 400
-        until(lambda: parts(running) == ["upstream"], 3)
+        until(lambda: parts(running) == ["upstream"])
         assert b"dpip_upstream_up 0.0" in ask(f"{running.url}/metrics")[1]
         said = dpip("status", "--home", str(tmp_path))
         assert said.returncode == 0
@@ -59,7 +59,7 @@ def test_upstream_outage_and_recovery(tmp_path: Path) -> None:
         assert "/simple/demo/" in (tmp_path / "node.log").read_text()
         with answering(port):
             back = time.monotonic()
-            until(lambda: parts(running) == [], 10)
+            until(lambda: parts(running) == [])
             assert ask(f"{running.simple}demo/")[0] == 200
             assert time.monotonic() - back < 10
         assert b"dpip_upstream_up 1.0" in ask(f"{running.url}/metrics")[1]
@@ -83,9 +83,9 @@ def test_an_upstream_that_answers_nothing_useful(
         with node(tmp_path, *flags, DPIP_UPSTREAM_TIMEOUT="0.5") as running:
             trouble(index.switches)
             assert ask(f"{running.simple}demo/")[0] >= 400
-            until(lambda: parts(running) == ["upstream"], 3)
+            until(lambda: parts(running) == ["upstream"])
             index.switches.status, index.switches.delay = None, 0.0
-            until(lambda: parts(running) == [], 10)
+            until(lambda: parts(running) == [])
 
 
 def test_a_name_that_became_private_is_not_asked_for_again(tmp_path: Path) -> None:
@@ -101,11 +101,12 @@ def test_a_name_that_became_private_is_not_asked_for_again(tmp_path: Path) -> No
             until(lambda: index.count("/simple/") >= 2)
             assert index.count("/simple/acme-tool") == 0
             index.switches.status = None
-            until(lambda: parts(running) == [], 10)
+            until(lambda: parts(running) == [])
             assert index.count("/simple/acme-tool") == 0
 
 
 def test_an_offline_node_is_ready(tmp_path: Path) -> None:
     with node(tmp_path, "--offline") as running:
         assert ask(f"{running.simple}demo/")[0] >= 400
+        running.run_tasks()
         assert ask(f"{running.url}/readyz") == (200, {"status": "ok"})

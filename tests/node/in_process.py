@@ -40,20 +40,20 @@ class ManualSupervisor(Supervisor):
 
     def __init__(self) -> None:
         super().__init__()
-        self._held: dict[str, tuple[Callable[[], Awaitable[object]], dict[str, Any]]] = {}
+        self.held: dict[str, tuple[Callable[[], Awaitable[object]], dict[str, Any]]] = {}
 
     def start(self, name: str, work: Any, **options: Any) -> Any:
         if options.get("every") is None:
             return super().start(name, work, **options)
-        self._held[name] = work, options
+        self.held[name] = work, options
         self.tasks[name] = Task(name, work, None, 0.0)
         return None
 
     async def run_once(self, name: str) -> None:
-        await self._held[name][0]()
+        await self.held[name][0]()
 
     async def schedule(self, name: str) -> None:
-        work, options = self._held[name]
+        work, options = self.held[name]
         super().start(name, work, **options)
 
 
@@ -73,9 +73,12 @@ class NodeThread:
         self.url = self._ready.result()
 
     def run_tasks(self, *names: str) -> None:
-        """Run one round of each of these periodic tasks, once the node is idle."""
+        """Run one round of these periodic tasks, or of all, once the node is idle.
+
+        The error of a round is raised here, and not logged.
+        """
         self.wait_until_idle()
-        for name in names:
+        for name in names or list(self._supervisor.held):
             self._call(self._supervisor.run_once(name))
 
     def schedule_tasks(self, *names: str) -> None:
@@ -84,7 +87,10 @@ class NodeThread:
             self._call(self._supervisor.schedule(name))
 
     def wait_until_idle(self) -> None:
-        """Wait until all requests are answered, and the work that they have started is done."""
+        """Wait until all requests are answered, and the work that they have started is done.
+
+        That excludes news for peers. An open event stream or question of a member never ends.
+        """
 
         async def idle() -> None:
             while self._busy:

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from tests import programs
 from tests.node.installers import INSTALLERS, install
-from tests.node.nodes import AnyNode, dpip, node
+from tests.node.nodes import LocalNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 from tests.timeouts import expiring
 from tests.waiting import until
@@ -48,20 +48,19 @@ def ask(url: str, headers: dict[str, str] | None = None) -> tuple[Any, dict[str,
         return json.loads(response.read()), {k.lower(): v for k, v in response.headers.items()}
 
 
-def listed(running: AnyNode, headers: dict[str, str] | None = None) -> list[str]:
+def listed(running: LocalNode, headers: dict[str, str] | None = None) -> list[str]:
     return [file["filename"] for file in ask(f"{running.simple}demo/", headers)[0]["files"]]
 
 
-def store(running: AnyNode, archive: Archive) -> None:
+def store(running: LocalNode, archive: Archive) -> None:
     url = f"{running.url}/files/{archive.sha256}/{archive.filename}"
     with urllib.request.urlopen(url, timeout=30) as response:
         assert response.read() == archive.content
-    # Clients do not wait for a slow disk.
-    with closing(Catalog(Home(running.home).catalog)) as catalog:
-        until(lambda: catalog.archive(archive.sha256))
+    # Clients do not wait for the catalog.
+    running.wait_until_idle()
 
 
-def age_page(running: AnyNode) -> None:
+def age_page(running: LocalNode) -> None:
     """Leave the page fresh, but too old for clients that ask for a confirmed one."""
     with closing(Catalog(Home(running.home).catalog)) as catalog:
         record = catalog.page_record("demo")
@@ -104,7 +103,7 @@ def test_a_release_made_a_moment_ago_installs(
             )  # fmt: skip
             assert (into / f"demo-{archive.version}.dist-info").exists()
             if archive is OLD:
-                time.sleep(2)
+                age_page(running)
 
 
 def test_a_slow_upstream_is_no_outage_but_a_silent_one_is(
@@ -171,7 +170,7 @@ def test_a_node_behind_another_keeps_no_outage_page(tmp_path: Path, index: Fixtu
             behind = stack.enter_context(node(tmp_path / "second", "--index-url", running.simple))
             assert listed(behind) == [OLD.filename]
         with node(first, *flags, port=port):
-            until(lambda: len(listed(behind)) == 2, 60)
+            until(lambda: len(listed(behind)) == 2)
 
 
 @pytest.mark.parametrize("installer", INSTALLERS)
@@ -202,7 +201,7 @@ def test_unavailable_file_is_refused_without_retries(tmp_path: Path, index: Fixt
             return refused.value.code, refused.value.reason
 
         # At first, upstream may come back at any moment.
-        until(lambda: refusal(url)[0] != 503, 30)
+        until(lambda: refusal(url)[0] != 503)
         expected = f"{OLD.filename} is not stored, and upstream does not respond"
         assert refusal(url) == refusal(f"{url}.metadata") == (404, expected)
         refusal(f"{running.simple}other/")
@@ -231,7 +230,7 @@ def test_resolve_agrees_with_what_installs(tmp_path: Path, index: FixtureIndex) 
         index.add("demo", wheel("demo", "3.0"))
         assert resolved() == "demo==2.0"
         # A confirmation is shared for two seconds.
-        until(lambda: resolved("--refresh") == "demo==3.0", 30)
+        until(lambda: resolved("--refresh") == "demo==3.0")
     index.stop()
     with node(home, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0"):
         assert resolved("--no-cache") == "demo==1.0"

@@ -107,6 +107,7 @@ def test_wrong_bytes_never_come_as_a_complete_response(tmp_path: Path, sizes: bo
         with node(tmp_path / "home", "--index-url", index.url, **STREAMING) as running:
             read_page(running)
             read_until_cut_or_refused(running.url, path)
+            running.wait_until_idle()
             assert list((tmp_path / "home" / "archives").rglob("*.whl")) == []
             index.switches.wrong_bytes = False
             assert sha256_of(running.url, path) == archive.sha256
@@ -125,6 +126,7 @@ def test_metadata_of_a_large_wheel_is_read_from_its_tail(tmp_path: Path) -> None
             read_page(running)
             expected = hashlib.sha256(archive.metadata or b"").hexdigest()
             assert sha256_of(running.url, f"{path}.metadata") == expected
+            running.wait_until_idle()
         asked = [seen for seen in index.requests if seen.path.startswith("/packages/")]
         assert all("range" in seen.headers for seen in asked)
         assert list((tmp_path / "home" / "archives").rglob("*.whl")) == []
@@ -139,3 +141,4 @@ def test_wrong_metadata_is_not_served(tmp_path: Path, ranges: bool) -> None:
             read_page(running)
             expected = hashlib.sha256(archive.metadata or b"").hexdigest()
             assert sha256_of(running.url, f"{path}.metadata") == expected
+            running.wait_until_idle()

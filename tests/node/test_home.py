@@ -53,7 +53,8 @@ def test_a_node_closes_an_old_home(tmp_path: Path) -> None:
     assert dpip("config", "set", "name", "x", DPIP_HOME=str(home)).returncode == 0
     for path in (home, *home.rglob("*")):
         path.chmod(0o755 if path.is_dir() else 0o644)
-    with node(home, "--offline"):
+    with node(home, "--offline") as running:
+        running.run_tasks()
         assert mode(home) == 0o700
         assert mode(home / "state.db") == 0o600
         unknown = {path.name.partition(".")[0] or path.name for path in home.iterdir()} - ENTRIES

@@ -21,7 +21,6 @@ from tests import programs
 from tests.node.nodes import AnyNode, dpip, node
 from tests.peers.processes import fetch
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.waiting import until
 
 from dpip.errors import UsageError
 from dpip.index.files.restricted_files import PrivateFiles
@@ -170,7 +169,7 @@ def test_only_readers_get_private_files_by_hash(running: AnyNode, tmp_path: Path
         f"ipfs/{leaf}?format=raw",
     ]
     for path in paths:
-        until(lambda path=path: status(f"{running.url}/{path}")[0] == 404)  # type: ignore[misc]
+        assert status(f"{running.url}/{path}")[0] == 404, path
         code, body = status(f"{running.url}/{path}", allowed)
         assert code == 200, path
         assert body, path
@@ -268,7 +267,7 @@ def test_a_file_that_is_also_public_is_served_to_everybody(tmp_path: Path) -> No
         token = dpip("private", "token", "add", "ci", **home).stdout.strip()
         allowed = basic("__token__", token)
         for name in ("acme-tool", "acme-demo"):
-            until(lambda name=name: status(f"{running.simple}{name}/", allowed)[0] == 200)  # type: ignore[misc]
+            assert status(f"{running.simple}{name}/", allowed)[0] == 200
             assert status(f"{running.simple}{name}/")[0] == 404
         address = f"{running.url}/files/{secret.sha256}/{secret.filename}"
         assert status(address)[0] == 404

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import AnyNode, dpip, node
+from tests.node.nodes import LocalNode, dpip, node
 from tests.programs import require
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import STREAMING
@@ -31,14 +31,14 @@ def index() -> Iterator[FixtureIndex]:
 
 
 @pytest.fixture
-def running(tmp_path: Path, index: FixtureIndex) -> Iterator[AnyNode]:
+def running(tmp_path: Path, index: FixtureIndex) -> Iterator[LocalNode]:
     with node(tmp_path / "dpip-home", PIP_INDEX_URL=index.url, **STREAMING) as found:
         control.indexes(found.home, found.url)
         yield found
 
 
 def ask(
-    running: AnyNode, method: str, path: str, headers: dict[str, str]
+    running: LocalNode, method: str, path: str, headers: dict[str, str]
 ) -> tuple[http.client.HTTPResponse, bytes]:
     host = running.url.removeprefix("http://")
     with contextlib.closing(http.client.HTTPConnection(host, timeout=60)) as client:
@@ -48,7 +48,7 @@ def ask(
 
 
 def ways_to(
-    file: Archive, running: AnyNode, index: FixtureIndex
+    file: Archive, running: LocalNode, index: FixtureIndex
 ) -> list[tuple[str, dict[str, str]]]:
     """Return path and headers for each way into the node; that of the proxy is the first."""
     owner = {"Authorization": f"Bearer {Owner(running.home).token()}"}
@@ -68,7 +68,7 @@ def downloads(index: FixtureIndex) -> list[str]:
     return [seen.path for seen in files if seen.method == "GET" and "range" not in seen.headers]
 
 
-def test_head_and_ranges_download_nothing(running: AnyNode, index: FixtureIndex) -> None:
+def test_head_and_ranges_download_nothing(running: LocalNode, index: FixtureIndex) -> None:
     index.add("lamp", LAMP)
     size, ways = len(LAMP.content), ways_to(LAMP, running, index)
     parts = {"5-9": slice(5, 10), "-100": slice(-100, None), f"{SIZE}-": slice(SIZE, None)}
@@ -84,6 +84,7 @@ def test_head_and_ranges_download_nothing(running: AnyNode, index: FixtureIndex)
                 None,
             )
         assert ask(running, "GET", path, headers | {"Range": f"bytes={size}-"})[0].status == 416
+    running.wait_until_idle()
     assert downloads(index) == []
     # The node has kept the metadata, but only an outage makes it offer what the host lacks.
     path, headers = ways[0]
@@ -101,13 +102,16 @@ def test_head_and_ranges_download_nothing(running: AnyNode, index: FixtureIndex)
     assert ask(running, "GET", path, headers | {"Range": "bytes=5-9"})[0].status == 403
 
 
-def test_hosts_without_ranges_and_resumed_downloads(running: AnyNode, index: FixtureIndex) -> None:
+def test_hosts_without_ranges_and_resumed_downloads(
+    running: LocalNode, index: FixtureIndex
+) -> None:
     index.add("lamp", LAMP)
     index.switches.ranges = False
     path, headers = ways_to(LAMP, running, index)[0]
     head, _ = ask(running, "HEAD", path, headers)
     assert (head.status, head.headers["Content-Length"]) == (200, str(len(LAMP.content)))
     assert "Accept-Ranges" not in head.headers
+    running.wait_until_idle()
     assert not list(running.home.glob("archives/*/**/*.*"))
     assert ask(running, "GET", path, headers | {"Range": "bytes=5-9"})[1] == LAMP.content[5:10]
 
@@ -124,7 +128,7 @@ def test_hosts_without_ranges_and_resumed_downloads(running: AnyNode, index: Fix
 
 @pytest.mark.parametrize("tool", ["uv", "poetry"])
 def test_a_lock_downloads_no_wheel_and_can_be_repeated_in_an_outage(
-    running: AnyNode, index: FixtureIndex, tmp_path: Path, tool: str
+    running: LocalNode, index: FixtureIndex, tmp_path: Path, tool: str
 ) -> None:
     index.add("lamp", LAMP, wheel("lamp", "2.0", requires=["bulb>1"], size=SIZE))
     index.add("bulb", wheel("bulb", "1.0", size=SIZE))
@@ -156,6 +160,7 @@ def test_a_lock_downloads_no_wheel_and_can_be_repeated_in_an_outage(
 
     online = lock("online")
     assert LAMP.sha256 in online
+    running.wait_until_idle()
     assert downloads(index) == []
     index.switches.status = 503
     assert lock("outage") == online

@@ -17,7 +17,6 @@ import pytest
 from tests import programs
 from tests.node.nodes import AnyNode, dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
-from tests.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -125,7 +124,7 @@ def test_yanking_is_seen_by_a_running_node(running: AnyNode, built: Path) -> Non
     assert dpip("private", "yank", built.name, "--reason", "broken", **home).returncode == 0
     listed = json.loads(dpip("private", "list", "--json", **home).stdout)
     assert listed[0]["yanked"] == "broken"
-    until(lambda: page(running, "acme-tool")["files"][0]["yanked"] == "broken")
+    assert page(running, "acme-tool")["files"][0]["yanked"] == "broken"
     assert dpip("private", "delete", built.name, **home).returncode == 0
     missing = dpip("private", "delete", "never-1.tar.gz", **home)
     assert (missing.returncode, "no-such" in missing.stderr) == (1, False)

@@ -15,7 +15,6 @@ from tests.node.nodes import dpip, node
 from tests.peers.processes import fetch
 from tests.simple.attesting import GITHUB, Maker
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-from tests.waiting import until
 
 from dpip.errors import UsageError
 from dpip.ipfs.disk.archive_store import LocalArchives
@@ -261,11 +260,10 @@ def test_attestations_are_kept_for_when_upstream_is_away(tmp_path: Path) -> None
         with node(home, "--index-url", index.url) as running:
             fetch(f"{running.url}/simple/demo/")
             assert fetch(f"{running.url}/files/{archive.sha256}/{archive.filename}")
-            until(lambda: index.count("/integrity/"))
+            running.wait_until_idle()
+            assert index.count("/integrity/") == 1
             assert fetch(f"{running.url}/{address}") == said
-            asked = index.count("/integrity/")
-            assert fetch(f"{running.url}/{address}") == said
-            assert index.count("/integrity/") == asked
+            assert index.count("/integrity/") == 1
         flags = ("--home", str(home), "--provenance", "demo")
         index.stop()
         with node(home, "--index-url", index.url) as running:

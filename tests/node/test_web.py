@@ -19,11 +19,10 @@ import pytest
 from packaging.metadata import parse_email
 from tests.attacks.test_private_bytes import Claim
 from tests.attacks.test_web_pages import ask
-from tests.node.nodes import AnyNode, dpip, node, node_process
+from tests.node.nodes import LocalNode, dpip, node, node_process
 from tests.node.seeded import download, release
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex
-from tests.waiting import until
 
 from dpip.index.files.traffic import HOUR, Traffic
 from dpip.node.web.application import MAX_STREAMS
@@ -60,19 +59,20 @@ def index() -> Iterator[FixtureIndex]:
 
 
 @pytest.fixture(scope="module")
-def running(index: FixtureIndex, tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnyNode]:
+def running(index: FixtureIndex, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalNode]:
     with node(tmp_path_factory.mktemp("home"), "--index-url", index.url) as running:
         download(running, index, "pyyaml")
         assert upload(running, token(running), PRIVATE)[0] == 200
-        until(lambda: found(running, "parser") == ["acme-tool", "pyyaml"])
+        running.wait_until_idle()
+        assert found(running, "parser") == ["acme-tool", "pyyaml"]
         yield running
 
 
-def text(running: AnyNode, path: str, **headers: str) -> str:
+def text(running: LocalNode, path: str, **headers: str) -> str:
     return ask(running.url, path, method="GET", body=None, **headers).body.decode()
 
 
-def found(running: AnyNode, query: str) -> list[str]:
+def found(running: LocalNode, query: str) -> list[str]:
     page = text(running, f"/search?q={query}")
     assert "<h1>Packages" in page
     return re.findall(r'href="/project/([^/]+)/"', page)
@@ -80,8 +80,8 @@ def found(running: AnyNode, query: str) -> list[str]:
 
 @pytest.mark.process
 class TestRunningNode:
-    def test_a_project_page(self, running: AnyNode) -> None:
-        until(lambda: "GitHub yaml/py" in text(running, "/project/PyYAML"))
+    def test_a_project_page(self, running: LocalNode) -> None:
+        assert "GitHub yaml/py" in text(running, "/project/PyYAML")
         page = text(running, "/project/pyyaml/")
         for part in ("pyyaml==6.0", "<strong>fast", "From upstream", "idna", "acme-tool", "7.0"):
             assert part in page
@@ -90,20 +90,21 @@ class TestRunningNode:
         assert "javascript:" not in page
         assert "Yanked: eats files" in text(running, "/project/pyyaml/5.0/")
 
-    def test_search(self, running: AnyNode) -> None:
+    def test_search(self, running: LocalNode) -> None:
         assert found(running, "YAM") == ["pyyaml"]
         assert found(running, "secret+pars") == found(running, "acme_t") == ["acme-tool"]
         for query in ("%22", "a+OR+NEAR(", "*", "%00%ff", "yaml&page=" + "9" * 30):
             assert found(running, query) == []
 
-    def test_a_visit_does_not_ask_upstream(self, running: AnyNode, index: FixtureIndex) -> None:
+    def test_a_visit_does_not_ask_upstream(self, running: LocalNode, index: FixtureIndex) -> None:
         assert ask(running.url, "/project/unseen/").status == 404
         assert ask(running.url, "/project/pyyaml/7.0/").status == 200
+        running.wait_until_idle()
         assert index.count("/simple/unseen") == index.count("/packages/pyyaml-7") == 0
 
     @pytest.mark.parametrize("headers", [{"Via": "proxy"}, {"Sec_Fetch_Site": "cross-site"}])
     def test_strangers_see_only_public_packages(
-        self, running: AnyNode, headers: dict[str, str]
+        self, running: LocalNode, headers: dict[str, str]
     ) -> None:
         for path in ("/", "/search", "/search?q=parser", "/project/pyyaml/"):
             assert "acme" in text(running, path)
@@ -117,25 +118,27 @@ class TestRunningNode:
             assert "<h1>Sign in" in text(running, path, **headers)
 
     def test_a_listed_hash_reveals_no_private_readme(
-        self, running: AnyNode, index: FixtureIndex
+        self, running: LocalNode, index: FixtureIndex
     ) -> None:
         index.add("evil", Claim("evil-1.0-py3-none-any.whl", b"", claimed=PRIVATE.sha256))
         assert ask(running.url, "/simple/evil/").status == 200
-        until(lambda: found(running, "evil"))
+        running.wait_until_idle()
+        assert found(running, "evil")
         page = text(running, "/project/evil/", Via="proxy")
         assert PRIVATE.sha256 in page
         assert "secret" not in page
         assert ">stored<" not in page
 
     def test_no_install_command_without_a_version(
-        self, running: AnyNode, index: FixtureIndex
+        self, running: LocalNode, index: FixtureIndex
     ) -> None:
         index.add("old", replace(release("old", "1.0"), filename="old-1.0.egg"))
         download(running, index, "old")
-        until(lambda: "old-1.0.egg" in text(running, "/project/old/"))
+        running.wait_until_idle()
+        assert "old-1.0.egg" in text(running, "/project/old/")
         assert "pip install" not in text(running, "/project/old/")
 
-    def test_a_token_signs_in(self, running: AnyNode) -> None:
+    def test_a_token_signs_in(self, running: LocalNode) -> None:
         assert "Basic" in ask(running.url, "/sign-in", Via="proxy").headers["www-authenticate"]
         basic = "Basic " + base64.b64encode(f"__token__:{token(running)}".encode()).decode()
         assert ask(running.url, "/sign-in", Via="proxy", Authorization=basic).status == 303
@@ -148,7 +151,8 @@ def test_hostile_metadata_breaks_neither_page_nor_search(tmp_path: Path) -> None
         for name, attack in HOSTILE.items():
             index.add(name, release(name, "1.0", f"Summary: Harmless\n{attack}"))
             download(running, index, name)
-        until(lambda: found(running, "harmless") == sorted(HOSTILE))
+        running.wait_until_idle()
+        assert found(running, "harmless") == sorted(HOSTILE)
         for name in HOSTILE:
             page = text(running, f"/project/{name}/")
             assert len(page) < 2**20, name
@@ -165,14 +169,14 @@ def test_blocks_and_alarms_are_shown(tmp_path: Path) -> None:
         download(running, index, "worm")
         blocked = dpip("block", "worm==2.0", "--why", "steals keys", DPIP_HOME=str(tmp_path))
         assert blocked.returncode == 0, blocked.stderr
-        until(lambda: "steals keys" in text(running, "/project/worm/2.0/", Via="proxy"))
+        assert "steals keys" in text(running, "/project/worm/2.0/", Via="proxy")
         assert "pip install" not in text(running, "/project/worm/2.0/")
         assert "pip install" in text(running, "/project/worm/1.0/")
         assert ">blocked<" in text(running, "/project/worm/1.0/")
         index.projects["worm"].pop()
         assert text(running, "/simple/worm/")
         running.run_tasks("guard: alarms")
-        until(lambda: "vanished" in text(running, "/"))
+        assert "vanished" in text(running, "/")
         assert "vanished" in text(running, "/project/worm/")
         assert "vanished" not in text(running, "/", Via="proxy")
 
@@ -184,7 +188,8 @@ def test_savings_and_plots_count_downloads(tmp_path: Path) -> None:
         with node(tmp_path, "--index-url", index.url) as running:
             download(running, index, "demo")
             download(running, index, "demo")
-            until(lambda: ">50 %<" in text(running, "/"))
+            running.wait_until_idle()
+            assert ">50 %<" in text(running, "/")
     with node(tmp_path, "--offline") as running:
         for part in ("1 MB saved this month", "no peer had it", "Upstream sent 1 MB of 2 MB"):
             assert part in text(running, "/")
