@@ -86,6 +86,17 @@ def test_rules_hold_for_the_pip_of_dpip_on_a_host_that_dpip_has_not_found(networ
     assert [path.name for path in Path().glob("*.whl")] == [OURS.filename], done.stderr
 
 
+@pytest.mark.parametrize(
+    "start",
+    [("-m", "pip.__main__"), ("-uc", "from pip._internal.cli.main import main; exit(main())")],
+)
+@pytest.mark.usefixtures("network")
+def test_rules_hold_for_a_pip_that_is_started_in_another_way(start: tuple[str, str]) -> None:
+    url = f"https://{STORE}/packages/{DESKS[1].filename}"
+    done = dpip("run", "--", sys.executable, *start, "download", url)
+    assert (done.returncode, "steals" in done.stderr) == (1, True), done.stderr
+
+
 def test_other_programs_see_the_certificate_of_the_host_itself(network: Network) -> None:
     code = (
         "import ssl, urllib.request as client;"

@@ -131,8 +131,8 @@ def _shell_commands(text: str) -> list[list[str]]:
 
 
 def _in_arguments(words: Sequence[str]) -> Iterator[PipOption]:
-    # The options before the word "pip" are Python's.
-    start = next((at for at, word in enumerate(words) if package_tool([word]) == "pip"), 0)
+    # The options before the word that names pip are Python's.
+    start = next((at for at in range(len(words)) if package_tool(words[: at + 1]) == "pip"), 0)
     for before, word in pairwise(words[start:]):
         if before in _FOR_BUILDS or not word.startswith("-") or _SAFE_LETTERS.fullmatch(word):
             continue

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-_TOOLS = re.compile(r"pip[\d.]*|pip-compile|pip-sync|piptools|uvx?|poetry|pdm|pipenv|pex")
+_TOOLS = re.compile(r"pip|pip-compile|pip-sync|piptools|uvx?|poetry|pdm|pipenv|pex")
 _PYTHON = re.compile(r"python|pypy|graalpy", re.IGNORECASE)
 """A part of the name: it is `Python` on macOS, and there are `pythonw` and `platform-python`."""
 _STARTERS = frozenset({"safe_path.py", "__pip-runner__.py"})
 """The scripts with which dpip and pip start pip, in a Python of any name."""
+_IMPORT_OF_PIP = re.compile(r"""\b(?:import|from)\s+pip\b|run_module\(\s*['"]pip['"]""")
 _SCRIPTS = {"__pip-runner__": "pip", "get-pip": "pip", "piptools": "pip-compile", "uvx": "uv"}
 
 
@@ -27,17 +28,22 @@ def package_tool(command: Sequence[str]) -> str:
     name = path.parent.name if path.name in {"__main__.py", "resolver.py"} else path.name
     # Nix has `.pip-wrapped`, and conda on Windows `pip-script.py`.
     name = re.sub(r"^\.|-wrapped$|(?:-script)?\.(?:exe|pyz?)$", "", name)
+    # Besides `pip3.12`, Fedora and FreeBSD have `pip-3.12`, and users of pipx `poetry@1.8`.
+    name = re.sub(r"[-@]?\d[\d.]*$", "", name)
     name = _SCRIPTS.get(name, name)
-    return name.rstrip("0123456789.") if _TOOLS.fullmatch(name) else ""
+    return name if _TOOLS.fullmatch(name) else ""
 
 
 def _script(arguments: Iterator[str]) -> str:
-    """Return the script or the module in the arguments of Python."""
+    """Return the script or the package that Python runs with these arguments."""
     for word in arguments:
-        if word in {"-W", "-X"}:
+        if re.fullmatch(r"-[bBdEiIOPqRsSuvx]*[WX]|--check-hash-based-pycs", word):
             next(arguments, "")
-        elif found := re.fullmatch(r"-[bBdEiIOPqsSuv]*([cm])(.*)", word, re.DOTALL):
-            return "" if found[1] == "c" else found[2] or next(arguments, "")
+        elif found := re.fullmatch(r"-[bBdEiIOPqRsSuvx]*([cm])(.*)", word, re.DOTALL):
+            value = found[2] or next(arguments, "")
+            if found[1] == "m":
+                return value.partition(".")[0]
+            return "pip" if _IMPORT_OF_PIP.search(value) else ""
         elif not word.startswith("-") and PurePath(word).name != "safe_path.py":
             # That script takes `-m` and `-c`, as Python does.
             return word
