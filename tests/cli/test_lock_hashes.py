@@ -191,6 +191,30 @@ def test_an_own_archive_gets_its_new_hash_with_a_warning(
     assert capsys.readouterr().err.count(f"{WHEEL.filename} has changed") == 1
 
 
+@pytest.mark.parametrize("output", OUTPUTS)
+def test_another_spelling_of_the_version_does_not_hide_a_changed_file(
+    index: Folder, output: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    index.projects["lamp"] = [WHEEL]
+    assert lock(output, "-i", index.url) == 0
+    index.projects["lamp"] = [other := wheel("lamp", "1.0.0")]
+    assert lock(output, "-i", index.url) == (1 if output == "lock.txt" else 0)
+    assert other.filename in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("output", OUTPUTS[:2])
+def test_hashes_of_another_algorithm_are_replaced_with_a_warning(
+    index: Folder, output: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    index.projects["lamp"] = [WHEEL]
+    assert lock(output, "-i", index.url) == 0
+    text = Path(output).read_text().replace("sha256", "sha512")
+    Path(output).write_text(text.replace(WHEEL.sha256, hashlib.sha512(WHEEL.content).hexdigest()))
+    index.projects["lamp"] = [TAMPERED]
+    assert lock(output, "-i", index.url) == 0
+    assert "warning: lamp 1.0 gets new hashes, unchecked" in capsys.readouterr().err
+
+
 def test_a_hash_in_the_input_replaces_that_in_the_output(index: Folder) -> None:
     index.fragment = with_sha256
     for file in (WHEEL, TAMPERED):

@@ -12,6 +12,7 @@ from urllib.parse import unquote
 
 from msgspec.structs import replace
 
+from dpip.resolution import names
 from dpip.resolution.errors import HashMismatch
 from dpip.resolution.locations import fragment, same_place
 
@@ -42,7 +43,7 @@ def with_kept_hashes(solution: Solution, earlier: EarlierLock, request: ResolveR
     # Hashes in the input are the user's own word, and the solver has obeyed them.
     given = (*request.requirements, *request.constraints, *request.overrides)
     stated = {each.requirement.url or each.requirement.name for each in given if each.hashes}
-    hashed = [old for old in earlier.pins if old.files]
+    hashed = [old for old in earlier.pins if old.has_hashes]
     warnings = list(solution.warnings)
 
     def kept(pin: Pin) -> Pin:
@@ -53,6 +54,11 @@ def with_kept_hashes(solution: Solution, earlier: EarlierLock, request: ResolveR
         same = [old for old in same if old.marker == pin.marker] or same
         locked = {file for old in same for file in old.files}
         if not locked:
+            if same:
+                warnings.append(
+                    f"{pin.name} {pin.version} gets new hashes, unchecked: the output file has no"
+                    " SHA-256 for it"
+                )
             return pin
         if pin.url:
             _check_archive(pin, {digest for _, digest in locked}, warnings.append)
@@ -68,7 +74,10 @@ def with_kept_hashes(solution: Solution, earlier: EarlierLock, request: ResolveR
 
 def _is_same(old: EarlierPin, pin: Pin) -> bool:
     if not pin.url:
-        return not old.url and (old.name, old.version) == (pin.name, pin.version)
+        if old.url or old.name != pin.name or not old.version:
+            return False
+        # 1.0.0 is 1.0, also for installers.
+        return names.version(old.version) == names.version(pin.version)
     location = old.url.partition("#")[0]
     if pin.url.startswith("file:"):
         # The formats write a path in different ways.

@@ -38,6 +38,8 @@ class EarlierPin(msgspec.Struct, frozen=True):
     url: str = ""
     """Of a direct reference. That of a repository has the revision that was asked for."""
     commit: str = ""
+    has_hashes: bool = False
+    """Whether it has any, also of another algorithm."""
 
 
 class EarlierLock(msgspec.Struct, frozen=True):
@@ -84,7 +86,8 @@ def _normalized(pin: EarlierPin) -> EarlierPin:
     except ValueError:
         version = ""
     files = tuple((filename, digest.lower()) for filename, digest in pin.files if digest)
-    return replace(pin, name=names.normalize(pin.name), version=version, files=files)
+    name, has_hashes = names.normalize(pin.name), pin.has_hashes or bool(files)
+    return replace(pin, name=name, version=version, files=files, has_hashes=has_hashes)
 
 
 def _of_requirements(text: str, environ: Mapping[str, str]) -> Iterator[EarlierPin]:
@@ -93,13 +96,14 @@ def _of_requirements(text: str, environ: Mapping[str, str]) -> Iterator[EarlierP
         line = re.split(r"\s#", block)[0].strip()
         marker = line.partition(" ;")[2].partition(" --")[0].strip()
         files = tuple(("", digest) for digest in re.findall(r"--hash[=\s]+sha256:(\w+)", line))
+        pin = EarlierPin("", marker=marker, files=files, has_hashes="--hash" in line)
         if found := _PINNED.match(line):
-            yield EarlierPin(found["name"], found["version"], marker, files)
+            yield replace(pin, name=found["name"], version=found["version"])
         elif found := _DIRECT.match(line):
             url = expand_variables(found["url"], environ)
             name = found["name"] or fragment(url).get("egg", "").partition("[")[0]
             revision = block.partition(REVISION_COMMENT)[2].partition("\n")[0].strip()
-            yield _with_commit(EarlierPin(name, "", marker, files, url), revision)
+            yield _with_commit(replace(pin, name=name, url=url), revision)
 
 
 def _of_json(package: Any, environ: Mapping[str, str]) -> EarlierPin:
@@ -119,16 +123,17 @@ def _of_pylock(package: Any, environ: Mapping[str, str]) -> EarlierPin:
         url = f"git+{repository}@{vcs.get('commit-id')}{inside}"
         return _with_commit(replace(pin, url=url), str(vcs.get("requested-revision", "")))
     archive = package.get("archive")
+    tables = [*filter(None, [archive, package.get("sdist"), *package.get("wheels", ())])]
     files = tuple(
         # uv leaves out a name that is the end of the URL.
         (
             str(file.get("name") or unquote(_location(file).rpartition("/")[2])),
             str(file.get("hashes", {}).get("sha256", "")),
         )
-        for file in filter(None, [archive, package.get("sdist"), *package.get("wheels", ())])
+        for file in tables
     )
     url = expand_variables(_location(archive), environ) if archive else ""
-    return replace(pin, files=files, url=url)
+    return replace(pin, files=files, url=url, has_hashes=any(x.get("hashes") for x in tables))
 
 
 def _of_package(package: Any) -> EarlierPin:
