@@ -71,7 +71,8 @@ def downloads(index: FixtureIndex) -> list[str]:
 def test_head_and_ranges_download_nothing(running: AnyNode, index: FixtureIndex) -> None:
     index.add("lamp", LAMP)
     size, ways = len(LAMP.content), ways_to(LAMP, running, index)
-    parts = {"5-9": slice(5, 10), "-100": slice(-100, None), f"{SIZE}-": slice(SIZE, None)}
+    parts = {"5-9": slice(5, 10), "-100": slice(-100, None)}
+    beyond = f"bytes={size}-{size + 9}"
     for path, headers in ways:
         head, _ = ask(running, "HEAD", path, headers)
         assert (head.status, head.headers["Content-Length"]) == (200, str(size))
@@ -83,7 +84,7 @@ def test_head_and_ranges_download_nothing(running: AnyNode, index: FixtureIndex)
                 "no-cache",
                 None,
             )
-        assert ask(running, "GET", path, headers | {"Range": f"bytes={size}-"})[0].status == 416
+        assert ask(running, "GET", path, headers | {"Range": beyond})[0].status == 416
     assert downloads(index) == []
     # The node has kept the metadata, but only an outage makes it offer what the host lacks.
     path, headers = ways[0]
@@ -99,6 +100,15 @@ def test_head_and_ranges_download_nothing(running: AnyNode, index: FixtureIndex)
     index.add("copy", copy := Archive("copy-1.0-py3-none-any.whl", LAMP.content))
     path, headers = ways_to(copy, running, index)[0]
     assert ask(running, "GET", path, headers | {"Range": "bytes=5-9"})[0].status == 403
+
+
+def test_the_rest_of_a_file_is_verified(running: AnyNode, index: FixtureIndex) -> None:
+    """`curl -C -` may have the beginning from anywhere, and sends no If-Range."""
+    index.add("lamp", LAMP)
+    index.switches.wrong_bytes = True
+    path, headers = ways_to(LAMP, running, index)[2]
+    with contextlib.suppress(http.client.IncompleteRead):
+        assert ask(running, "GET", path, headers | {"Range": "bytes=9-"})[0].status >= 500
 
 
 def test_hosts_without_ranges_and_resumed_downloads(running: AnyNode, index: FixtureIndex) -> None:

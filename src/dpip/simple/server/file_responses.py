@@ -99,8 +99,9 @@ class FileResponses:
     ) -> bool:
         """Answer HEAD, or a request for a small range, from the host; return whether it is done."""
         is_head, wanted = scope["method"] == "HEAD", header(scope, b"range")
-        # With If-Range, the client resumes a download, and needs the rest of those very bytes.
-        is_for_part = wanted and not (header(scope, b"if-range") or scope.get(NEEDS_HASH))
+        # Whoever resumes a download takes the result for the verified file. Not all send If-Range.
+        is_resumed = header(scope, b"if-range") or (wanted or "").endswith("-")
+        is_for_part = wanted and not (is_resumed or scope.get(NEEDS_HASH))
         if not (is_head or is_for_part) or not isinstance(self._files, ReadsParts):
             return False
         try:
