@@ -173,20 +173,8 @@ def test_an_own_archive_gets_its_new_hash_with_a_warning(
 ) -> None:
     for file in (WHEEL, TAMPERED):
         Path(file.filename).write_bytes(file.content)
-        assert (
-            main.main(
-                [
-                    "resolve",
-                    f"./{file.filename}",
-                    "--generate-hashes",
-                    "-o",
-                    output,
-                    "-i",
-                    index.url,
-                ]
-            )
-            == 0
-        )
+        options = ["--generate-hashes", "-o", output, "-i", index.url]
+        assert main.main(["resolve", f"./{file.filename}", *options]) == 0
         assert hashes(output) == hashes_of(file)
     assert capsys.readouterr().err.count(f"{WHEEL.filename} has changed") == 1
 
@@ -213,6 +201,14 @@ def test_hashes_of_another_algorithm_are_replaced_with_a_warning(
     index.projects["lamp"] = [TAMPERED]
     assert lock(output, "-i", index.url) == 0
     assert "warning: lamp 1.0 gets new hashes, unchecked" in capsys.readouterr().err
+
+
+def test_hashes_are_not_dropped_in_silence(
+    index: Folder, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert lock("lock.txt", "-i", index.url) == 0
+    assert main.main(["resolve", "lamp", "-i", index.url, "-o", "lock.txt"]) == 0
+    assert "warning: lock.txt loses its hashes" in capsys.readouterr().err
 
 
 def test_a_hash_in_the_input_replaces_that_in_the_output(index: Folder) -> None:

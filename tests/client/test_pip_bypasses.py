@@ -50,6 +50,7 @@ def found(line: str) -> list[str]:
         ("uv run --with pip --no-project pip install --no-proxy-env six", "no-proxy-env"),
         ("sh -c '(pip install $(cat names) --no-proxy-env); ls --all'", "no-proxy-env"),
         ("sh -c 'echo $(pip download --no-proxy-env six)'", "no-proxy-env"),
+        ("pip download six --log -C --proxy=http://p.invalid", "proxy"),
         ("uvx pip download --no-proxy-env six", "no-proxy-env"),
         ("timeout 60 pip install --proxy '' six", "proxy"),
         ("""sh -c 'cd a&&python -m pip install "--no-proxy-env" six; ls --all'""", "no-proxy-env"),

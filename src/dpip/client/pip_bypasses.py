@@ -147,7 +147,9 @@ def _in_arguments(words: Sequence[str]) -> Iterator[PipOption]:
     # The options before the word that names pip are Python's.
     start = next((at for at in range(len(words)) if package_tool(words[: at + 1]) == "pip"), 0)
     for before, word in pairwise(words[start:]):
-        if before in _FOR_BUILDS or not word.startswith("-") or _SAFE_LETTERS.fullmatch(word):
+        # `before` may be a value itself, as in `--log -C --proxy=URL`, so a bypass always counts.
+        is_for_build = before in _FOR_BUILDS and not word.startswith(("--pro", "--no-pro"))
+        if is_for_build or not word.startswith("-") or _SAFE_LETTERS.fullmatch(word):
             continue
         shown = word.partition("=")[0]
         name = shown.removeprefix("--")

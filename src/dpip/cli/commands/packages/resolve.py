@@ -325,6 +325,9 @@ def _as_locked(
     warnings = (*solution.warnings, *kept_pins.moved_commits(solution, earlier))
     solution = replace(solution, warnings=warnings)
     if args.format == "requirements" and not args.generate_hashes:
+        if any(pin.has_hashes for pin in earlier.pins):
+            lost = f"{args.output} loses its hashes; --generate-hashes keeps them"
+            return replace(solution, warnings=(*warnings, lost))
         return solution
     # A file that is not written is neither worth a download, nor a reason to fail.
     if not request.all_files:
