@@ -9,6 +9,7 @@ change them with the variable DPIP_TIMEOUTS.
 """
 
 import os
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 
@@ -105,6 +106,11 @@ class Timeouts:
     """For another new file, because installs come in bursts. Then store maintenance begins."""
 
     # Commands
+    node_start: float = 60.0 if sys.platform == "win32" else 15.0
+    """For a node to start; on Windows, a virus scanner reads each module first. Then it is killed,
+    and the command fails."""
+    node_stop: float = 15.0
+    """For a node to stop, which gives its clients ten seconds. Then it is killed."""
     node_settling: float = 15.0
     """For a node that is starting or stopping, or to hear from it at all. Then it counts as
     unreachable."""

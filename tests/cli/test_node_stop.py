@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.node.nodes import dpip
+from tests.timeouts import expiring
 from tests.waiting import until
 
 from dpip import settings
@@ -112,7 +113,8 @@ held.enter_context(home_lock(home))
 held.enter_context(node_record(home, "http://127.0.0.1:9"))
 """
     with process(hanging, str(home)) as node:
-        assert control.stop(home, grace=0).pid == node.pid
+        stopped = dpip("node", "stop", "--json", **expiring(node_stop=0))
+        assert json.loads(stopped.stdout) == {"stopped": node.pid}
         assert node.wait() == -signal.SIGKILL
 
 

@@ -59,13 +59,13 @@ from dpip.settings import ENVIRONMENT_PREFIX, Settings, comparable, names, saved
 from dpip.system.locks import try_lock
 from dpip.system.processes import (
     DETACHED,
-    START_TIMEOUT,
     is_suspended,
     kill,
     launch_of,
     request_stop,
     start_time,
 )
+from dpip.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -75,8 +75,6 @@ _KNOWN: dict[str, type[DpipError]] = {
     kind.slug: kind for kind in (AlreadyRunning, DiskFull, HomeNotWritable, PortTaken, UsageError)
 }
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
-STOP_TIMEOUT = 15.0
-"""Seconds after which a node that was asked to stop is killed. It gives its clients ten."""
 HEALTH_TIMEOUT = 20.0
 """Seconds after which a node counts as silent: on a busy machine, it may stall for several."""
 _RUN = ["-P", "-m", "dpip", "node", "run", "--json"]
@@ -244,7 +242,8 @@ def _as_user(home: Path) -> Iterator[bool]:
     Only one process at a time is inside the block.
     """
     folder, own = Home(home).node_users, f"{os.getpid()}.pid"
-    deadline = time.monotonic() + START_TIMEOUT + STOP_TIMEOUT
+    timeouts = Timeouts.from_environment()
+    deadline = time.monotonic() + timeouts.node_start + timeouts.node_stop
     with contextlib.ExitStack() as stack:
         has_others = True
         # A node also serves from a home that is full or read-only.
@@ -349,7 +348,7 @@ def needs_port(home: Path) -> bool:
 
 def wait_for(home: Path) -> RunningNode | None:
     """Return the node of a home that another process is starting; None if it does not answer."""
-    deadline = time.monotonic() + START_TIMEOUT
+    deadline = time.monotonic() + Timeouts.from_environment().node_start
     while time.monotonic() < deadline:
         if (found := _answering(home)) is not None:
             return found
@@ -377,7 +376,7 @@ def start(
             env=with_absolute_paths(os.environ if environ is None else environ),
             **DETACHED,
         )
-        ready = _line(child, START_TIMEOUT)
+        ready = _line(child, Timeouts.from_environment().node_start)
         if not ready.startswith("ready "):
             _give_up(child)
             errors.seek(0)
@@ -444,25 +443,25 @@ def _not_in_background(node: RunningNode) -> NotRestartable:
     )
 
 
-def stop(home: Path, grace: float = STOP_TIMEOUT) -> RunningNode:
-    """Stop the node of a home and wait until it has ended; kill it after `grace` seconds.
+def stop(home: Path) -> RunningNode:
+    """Stop the node of a home and wait until it has ended; kill it if that takes too long.
 
     Raises NotRunning and StopFailed.
     """
-    found = running(home)
+    found, timeouts = running(home), Timeouts.from_environment()
     if may_signal(home, found):
         resume_if_suspended(home, found)
         request_stop(found.pid)
     else:
         # The ID may be that of another process. On a connection, the node proves who it is.
         Admin(home, found).post("stop")
-    if _ends_within(grace, home, found):
+    if _ends_within(timeouts.node_stop, home, found):
         return found
     if may_signal(home, found):
         # Nothing is lost by that: a home is made to survive a crash.
         sys.stderr.write(f"dpip: the node (process {found.pid}) does not stop, so it is killed\n")
         kill(found.pid)
-        if _ends_within(STOP_TIMEOUT, home, found):
+        if _ends_within(timeouts.node_settling, home, found):
             return found
     raise StopFailed(
         f"the node (process {found.pid}) did not stop in time",
@@ -549,7 +548,7 @@ def _settled(home: Path) -> RunningNode | None:
 
     Raises NotRunning if it neither answers nor ends.
     """
-    deadline = time.monotonic() + STOP_TIMEOUT
+    deadline = time.monotonic() + Timeouts.from_environment().node_settling
     while (recorded := read_record(home)) is not None:
         resume_if_suspended(home, recorded)
         if (found := _answering(home)) is not None:

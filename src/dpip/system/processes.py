@@ -32,8 +32,6 @@ if sys.platform == "win32":
 else:
     DETACHED = {"start_new_session": True}
 
-START_TIMEOUT = 60.0 if sys.platform == "win32" else 15.0
-"""Seconds for a large program in Python to start. A virus scanner reads each module first."""
 _MAX_FILES_ON_MACOS = 10240
 
 
