@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.node.nodes import AnyNode, NodeProcess, dpip
+from tests.node.nodes import NodeProcess, dpip
 from tests.node.test_relay import FILE, FORGED, INDEX, LAMP, PAGE, World
 from tests.parity.indexes import JSON, Index
 from tests.parity.network import COMPANY, Certificates, Network, Response
@@ -74,7 +74,7 @@ class Upstream:
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environ) as process:
             try:
                 assert process.stdout is not None
-                running = AnyNode(process, process.stdout.readline().split()[1], home)
+                running = NodeProcess(process, process.stdout.readline().split()[1], home)
                 yield World(self.network, running, self.folder, self.index)
             finally:
                 process.terminate()
