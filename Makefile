@@ -84,11 +84,11 @@ PYTEST = $(abspath $(BIN))/python -m pytest -q -n $(WORKERS) --dist worksteal
 
 unit: $(STAMP)
 	$(PYTEST)
-	cd koinode && $(PYTEST) -n auto
+	cd koinode && $(PYTEST)
 
 test-processes: $(STAMP)
 	$(PYTEST) -m "process and not (full or alone or laptop or long or outside)"
-	cd koinode && $(PYTEST) -n auto -m "process and not full"
+	cd koinode && $(PYTEST) -m "process and not full"
 
 test-full: $(STAMP)
 	$(PYTEST) -m "full and not (alone or laptop or long or outside)"
@@ -125,7 +125,7 @@ test-koinode-alone:
 	work=$$(mktemp -d) && trap 'rm -rf "$$work"' EXIT && \
 	cp -R koinode "$$work" && $(PYTHON) -m venv "$$work/venv" && cd "$$work/koinode" && \
 	../venv/bin/python -m pip install --quiet --no-compile '.[config,test]' && rm -rf src build && \
-	../venv/bin/python -m pytest -q
+	../venv/bin/python -m pytest -q -m "not full"
 
 test-outside: $(STAMP)
 	$(BIN)/python -m pytest -q -m outside

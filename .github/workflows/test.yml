@@ -50,7 +50,7 @@ jobs:
         run: python -m pytest -n auto -q
       - name: Test koinode
         working-directory: koinode
-        run: python -m pytest -n auto -q
+        run: python -m pytest -n auto -q -m "not full"
       - name: Test each feature with real processes
         run: python -m pytest -n auto -q -m process tests/system
         env:

@@ -16,6 +16,8 @@ from tests.interop.peers import ROOT
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.process
+
 PAGES = ROOT / "docs"
 BLOCK = re.compile(r"```(\w+)\n(.*?)```", re.DOTALL)
 PORT = re.compile(r"(?<=[:=])(80\d\d)\b")

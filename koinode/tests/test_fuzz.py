@@ -18,6 +18,8 @@ from koinode.rid import RID, RIDType
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.process
+
 
 @pytest.mark.parametrize("allow_unsigned", [False, True], ids=["signed", "both"])
 def test_fuzzed_input_does_not_break_a_node(tmp_path: Path, allow_unsigned: bool) -> None:

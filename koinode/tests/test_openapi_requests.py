@@ -16,6 +16,8 @@ from tests.interop.subjects import Subject
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.process
+
 CHECKS = [
     check.not_a_server_error,
     check.status_code_conformance,

@@ -57,6 +57,7 @@ def test_the_team_example_is_a_part_of_the_tutorial_that_is_run() -> None:
         ("One download", "savings"),
     ],
 )
+@pytest.mark.full
 def test_the_examples(heading: str, expected: str, request: pytest.FixtureRequest) -> None:
     project: Place = request.getfixturevalue("place")
     project.index.add("flask", wheel("flask", "3.0"))
@@ -119,6 +120,7 @@ def run_demo() -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.full
 def test_an_interrupted_demo_leaves_nothing_behind(
     number: int, index: FixtureIndex, tmp_path: Path
 ) -> None:

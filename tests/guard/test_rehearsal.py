@@ -56,6 +56,7 @@ def assert_refused(one: AnyNode, paths: list[str]) -> None:
             assert (status in {403, 410}, WHY.encode() in body) == (True, True), path
 
 
+@pytest.mark.full
 def test_malicious_release_is_blocked_on_all_nodes(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from tests.ipfs.kubo import Kubo
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.full
 
 KUBO_OPTIONS = {
     "unixfs-v1-2025": {
@@ -96,7 +96,6 @@ def test_trickle_layout(kubo: Kubo, version: int, raw: bool) -> None:
         assert b"".join(files.read(store, file.cid)) == data
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("text", CHUNKERS)
 def test_chunkers_over_100_megabytes(kubo: Kubo, text: str) -> None:
     data = content(100 * 10**6)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from tests.programs import ROOT
 
-pytestmark = pytest.mark.process
+pytestmark = pytest.mark.full
 
 LEAN = ["test_cid.py", "test_dagpb.py", "test_car.py", "test_ipns.py", "gateway/test_trustless.py"]
 NAME = "lifted"
@@ -62,7 +62,6 @@ def test_some_ipfs_tests_pass_without_the_rest_of_dpip(tmp_path: Path) -> None:
     run(tmp_path, *(f"tests/ipfs/{name}" for name in LEAN))
 
 
-@pytest.mark.full
 @pytest.mark.timeout(600)
 def test_all_ipfs_tests_pass_without_the_rest_of_dpip(tmp_path: Path) -> None:
     lift(tmp_path)

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.process
+
 OURS = "https://node.example/koi-net"
 NOTE = "orn:test.note"
 LURES = [

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
     from koinode import NodeInterface
 
+pytestmark = pytest.mark.process
+
 EVENTS = b'{"type":"events_payload","events":[]}'
 DEEP = b"[" * 200_000
 

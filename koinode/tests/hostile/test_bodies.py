@@ -16,6 +16,8 @@ from tests import raw
 if TYPE_CHECKING:
     from tests.interop.subjects import Subject
 
+pytestmark = pytest.mark.process
+
 PATHS = [raw.BROADCAST, raw.POLL, raw.RIDS, raw.MANIFESTS, raw.BUNDLES]
 
 

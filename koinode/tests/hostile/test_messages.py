@@ -12,6 +12,8 @@ from tests import raw
 if TYPE_CHECKING:
     from tests.interop.subjects import Subject
 
+pytestmark = pytest.mark.process
+
 JSON = {"Content-Type": "application/json"}
 NOTE = "orn:test.note"
 SENSELESS: dict[str, Any] = {

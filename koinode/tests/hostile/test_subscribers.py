@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
     from tests.interop.subjects import Subject
 
+pytestmark = pytest.mark.process
+
 NOTE = "orn:test.note"
 
 

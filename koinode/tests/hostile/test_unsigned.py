@@ -12,6 +12,8 @@ from tests.interop.subjects import Subject
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.process
+
 NOTE = "orn:test.note"
 
 

@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 
     from tests.interop.subjects import Subject
 
-pytestmark = pytest.mark.parametrize("coordinator", SIGNED_SUBJECTS, indirect=True)
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.parametrize("coordinator", SIGNED_SUBJECTS, indirect=True),
+]
 JSON = {"Content-Type": "application/json"}
 FETCH: raw.Json = {"type": "fetch_rids", "rid_types": [raw.NODE]}
 

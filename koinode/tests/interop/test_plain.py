@@ -12,6 +12,8 @@ from tests.interop.subjects import PLAIN_SUBJECTS, Subject
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.process
+
 plain = pytest.mark.parametrize("coordinator", PLAIN_SUBJECTS, indirect=True)
 
 

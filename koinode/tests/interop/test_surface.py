@@ -14,6 +14,8 @@ import pytest
 from tests.interop import peers
 from tests.interop.child import PLAIN
 
+pytestmark = pytest.mark.process
+
 SCRIPT = Path(__file__).with_name("surface.py")
 
 WITHOUT = {

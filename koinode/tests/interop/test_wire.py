@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
     from tests.interop.subjects import Subject
 
+pytestmark = pytest.mark.process
+
 any_node = pytest.mark.parametrize(
     "coordinator", [*PLAIN_SUBJECTS, *SIGNED_SUBJECTS], indirect=True
 )
