@@ -40,6 +40,8 @@ ENVIRONMENT = {
     "HOME": str(FOLDER / "prefix"),
     "LC_ALL": "C.UTF-8",
     "DPIP_DISPOSABLE_ACCOUNT": "1",
+    # Else tests would find the programs for Linux in `.peers`.
+    "DPIP_PEERS": on_windows(FOLDER / "no-peers"),
     "WINEPREFIX": str(FOLDER / "prefix"),
     "WINEPATH": on_windows(VENV / "Scripts"),
     "WINEDEBUG": "-all",
