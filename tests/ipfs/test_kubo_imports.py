@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import io
 import json
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 from tests import programs
@@ -57,15 +57,12 @@ def add(data: bytes, chosen: Profile, store: MemoryBlockstore | None = None) -> 
     return hasher.finish()
 
 
-SIZES: list[Any] = [0, 1, 262144, 262145, MiB, MiB + 1, 3 * MiB + 5]
-LARGE = [174 * 262144, 174 * 262144 + 1, 100 * 10**6]
-SIZES += [pytest.param(size, marks=pytest.mark.full) for size in LARGE]
+SIZES = [0, 1, 262144, 262145, MiB, MiB + 1, 3 * MiB + 5]
+SIZES += [174 * 262144, 174 * 262144 + 1, 100 * 10**6]
 
 
 @pytest.mark.parametrize("name", KUBO_OPTIONS)
-@pytest.mark.parametrize(
-    "size", [*SIZES, *(pytest.param(n, marks=pytest.mark.full) for n in LARGE)]
-)
+@pytest.mark.parametrize("size", SIZES)
 def test_files(kubo: Kubo, name: str, size: int) -> None:
     data = content(size)
     expected = kubo.add(data, only_hash=True, **KUBO_OPTIONS[name])
