@@ -124,5 +124,5 @@ groups:
         expr: delta(dpip_guard_alarms[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A package looks suspicious."
+          summary: "There is a new alarm about a package."
           description: "`dpip status` lists the alarms, and `dpip rules explain` says more about each."

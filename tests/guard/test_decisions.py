@@ -1,8 +1,9 @@
-"""The pure part of the guard: rules, version ranges, alarms, and signatures of verdicts."""
+"""The pure part of the guard: rules, version ranges, and signatures of verdicts."""
 
 from __future__ import annotations
 
 import json
+from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from dpip.errors import UsageError
 from dpip.guard import alarms, news
 from dpip.guard.osv import decode_advisory
 from dpip.guard.rules import DAY, Action, Cooldown, ListedFile, ProjectRules, Ruling, Subject
-from dpip.guard.store import RulingLog
+from dpip.guard.store import GuardHistory, RulingLog
 from dpip.peers.news.trust import Trust, Verdict
 from dpip.settings import parse_duration
 from dpip.store.databases import Databases
@@ -96,18 +97,12 @@ def test_ranges(events: dict[str, str], affected: str) -> None:
     assert [each for each in versions if advisory.affects("a-b", each)] == affected.split()
 
 
-def test_similar_names() -> None:
-    popular = {"requests": 50, "request": 40, "six": 50}
-    for name in ("reqests", "requestss", "rekuests", "reqeusts", "equests"):
-        assert list(alarms.similar_name(name, popular)), name
-    for name in ("requests", "request", "rekuezts", "sip"):
-        assert not list(alarms.similar_name(name, popular)), name
-
-
-def test_late_files_count_since_the_public_index_refuses_them() -> None:
-    ages = {"a-1.zip": 900, "a-1.tgz": 800, "a-2.zip": 20, "a-2.tgz": 7, "a-2.tar.gz": 5}
-    found = alarms.late_files("a", [file(*pair) for pair in ages.items()], {}, NOW)
-    assert [each.filename for each in found] == ["a-2.tar.gz"]
+def test_stored_alarms_of_unknown_kinds_are_left_out(tmp_path: Path) -> None:
+    known = alarms.vanished("a", "a-1.tar.gz")
+    with closing(GuardHistory(tmp_path)) as history:
+        history.set_alarms("a", [known], NOW)
+        history.set_alarms("b", [replace(known, project="b", kind="similar-name")], NOW)
+        assert history.alarms(since=0) == [known]
 
 
 def test_verdicts_cannot_be_forged() -> None:

@@ -17,7 +17,7 @@ from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
 from tests.peers.processes import filenames, page
 from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.client import control
@@ -157,7 +157,7 @@ def test_private_packages_are_not_held_back_and_not_revealed(home: Path, tmp_pat
         assert ask(running.url + path_of(own))[0] == 403
         guessed = f"/files/{'0' * 64}/{own.filename}"
         paths = (path_of(own), guessed, "/simple/acme/", f"/ipfs/f01551220{own.sha256}")
-        for path in (*paths, "/admin/explain?subject=acme", "/guard/has/acme", "/guard/popular"):
+        for path in (*paths, "/admin/explain?subject=acme", "/guard/has/acme"):
             status, body = ask(running.url + path, via="a proxy")
             assert (status, b"password" in body) == (404, False), path
 
@@ -198,25 +198,15 @@ def test_no_file_vanishes_because_of_a_route(home: Path) -> None:
 
 
 def test_alarms_in_status_metrics_and_explain(home: Path, index: FixtureIndex) -> None:
-    for archive, repository in ((OLD, "ann/demo"), (NEW, "eve/demo")):
-        bundle = {"publisher": {"kind": "GitHub", "repository": repository}, "attestations": []}
-        index.provenance[archive.filename] = json.dumps({"attestation_bundles": [bundle]}).encode()
-    index.add("reqests", wheel("reqests", "1.0"))
     with node(home) as running:
         assert filenames(running.url, "demo")
+        assert ask(running.url + path_of(NEW))[0] == 200
         assert command(home, "status", "--json")["alarms"] == []
-        index.add("demo", aged(sdist("demo", "1.0"), 0))
-        until(lambda: len(filenames(running.url, "demo")) == 3)
-        assert filenames(running.url, "reqests")
-        for archive in (OLD, NEW):
-            assert ask(running.url + path_of(archive))[0] == 200
-        for kind, subject in {
-            "publisher-changed": "demo==2.0",
-            "late-file": "demo==1.0",
-            "provenance-lost": "demo==1.0",
-            "similar-name": "reqests==1.0",
-        }.items():
-            until(lambda kind=kind: f"  {kind}: " in command(home, "status"))  # type: ignore[misc]
-            metric = f'dpip_guard_alarms{{kind="{kind}"}} 1.0'
-            assert metric.encode() in ask(f"{running.url}/metrics")[1]
-            assert f"alarm ({kind})" in command(home, "rules", "explain", subject)
+        replacement = aged(wheel("demo", "2.0", files={"demo/payload": b"other bytes"}), 1)
+        index.projects["demo"].remove(NEW)
+        index.add("demo", replacement)
+        until(lambda: replacement.sha256.encode() in ask(f"{running.simple}demo/")[1])
+        until(lambda: f"  vanished: {NEW.filename}" in command(home, "status"))
+        assert b'dpip_guard_alarms{kind="vanished"} 1.0' in ask(f"{running.url}/metrics")[1]
+        assert "alarm (vanished)" in command(home, "rules", "explain", "demo==2.0")
+        assert "alarm" not in command(home, "rules", "explain", "demo==1.0")

@@ -125,10 +125,7 @@ def test_a_new_node_catches_up_but_learns_no_private_name(tmp_path: Path) -> Non
     command(a, "block", "acme-early", "--why", WHY)
     command(a, "block", "early", "--why", WHY)
     with FixtureIndex() as index, node(a, "--index-url", index.url) as first:
-        first.schedule_tasks("guard: rules", "guard: alarms")
-        for name in ("walrus", "walrvs"):
-            index.add(name, wheel(name, "1.0"))
-        assert all(filenames(first.url, "walrus") for _ in range(5))
+        first.schedule_tasks("guard: rules")
         flags = ("--index-url", index.url, "--first-contact", first.url)
         command(b, "config", "set", "trusted_nodes", rid(first.url))
         with node(b, *flags):
@@ -138,6 +135,5 @@ def test_a_new_node_catches_up_but_learns_no_private_name(tmp_path: Path) -> Non
             until(lambda: "block late" in command(b, "rules"))
             assert "acme" not in command(b, "rules", "--log")
             assert command(a, "rules", "who-has", "acme-late", "--json")["answered"] == 1
-            assert "one letter away from walrus" in command(b, "rules", "explain", "walrvs==1.0")
     command(b, "config", "set", "trusted_nodes", "")
     assert command(b, "rules", "--json") == [], "blocks end with the trust in their issuer"

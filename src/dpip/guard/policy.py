@@ -37,9 +37,7 @@ from dpip.guard.team_rules import TeamRules, decode_rules
 from dpip.peers.news.trust import key_hash
 from dpip.settings import parse_duration
 from dpip.simple.filenames import project_from_filename
-from dpip.simple.provenance import Provenance
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
-from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.tombstones import QUARANTINED, Reason, has_vanished
 from dpip.store.teams import Teams
 
@@ -207,8 +205,6 @@ class Guard:
         self._checked_at = (0, 0.0)
         self._young: dict[str, tuple[object, dict[str, Notice]]] = {}
         self.activity = ClientActivity()
-        self.popular: dict[str, int] = {}
-        """The most requested names, here and at peers."""
         self.warnings: deque[tuple[float, str, Notice]] = deque(maxlen=200)
         """Time, client and notice of the last files that were served with a warning."""
 
@@ -267,25 +263,18 @@ class Guard:
 
     def notices(self, name: str) -> list[Notice]:
         """Return all decisions and alarms about a project."""
-        return [*self.decisions(name), *self.alarms(name, listed_files(self.catalog.page(name)))]
+        return [*self.decisions(name), *self.alarms(name)]
 
-    def alarms(self, name: str, files: Sequence[ListedFile]) -> list[Notice]:
-        """Return the alarms about a project whose page has these files."""
+    def alarms(self, name: str) -> list[Notice]:
+        """Return the alarms that the stored page of a project gives rise to."""
         if self.source_of(name) in _NO_INDEX:
             return []
-        now = self.now()
-        arrivals = self.catalog.arrivals(name)
         gone = [
             each for each in self.catalog.tombstones(name) if has_vanished(each.reason, each.detail)
         ]
         found = [alarms.vanished(name, each.filename) for each in gone if self._is_from_index(name)]
-        found += alarms.late_files(name, files, arrivals, arrivals.get(FIRST_STORED, now))
         if self.of_unknown_age(name):
             found.append(alarms.age_unknown(name))
-        if any(file.provenance for file in files):
-            found += alarms.provenance_changes(name, files, self._publishers(name))
-        if self.is_public(name):
-            found += alarms.similar_name(name, self.popular)
         return found
 
     async def check(self, key: str, filename: str) -> Notice | None:
@@ -369,15 +358,3 @@ class Guard:
     def listings(self, sha256: str) -> list[tuple[str, str]]:
         """Return (project, file name) wherever a page lists or listed the file with a hash."""
         return [(file.project, file.filename) for file in self.catalog.files_with_hash(sha256)]
-
-    def _publishers(self, name: str) -> dict[str, str]:
-        found = {}
-        for file in self.catalog.known_files(name):
-            if not file.provenance or not (
-                body := self.catalog.provenance(file.key, file.filename)
-            ):
-                continue
-            bundles = msgspec.json.decode(body, type=Provenance).attestation_bundles
-            names = {alarms.publisher_name(bundle.publisher) for bundle in bundles}
-            found[file.filename] = ", ".join(sorted(names))
-        return found

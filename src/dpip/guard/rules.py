@@ -58,10 +58,6 @@ class NoticeKind(enum.StrEnum):
     MALWARE_SERVED = "malware-served"
     AGE_UNKNOWN = "age-unknown"
     VANISHED = "vanished"
-    LATE_FILE = "late-file"
-    PROVENANCE_LOST = "provenance-lost"
-    PUBLISHER_CHANGED = "publisher-changed"
-    SIMILAR_NAME = "similar-name"
 
 
 class Notice(msgspec.Struct, frozen=True):
@@ -152,12 +148,11 @@ class Ruling(msgspec.Struct, frozen=True):
 
 
 class ListedFile(msgspec.Struct, frozen=True, gc=False, rename="kebab"):
-    """The fields of a file on a rendered page that rules and alarms read."""
+    """The fields of a file on a rendered page that rules read."""
 
     filename: str
     url: str
     upload_time: str | None = None
-    provenance: str | None = None
 
     @property
     def key(self) -> str:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.guard.alarms import ALARMS
 from dpip.guard.rules import Action, Notice, Ruling
 from dpip.home import Home, prepare
 from dpip.ipfs.database import DatabaseFormat
@@ -139,8 +140,14 @@ class GuardHistory:
 
     def alarms(self, since: float) -> list[Notice]:
         """Return the alarms that were raised after a time, newest first."""
-        query = "SELECT body FROM alarms WHERE since>? ORDER BY since DESC LIMIT ?"
-        rows = self._read(query, since, MAX_ALARMS)
+        # A topic starts with the kind. Another release of dpip may have stored other kinds.
+        query = """
+        SELECT body FROM alarms
+        WHERE since>?
+          AND substr(topic, 1, instr(topic, ' ') - 1) IN (SELECT value FROM json_each(?))
+        ORDER BY since DESC LIMIT ?
+        """
+        rows = self._read(query, since, msgspec.json.encode(ALARMS).decode(), MAX_ALARMS)
         return [msgspec.json.decode(body, type=Notice) for (body,) in rows]
 
     def _read(self, query: str, *values: Any) -> list[Any]:

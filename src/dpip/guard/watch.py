@@ -7,22 +7,20 @@ from __future__ import annotations
 
 import logging
 import socket
-from collections import Counter
 from dataclasses import replace
 from itertools import product
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.guard.alarms import POPULAR, age_unknown, by_age, malware_served
+from dpip.guard.alarms import age_unknown, malware_served
 from dpip.guard.environments import installations, installed
 from dpip.guard.policy import listed_files
 from dpip.guard.rules import DAY, NoticeKind, Subject, short_line, version_of
 from dpip.guard.store import MAX_DOWNLOADS, GuardHistory
-from dpip.resolution.popular_names import PROJECTS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
     from pathlib import Path
 
     from dpip.guard.catalogs import Guards
@@ -33,8 +31,8 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 ALARM_AGE = 30 * DAY
 """How long an alarm is shown in the status."""
-HEAD_START = 100
-"""Requests that well-known projects count as having, so that a new node notices typing errors."""
+MAX_REVIEWED = 20_000
+"""How many projects are remembered as reviewed since the node started."""
 
 
 class Holding(msgspec.Struct, frozen=True):
@@ -63,8 +61,6 @@ class Watch:
         self._reviewed: set[str] = set()
         self._feeds: object = None
         self.history = GuardHistory(settings.home)
-        self.at_peers: Mapping[str, int] = {}
-        """Requests by project at trusted nodes."""
 
     @property
     def is_behind(self) -> bool:
@@ -74,39 +70,30 @@ class Watch:
     def _feeds_now(self) -> object:
         return self._guard.policy.advisories.version, self._guard.policy.team_serial
 
-    def review(self, activity: ClientActivity, touched: Iterable[str]) -> set[str]:
+    def review(self, activity: ClientActivity) -> set[str]:
         """Save the activity and update the alarms; return the projects of downloaded files."""
         catalog = self._guard.catalog
         used = {name for key, _ in activity.downloads for name, _ in catalog.listings(key)}
         requests = dict.fromkeys(used, 0) | dict(activity.requests)
         if requests or activity.downloads:
             self.history.add(requests, activity.downloads)
-        due = {*touched, *(requests.keys() - self._reviewed)}
+        due = requests.keys() - self._reviewed
         while changed := catalog.changed_since(self._change):
             due.update(name for _, name in changed if self.history.was_requested(name))
             self._change = changed[-1][0]
         if (feeds := self._feeds_now()) != self._feeds:
             due |= self._with_malware()
             self._feeds = feeds
-        if due:
-            self._rank()
         for name in due:
-            found = [*self._malware_served(name), *self._relevant(name)]
+            found = [*self._malware_served(name), *self._guard.alarms(name)]
             for alarm in self.history.set_alarms(name, found, self._guard.now()):
                 log.warning("alarm: %s", alarm.message)
-        self._reviewed = due if len(self._reviewed) > 20 * POPULAR else self._reviewed | due
+        self._reviewed = due if len(self._reviewed) > MAX_REVIEWED else self._reviewed | due
         return used
 
     def alarms(self) -> list[Notice]:
         """Return the current alarms, newest first."""
         return self.history.alarms(self._guard.now() - ALARM_AGE)
-
-    def most_requested(self) -> dict[str, int]:
-        """Return the public projects that are requested most often here."""
-        found = self.history.most_requested(POPULAR)
-        return {
-            name: count for name, count in found.items() if count and self._guard.is_public(name)
-        }
 
     def who_has(self, subject: Subject) -> list[Holding]:
         """Return the copies in this home, in its environments, and at its clients."""
@@ -160,7 +147,6 @@ class Watch:
 
     def explain(self, subject: Subject) -> dict[str, Any]:
         """Return what decides about each file of a subject, with alarms and vulnerabilities."""
-        self._rank()
         report, *others = (self._explain(guard, subject) for guard in self._guards.all())
         for other, part in product(others, ("files", "alarms")):
             report[part] += [row for row in other[part] if row not in report[part]]
@@ -192,18 +178,13 @@ class Watch:
             "subject": str(subject),
             "blocked": block and block.message,
             "files": list({(row["filename"], row["sha256"]): row for row in files}.values()),
-            "alarms": [alarm for alarm in guard.alarms(name, listed) if alarm.filename in names],
+            "alarms": [alarm for alarm in guard.alarms(name) if alarm.filename in names],
             "advisories": [
                 {"id": short_line(record.id), "summary": short_line(record.summary or "")}
                 for record, _ in records
                 if not subject.version or subject.is_range or record.affects(name, subject.version)
             ],
         }
-
-    def _rank(self) -> None:
-        counts = Counter(self.most_requested()) + Counter(self.at_peers)
-        counts.update(dict.fromkeys(PROJECTS, HEAD_START))
-        self._guard.popular = dict(counts.most_common(POPULAR + len(PROJECTS)))
 
     def _with_malware(self) -> set[str]:
         """Return the requested projects that are, or were, known to have malware."""
@@ -226,22 +207,6 @@ class Watch:
                 holders.setdefault(block, []).append(f"{copy.kind} {preposition} {copy.where}")
         for block, places in holders.items():
             yield malware_served(block, list(dict.fromkeys(places)))
-
-    def _relevant(self, name: str) -> list[Notice]:
-        """Return the alarms about stored and recent files, and not a project's whole past."""
-        guard = self._guard
-        files = listed_files(guard.catalog.page(name))
-        if not (found := guard.alarms(name, files)):
-            return []
-        known = guard.known_files(name)
-        stored = guard.catalog.stored_keys(key for key, _, _ in known)
-        recent = guard.now() - ALARM_AGE
-        names = {"", *(filename for key, _, filename in known if key in stored)}
-        names.update(file.filename for file in files if (file.uploaded or recent) >= recent)
-        names.update(file.filename for file in by_age(files)[-1:])
-        return [
-            each for each in found if each.filename in names or each.kind is NoticeKind.VANISHED
-        ]
 
 
 def _files(guard: Guard, subject: Subject) -> tuple[str, list[tuple[str, str, str]]]:

@@ -376,7 +376,7 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         share_metadata=peers.metadata,
     )
     provenances = ProvenanceStore(stored.catalog, index.files, offline=settings.offline)
-    for follow_up in (files.check_metadata, provenances.prefetch, guarding.note_download):
+    for follow_up in (files.check_metadata, provenances.prefetch):
         downloader.after_storing(follow_up)
     index.connect(pages=peers.if_connected, stored_at_peers=peers.stored_files, files=files)
     server = PeerServer(core.peers, peers.contents, shared, recipes)
@@ -491,7 +491,7 @@ def _build_admin(
         files=downloads.files,
         traffic=core.traffic,
     )
-    about_guard = GuardQuestions(guarding, downloads.provenances)
+    about_guard = GuardQuestions(guarding)
 
     async def stop() -> None:
         core.stop.set()

@@ -10,7 +10,6 @@ import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from itertools import islice
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
@@ -20,18 +19,17 @@ from prometheus_client.core import GaugeMetricFamily
 from dpip.cache_directory import state
 from dpip.errors import DpipError
 from dpip.guard.advisories import NoOsvData
-from dpip.guard.alarms import ALARMS, POPULAR, by_age
+from dpip.guard.alarms import ALARMS
 from dpip.guard.catalogs import Guards
 from dpip.guard.feeds import local_place
 from dpip.guard.news import VerdictNews
-from dpip.guard.policy import ClientActivity, Guard, GuardPolicy, listed_files
-from dpip.guard.rules import NoticeKind, Subject, version_of
+from dpip.guard.policy import ClientActivity, Guard, GuardPolicy
+from dpip.guard.rules import NoticeKind, Subject
 from dpip.guard.serving import BlockedContent, GuardedPages
 from dpip.guard.watch import Holding, Watch
 from dpip.ipfs.connections import ConnectionPool, HttpRequest
 from dpip.ipfs.errors import IpfsError
 from dpip.peers.news.trust import key_hash
-from dpip.simple.model import is_valid_name
 from dpip.simple.routing import TEAM
 from dpip.system.processes import start_time
 from dpip.team.members import SAVE_INTERVAL, Members
@@ -43,14 +41,12 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from dpip.guard.rules import Notice
-    from dpip.index.files.provenance import ProvenanceStore
     from dpip.node.index import Index
     from dpip.node.page_writes import PageWrites
     from dpip.node.supervisor import Supervisor
     from dpip.peers.discovery.koi import PeerGraph
     from dpip.peers.signatures import RequestSignatures
     from dpip.settings import Settings
-    from dpip.store.catalog.file_records import FileRecord
     from dpip.store.stores import Stores
     from koinode import NodeInterface
 
@@ -59,7 +55,6 @@ WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
 INTERVAL = 2.0
 MAX_DELAY = 10
 """Seconds by which alarms wait for a pause between requests."""
-POPULAR_INTERVAL = 300.0
 RECHECK_AGE = 300.0
 """Minimum age in seconds of a page that is requested again because one of its files was served."""
 LOCK_AGE = 3600.0
@@ -136,8 +131,6 @@ class Guarding:
         self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
         """By process ID and start time of a command: since when it has locked which hashes."""
         self._downloaded: set[str] = set()
-        self.touched: set[str] = set()
-        """Projects with new attestations, whose alarms have to be updated."""
         self.policy = GuardPolicy(settings, stored.state)
         self.guard = Guard(
             self.policy,
@@ -159,11 +152,6 @@ class Guarding:
         name = subject.name
         return self._index.is_private(name) or self.guards.is_only_on_extra_index(name)
 
-    async def note_download(self, file: FileRecord) -> None:
-        """Have the alarms of a project updated if a downloaded file has attestations."""
-        if file.provenance:
-            self.touched.add(file.project)
-
     def start(self, supervisor: Supervisor) -> None:
         """Start the background tasks."""
         supervisor.start("guard: rules", self._maintain, every=INTERVAL)
@@ -171,8 +159,6 @@ class Guarding:
         supervisor.start("guard: members", self.members.save, every=SAVE_INTERVAL)
         if self._settings.osv_feeds:
             supervisor.start("guard: OSV feeds", self._follow_feeds, longest_pause=60.0)
-        if self._settings.trusted_nodes:
-            supervisor.start("guard: popular names", self.ask_popular, every=POPULAR_INTERVAL)
 
     def close(self) -> None:
         """Save the last activity and close the databases."""
@@ -217,19 +203,10 @@ class Guarding:
         """Bring the history and the alarms up to date."""
         async with self._reviewing:
             await self._page_writes.finish_all()
-            activity, touched = self.guard.activity, self.touched
-            if activity.requests or activity.downloads or touched or self.watch.is_behind:
-                self.guard.activity, self.touched = ClientActivity(), set()
-                self._downloaded |= await asyncio.to_thread(self.watch.review, activity, touched)
-
-    async def ask_popular(self) -> None:
-        """Find out which names are popular at trusted nodes. Others could make up a ranking."""
-        trusted = set(map(key_hash, self._settings.trusted_nodes))
-        counts: Counter[str] = Counter()
-        for answer in (await self._peers.ask("/guard/popular", dict[str, int], trusted)).values():
-            if isinstance(answer, dict):
-                counts.update({n: answer[n] for n in islice(answer, POPULAR) if is_valid_name(n)})
-        self.watch.at_peers = counts or self.watch.at_peers
+            activity = self.guard.activity
+            if activity.requests or activity.downloads or self.watch.is_behind:
+                self.guard.activity = ClientActivity()
+                self._downloaded |= await asyncio.to_thread(self.watch.review, activity)
 
     async def holdings(self, subject: Subject) -> list[Holding]:
         """Return the copies that this node knows of."""
@@ -276,22 +253,13 @@ class Guarding:
         alarms, policy = await asyncio.to_thread(self.watch.alarms), self.policy
         return {"cooldown": policy.longest_cooldown, "blocks": len(policy.blocks), "alarms": alarms}
 
-    async def explain(self, subject: Subject, provenances: ProvenanceStore) -> dict[str, Any]:
+    async def explain(self, subject: Subject) -> dict[str, Any]:
         """Return the decisions, alarms and advisories about a subject, after asking its index."""
         name = subject.name
         await self.policy.wait_for_feeds()
         with contextlib.suppress(DpipError):
-            may_ask = name and not await asyncio.to_thread(self.guards.is_only_on_extra_index, name)
-            page = await self._index.pages.confirmed(name) if may_ask else None
-            attested = [file for file in by_age(listed_files(page)) if file.provenance]
-            releases = list({version_of(name, file.filename): file for file in attested}.items())
-            while releases and not subject.covers(releases[-1][0]):
-                releases.pop()
-            # To compare the publisher with that of the release before.
-            for _, file in releases[-2:]:
-                await provenances.get(file.key, file.filename)
-                self.touched.add(name)
-        await self.ask_popular()
+            if name and not await asyncio.to_thread(self.guards.is_only_on_extra_index, name):
+                await self._index.pages.confirmed(name)
         with contextlib.suppress(DpipError):
             await self.review()
         return await asyncio.to_thread(self.watch.explain, subject)

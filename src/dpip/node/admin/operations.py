@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from dpip.guard.rules import Notice
-    from dpip.index.files.provenance import ProvenanceStore
     from dpip.node.admin.application import Operations
     from dpip.node.guarding import Guarding
     from dpip.node.index import Index
@@ -84,9 +83,8 @@ class StateOperations:
 class GuardQuestions:
     """What commands ask the guard. A subject is text, as in `dpip block`."""
 
-    def __init__(self, guarding: Guarding, provenances: ProvenanceStore) -> None:
+    def __init__(self, guarding: Guarding) -> None:
         self._guarding = guarding
-        self._provenances = provenances
 
     @property
     def questions(self) -> Operations:
@@ -103,7 +101,7 @@ class GuardQuestions:
 
     async def explain(self, subject: str) -> dict[str, Any]:
         """Return the decisions, alarms and advisories about a subject."""
-        return await self._guarding.explain(Subject.parse(subject), self._provenances)
+        return await self._guarding.explain(Subject.parse(subject))
 
     async def who_has(self, subject: str) -> dict[str, Any]:
         """Return the copies of a subject here and at peers."""

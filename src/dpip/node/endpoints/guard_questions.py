@@ -21,21 +21,12 @@ if TYPE_CHECKING:
 
 
 class GuardApplication(Router):
-    """`/guard/popular` and `/guard/has/<subject>`: the questions of peers."""
+    """`/guard/has/<subject>`: the question of peers."""
 
     def __init__(self, guarding: Guarding, access: PackageAccess) -> None:
         self._guarding = guarding
         self._access = access
-        super().__init__(
-            {"GET /guard/popular": self._popular, "GET /guard/has/{text:rest}": self._holdings}
-        )
-
-    async def _popular(self, scope: Scope, _receive: Receive, send: Send) -> None:
-        if not self._access.is_admitted(scope):
-            await _send(send, {})
-            return
-        await self._guarding.review()
-        await _send(send, await asyncio.to_thread(self._guarding.watch.most_requested))
+        super().__init__({"GET /guard/has/{text:rest}": self._holdings})
 
     async def _holdings(self, scope: Scope, _receive: Receive, send: Send, text: str) -> None:
         guarding, access = self._guarding, self._access
