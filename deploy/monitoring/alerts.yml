@@ -118,7 +118,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The node's clock is wrong."
-          description: "Synchronize it. Signed requests and tokens depend on it."
+          description: "Synchronize it. Signed messages of peers and tokens depend on it."
 
       - alert: DpipPackageAlarm
         expr: delta(dpip_guard_alarms[1h]) > 0

@@ -35,7 +35,6 @@ PATHS = {
     "routing": ["v1/providers/ROOT"],
     "koi-net": ["bundles/fetch"],
     "peer": ["v1/file/SHA256", "v1/stored/SHA256"],
-    "guard": ["has/NAME"],
     "team": [""],  # only POST; tests/team/ asks it
     "admin": ["explain?subject=NAME"],
     "proof": ["?NAME"],

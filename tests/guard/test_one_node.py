@@ -157,7 +157,7 @@ def test_private_packages_are_not_held_back_and_not_revealed(home: Path, tmp_pat
         assert ask(running.url + path_of(own))[0] == 403
         guessed = f"/files/{'0' * 64}/{own.filename}"
         paths = (path_of(own), guessed, "/simple/acme/", f"/ipfs/f01551220{own.sha256}")
-        for path in (*paths, "/admin/explain?subject=acme", "/guard/has/acme"):
+        for path in (*paths, "/admin/explain?subject=acme"):
             status, body = ask(running.url + path, via="a proxy")
             assert (status, b"password" in body) == (404, False), path
 

@@ -104,11 +104,6 @@ def test_malicious_release_is_blocked_on_all_nodes(
         assert {ask(last.url + path)[0] for path in good} == {200}
         assert has_status(stranger, 200)
 
-        found = command(security.home, "rules", "who-has", "demo==1.1", "--json")
-        had_it = {copy["node"] for copy in found["copies"] if copy["kind"] == "stored"}
-        assert had_it == {one.home.name for one in nodes}
-        assert found["unanswered"] == {stranger.url: "does not trust this node"}
-
         last.kill()
         command(security.home, "block", "--undo", "demo==1.1.0")
         for one in nodes[:-1]:
@@ -134,6 +129,5 @@ def test_a_new_node_catches_up_but_learns_no_private_name(tmp_path: Path) -> Non
             command(a, "block", "late", "--why", WHY)
             until(lambda: "block late" in command(b, "rules"))
             assert "acme" not in command(b, "rules", "--log")
-            assert command(a, "rules", "who-has", "acme-late", "--json")["answered"] == 1
     command(b, "config", "set", "trusted_nodes", "")
     assert command(b, "rules", "--json") == [], "blocks end with the trust in their issuer"

@@ -16,7 +16,6 @@ from dpip.cli.commands.index import snapshot
 from dpip.cli.main import main
 from dpip.client import resolve_input
 from dpip.errors import DiskFull
-from dpip.guard.rules import Subject
 from dpip.index.sharing import UpstreamSharing
 from dpip.node.access.peer_access import PeerAccess
 from dpip.node.lifecycle import Node
@@ -91,14 +90,6 @@ async def test_a_member_does_not_share_what_its_team_keeps_for_readers(office: O
     assert await alice.download(GOOD) == (200, GOOD.content)
     assert office.index.count("/packages/") == 1
     assert alice.node.index.is_restricted()
-
-
-@in_office(share_upstream=False, trusted_nodes=("a" * 64,))
-async def test_who_has_tells_only_trusted_nodes_a_name_that_needed_a_login(office: Office) -> None:
-    guarding = office.server.guarding
-    with patch.object(guarding._peers, "ask", return_value={}) as ask:
-        await guarding.who_has(Subject("demo"))
-    assert ask.call_args.args[2] == {"a" * 64}
 
 
 @pytest.mark.parametrize(("host", "has_token"), [("127.0.0.1", False), ("192.0.2.7", True)])

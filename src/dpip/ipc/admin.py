@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from dpip.ipc.process import RunningNode
 
 TIMEOUT = 60.0
-"""Seconds to wait for an answer. `who-has` waits up to 30 for peers."""
+"""Seconds to wait for an answer. `who-has` waits for the members of a team."""
 RESTART_HINT = "run `dpip node restart`"
 
 

@@ -34,12 +34,11 @@ from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_cha
 from dpip.node.admin.settings import Launch, LiveSettings
 from dpip.node.endpoints.as_upstream import UpstreamHosts
 from dpip.node.endpoints.extra_indexes import ExtraIndexes
-from dpip.node.endpoints.guard_questions import GuardApplication
 from dpip.node.endpoints.packages import PackageApplications
 from dpip.node.endpoints.relay import Relay
 from dpip.node.endpoints.stored_files import counting_hits
 from dpip.node.endpoints.team import TeamApplication
-from dpip.node.guarding import Guarding, PeerQuestions
+from dpip.node.guarding import Guarding
 from dpip.node.http.mounts import mount
 from dpip.node.index import Index
 from dpip.node.indexes import CachedIndexes
@@ -59,7 +58,6 @@ from dpip.peers.koi_node import KoiConnection, KoiNode
 from dpip.peers.network import PeerNetwork
 from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.trust import Trust
-from dpip.peers.signatures import RequestSignatures
 from dpip.peers.transfer.deltas import Recipes
 from dpip.peers.transfer.exchange import PeerExchange
 from dpip.peers.transfer.server import PeerServer
@@ -237,7 +235,6 @@ def _routes(
         # Peers
         Route("koi-net", Access.OWN_LOGIN, lambda _: core.koi_node),
         Route("peer", Access.OWN_LOGIN, lambda _: downloads.peer_server),
-        Route("guard", Access.PEERS, lambda _: GuardApplication(core.guarding, core.access)),
         Route("team", Access.OWN_LOGIN, lambda _: _team_application(core)),
         # The owner and operators
         Route("admin", Access.ADMIN, lambda _: admin),
@@ -262,20 +259,15 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         is_trusted=listed.trusts,
         has_contact=bool(settings.first_contact),
     )
-    signatures = RequestSignatures(koi.get_node, time.time)
     teams = Teams(stored.state)
     team = _choose_team(settings, teams)
     index = Index(settings, stored, graph.peers_for_heads, dial=graph.dial, team=team)
     network = peer_config(settings, index, stored.state)
     owner = Owner(settings.home)
-    access = PackageAccess(
-        settings, stored, index, owner=owner, trust=network.trust, signatures=signatures
-    )
-    page_writes, questions = PageWrites(), PeerQuestions(graph, signatures)
+    access = PackageAccess(settings, stored, index, owner=owner)
+    page_writes = PageWrites()
     stop = asyncio.Event()
-    guarding = Guarding(
-        settings, stored, index, questions, koi.get_node, page_writes=page_writes, stop=stop
-    )
+    guarding = Guarding(settings, stored, index, koi.get_node, page_writes=page_writes, stop=stop)
     koi_node = KoiNode(
         network,
         PeerDatabase(stored.home.peer_database),

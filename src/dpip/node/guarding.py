@@ -1,17 +1,14 @@
-"""The guard in a running node: its background tasks, and `/guard/` for peers."""
+"""The guard in a running node: its background tasks, and its answers to commands."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import http.client
 import os
 import sys
 import time
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
 
 import msgspec
 from prometheus_client.core import GaugeMetricFamily
@@ -27,16 +24,12 @@ from dpip.guard.policy import ClientActivity, Guard, GuardPolicy
 from dpip.guard.rules import NoticeKind, Subject
 from dpip.guard.serving import BlockedContent, GuardedPages
 from dpip.guard.watch import Holding, Watch
-from dpip.ipfs.connections import ConnectionPool, HttpRequest
-from dpip.ipfs.errors import IpfsError
-from dpip.peers.news.trust import key_hash
 from dpip.simple.routing import TEAM
 from dpip.system.processes import start_time
 from dpip.team.members import SAVE_INTERVAL, Members
-from koinode import KoiError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from prometheus_client import Metric
 
@@ -44,8 +37,6 @@ if TYPE_CHECKING:
     from dpip.node.index import Index
     from dpip.node.page_writes import PageWrites
     from dpip.node.supervisor import Supervisor
-    from dpip.peers.discovery.koi import PeerGraph
-    from dpip.peers.signatures import RequestSignatures
     from dpip.settings import Settings
     from dpip.store.stores import Stores
     from koinode import NodeInterface
@@ -59,53 +50,6 @@ RECHECK_AGE = 300.0
 """Minimum age in seconds of a page that is requested again because one of its files was served."""
 LOCK_AGE = 3600.0
 """Seconds after which the lock files of a command no longer count."""
-PEER_TIMEOUT = 10.0
-MAX_ANSWER = 4 * 2**20
-
-
-class PeerQuestions:
-    """Sends a signed GET request to many peers at once."""
-
-    def __init__(self, graph: PeerGraph, signatures: RequestSignatures) -> None:
-        self._graph = graph
-        self._signatures = signatures
-
-    async def ask(self, path: str, kind: Any, keys: Container[str] | None) -> dict[str, Any]:
-        """Return by URL each peer's answer of the type `kind`, or a text that says why not.
-
-        With `keys`, only the peers with these key hashes are asked.
-        """
-        # Threads of its own: slow peers must not hold those that serve packages.
-        threads = ThreadPoolExecutor(32)
-        asked = {
-            url: asyncio.wrap_future(threads.submit(self._get, path, kind, url))
-            for url in self._graph.ordered_peers(None, keys)
-        }
-        try:
-            if asked:
-                await asyncio.wait(asked.values(), timeout=2 * PEER_TIMEOUT)
-            return {url: "timed out" if f.cancel() else f.result() for url, f in asked.items()}
-        finally:
-            threads.shutdown(wait=False, cancel_futures=True)
-
-    def _get(self, path: str, kind: Any, url: str) -> Any:
-        request = HttpRequest("GET", quote(path), self._signatures.headers(url, path))
-        deadline, body = time.monotonic() + PEER_TIMEOUT, bytearray()
-        try:
-            pool = ConnectionPool(url, timeout=PEER_TIMEOUT, dial=self._graph.dial)
-            with contextlib.closing(pool), pool.exchange(request) as response:
-                if response.status != 200:
-                    refused = response.status == 404
-                    return "does not trust this node" if refused else f"HTTP {response.status}"
-                while chunk := response.read1(2**16):
-                    body += chunk
-                    if len(body) > MAX_ANSWER or time.monotonic() > deadline:
-                        return "the answer is too large or too slow"
-            return msgspec.json.decode(body, type=kind)
-        except (OSError, http.client.HTTPException, KoiError, IpfsError):
-            return "not reachable"
-        except (ValueError, msgspec.DecodeError, RecursionError):
-            return "invalid answer"
 
 
 class Guarding:
@@ -116,7 +60,6 @@ class Guarding:
         settings: Settings,
         stored: Stores,
         index: Index,
-        peers: PeerQuestions,
         node: Callable[[], NodeInterface | None],
         *,
         page_writes: PageWrites,
@@ -125,7 +68,6 @@ class Guarding:
         self._page_writes = page_writes
         self._settings = settings
         self._index = index
-        self._peers = peers
         self._node = node
         self._reviewing, self._publishing = asyncio.Lock(), asyncio.Lock()
         self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
@@ -221,27 +163,15 @@ class Guarding:
         return await self.holdings(subject)
 
     async def who_has(self, subject: Subject) -> dict[str, Any]:
-        """Return the copies here, at members and at peers, and who was silent."""
-        # The question reveals the name, so no peer is asked about a private one.
-        keys: Container[str] | None = None
-        if await asyncio.to_thread(self.is_private, subject):
-            keys = ()
-        elif self._index.is_restricted():
-            keys = set(map(key_hash, self._settings.trusted_nodes))
-        deadline = time.monotonic() + PEER_TIMEOUT
-        while self._node() is None and time.monotonic() < deadline:  # noqa: ASYNC110 - just started
-            await asyncio.sleep(0.05)
-        answers, of_members = await asyncio.gather(
-            self._peers.ask(f"/guard/has/{subject}", list[Holding], keys),
-            self.members.who_has(str(subject)),
-        )
-        answers |= {f"member {name}": answer for name, answer in of_members.items()}
-        silent = {url: answer for url, answer in answers.items() if isinstance(answer, str)}
+        """Return the copies here and at the members of this node's team, and who was silent."""
+        of_members = await self.members.who_has(str(subject))
+        answers = {f"member {name}": answer for name, answer in of_members.items()}
+        silent = {who: answer for who, answer in answers.items() if isinstance(answer, str)}
         answers = {"": await self.holdings(subject), **dict(sorted(answers.items()))}
         copies = [
-            {**msgspec.structs.asdict(holding), "url": url}
-            for url, answer in answers.items()
-            if url not in silent
+            {**msgspec.structs.asdict(holding), "url": who}
+            for who, answer in answers.items()
+            if not isinstance(answer, str)
             for holding in answer
         ]
         return {"copies": copies, "answered": len(answers) - len(silent), "unanswered": silent}

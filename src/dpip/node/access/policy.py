@@ -43,7 +43,6 @@ class Access(enum.Enum):
     FILE_FACTS = "as PROJECTS, and a private file in /PATH/KEY/FILENAME exists only for readers"
     FILES = "as FILE_FACTS, and a blocked file is refused"
     BLOCKS = "blocks of private files exist only for readers, those of blocked files for nobody"
-    PEERS = "only for requests that a known node has signed"
     OWNER = "only for the owner's token"
     ADMIN = "only for commands of the owner, with the token for this process"
 
@@ -92,7 +91,6 @@ class Policy:
         self._access = access
         self._guarding = guarding
         self._callers: dict[Access, Callable[[Scope], bool]] = {
-            Access.PEERS: access.is_peer,
             Access.OWNER: partial(has_token, owner),
             Access.ADMIN: partial(is_admin, owner),
         }
@@ -161,8 +159,6 @@ class Policy:
             case Access.BLOCKS:
                 blocks = self._access.blocks(full, public, self._clear_caches)
                 return self._guarding.content.wrap(blocks, self._clear_caches)
-            case Access.PEERS:
-                return _only_for(self._callers[access], public)
             case Access.OWNER | Access.ADMIN:
                 return _only_for(self._callers[access], full)
 

@@ -34,8 +34,6 @@ if TYPE_CHECKING:
     from dpip.ipc.owner import Owner
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
-    from dpip.peers.news.trust import Trust
-    from dpip.peers.signatures import RequestSignatures
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
     from dpip.simple.repository import ArrivingFile, FileSource, StoredPage, WholeFile
@@ -47,16 +45,7 @@ if TYPE_CHECKING:
 class PackageAccess:
     """The access rules of one node."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        stored: Stores,
-        index: Index,
-        *,
-        owner: Owner,
-        trust: Trust,
-        signatures: RequestSignatures,
-    ) -> None:
+    def __init__(self, settings: Settings, stored: Stores, index: Index, *, owner: Owner) -> None:
         """Raises UsageError for an invalid network in `private_readers`."""
         self.index = index
         self.readers = Readers(
@@ -83,22 +72,10 @@ class PackageAccess:
         )
         """All blocks but those of the files that only the owner may read."""
         self._owner = owner
-        self._trust = trust
-        self._signatures = signatures
 
     def is_admitted(self, scope: Scope) -> bool:
         """Return whether a request may have any package at all; see `index/sharing.py`."""
         return not self.index.is_restricted() or self.readers.is_allowed(scope)
-
-    def is_peer(self, scope: Scope) -> bool:
-        """Return whether a request is signed by a known node that is not blocked."""
-        signer = self._signatures.signer(scope)
-        return signer is not None and signer not in self._trust.blocked
-
-    def is_trusted_peer(self, scope: Scope) -> bool:
-        """Return whether a request is signed by a trusted node that is not blocked."""
-        signer = self._signatures.signer(scope)
-        return self._trust.trusts(signer) and signer not in self._trust.blocked
 
     def files(self, serve: Application) -> Application:
         """Return `serve`, an application for `/files/<key>/<filename>`, with access control."""

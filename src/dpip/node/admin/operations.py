@@ -104,7 +104,7 @@ class GuardQuestions:
         return await self._guarding.explain(Subject.parse(subject))
 
     async def who_has(self, subject: str) -> dict[str, Any]:
-        """Return the copies of a subject here and at peers."""
+        """Return the copies of a subject here and at the members of this node's team."""
         return await self._guarding.who_has(Subject.parse(subject))
 
     async def is_private(self, subject: str) -> bool:

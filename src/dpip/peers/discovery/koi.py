@@ -20,7 +20,7 @@ from koinode.protocol.consts import PREFIX
 from koinode.protocol.node import NodeType
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Sequence
+    from collections.abc import Callable, Sequence
     from pathlib import Path
 
     from koinode import RID, Cache, KoiNetNode, NodeInterface
@@ -84,14 +84,11 @@ class PeerGraph:
         found = [url for name in names for url in self.ordered_peers(IpnsName(name))[:1]]
         return list(dict.fromkeys([*found, *self.ordered_peers(None)]))
 
-    def ordered_peers(self, rid: RID | None, keys: Container[str] | None = None) -> list[str]:
-        """Return base URLs of peers, the one that announced `rid` first, the others at random.
-
-        With `keys`, only nodes with these key hashes are returned.
-        """
+    def ordered_peers(self, rid: RID | None) -> list[str]:
+        """Return base URLs of peers, the one that announced `rid` first, the others at random."""
         node = self._node()
         announcer = _announcer(node, rid) if node and rid else None
-        found = [one for one in self.locations() if keys is None or one.key in keys]
+        found = self.locations()
         found.sort(key=lambda one: (one.rid != announcer, random.random()))
         return [one.url for one in found]
 

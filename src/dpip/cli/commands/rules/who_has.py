@@ -27,7 +27,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Ask the node, which asks its peers; returns the exit code."""
+    """Ask the node, which asks the members of its team; returns the exit code."""
     loaded = settings.load()
     subject = Subject.parse(args.subject)
     admin = Admin(loaded.home, control.ensure_running(loaded))
