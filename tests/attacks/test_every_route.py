@@ -29,7 +29,6 @@ PATHS = {
     "integrity": ["SHA256/FILE"],
     "resolve": ["v1/closure"],
     "legacy": ["FILE"],
-    "osv": ["v1/vulns/NAME"],
     "ipfs": ["ROOT", "ROOT?format=raw", "ROOT?format=car", "f01551220SHA256"],
     "ipns": ["ROOT"],
     "routing": ["v1/providers/ROOT"],

@@ -12,7 +12,9 @@ from io import StringIO
 from pathlib import Path
 from typing import Any
 
+from tests.node.nodes import LocalNode
 from tests.simple.fixture_index import Archive
+from tests.waiting import until
 
 from dpip.cli.main import main
 
@@ -44,11 +46,14 @@ def path_of(archive: Archive) -> str:
     return f"/files/{archive.sha256}/{archive.filename}"
 
 
-def ask(url: str, body: object = None, **headers: str) -> tuple[int, bytes]:
-    data = None if body is None else json.dumps(body).encode()
+def wait_for_feeds(running: LocalNode) -> None:
+    until(lambda: running.node.guarding.policy.advisories.is_complete)
+
+
+def ask(url: str, **headers: str) -> tuple[int, bytes]:
     named = {name.replace("_", "-"): value for name, value in headers.items()}
     try:
-        with urllib.request.urlopen(urllib.request.Request(url, data, named), timeout=60) as answer:
+        with urllib.request.urlopen(urllib.request.Request(url, None, named), timeout=60) as answer:
             return answer.status, answer.read()
     except urllib.error.HTTPError as error:
         with error:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.guard.records import aged, ask, command, path_of, record
+from tests.guard.records import aged, ask, command, path_of, record, wait_for_feeds
 from tests.guard.test_one_node import NEW, OLD, home, index, said  # noqa: F401 - fixtures
 from tests.node.nodes import AnyNode, dpip, node, node_process
 from tests.peers.processes import filenames, page
@@ -119,7 +119,7 @@ def test_verdicts_records_and_quarantine_apply_to_a_mirror(
             [file] = json.loads(proxied(running, f"{extra.url}{name}/", extra.url)[1])["files"]
             return str(file["url"])
 
-        until(lambda: ask(f"{running.url}/osv/v1/vulns/MAL-2026-1")[0] == 200)
+        wait_for_feeds(running)
         assert "acme-4" in only_file("acme")
         assert filenames(running.url, "demo")
         assert ask(running.url + path_of(OLD))[0] == 200

@@ -1,22 +1,22 @@
-"""OSV feeds in all formats, and real audit tools against the node."""
+"""OSV feeds in all formats, and an audit with what a home exports."""
 
 from __future__ import annotations
 
 import json
 import os
 import subprocess
-import sys
 import zipfile
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
-from tests.guard.records import ask, command, path_of, record
-from tests.node.nodes import AnyNode, node
+from tests.guard.records import ask, command, path_of, record, wait_for_feeds
+from tests.node.nodes import AnyNode, dpip, node
 from tests.peers.processes import filenames
 from tests.programs import require
-from tests.simple.fixture_index import FixtureIndex, wheel, zip_bytes
+from tests.simple.fixture_index import Archive, FixtureIndex, wheel, zip_bytes
 from tests.waiting import until
 
 from dpip.guard import feeds
@@ -35,12 +35,13 @@ FORMS = {
     "lines": "\n".join(map(json.dumps, RECORDS)).encode(),
     "response": json.dumps({"vulns": RECORDS}, indent=1).encode(),
 }
+ALL_OF_DEMO = json.dumps(record("MAL-2026-9", "demo", introduced="0"))
 WHEELS = [wheel("demo", version) for version in ("1.0", "2.0", "3.0")]
 
 
 def loaded(home: Path) -> list[str]:
     with closing(Advisories(home, ["feed"])) as advisories:
-        return sorted(each.id for each, _ in advisories.about("demo"))
+        return sorted(each.id for each in advisories.about("demo"))
 
 
 @pytest.mark.parametrize("form", FORMS)
@@ -84,7 +85,7 @@ def running(tmp_path: Path) -> Iterator[AnyNode]:
     command(tmp_path / "a", "config", "set", "osv_feeds", str(tmp_path / "all.zip"))
     with FixtureIndex() as index, node(tmp_path / "a", "--index-url", index.url) as found:
         index.add("demo", *WHEELS)
-        until(lambda: ask(f"{found.url}/osv/v1/vulns/MAL-2026-1")[0] == 200)
+        wait_for_feeds(found)
         yield found
 
 
@@ -95,47 +96,59 @@ def test_feeds_are_followed_and_block_malware_only(running: AnyNode, tmp_path: P
     assert (status, b"MAL-2026-1" in body) == (403, True)
     until(lambda: ask(f"{running.url}/ipfs/f01551220{WHEELS[2].sha256}")[0] == 410)
     assert "advisory PYSEC-2026-2" in command(running.home, "rules", "explain", "demo==1.0")
-    queries = [{"package": {"purl": f"pkg:pypi/demo@{version}"}} for version in ("2.0", "3.0")]
-    _, body = ask(f"{running.url}/osv/v1/querybatch", {"queries": queries})
-    found = {"id": "MAL-2026-1", "modified": RECORDS[0]["modified"]}
-    assert json.loads(body) == {"results": [{}, {"vulns": [found]}]}
-    assert ask(f"{running.url}/osv/v1/query", {"package": 1})[0] == 400
-    # An empty answer would mean "no vulnerabilities".
-    for unknown in ({"package": {"purl": "pkg:npm/demo@1.0"}}, {"commit": "a" * 40}):
-        assert ask(f"{running.url}/osv/v1/query", unknown)[0] == 400
 
-    url = f"{running.url}/osv/PyPI/all.zip"
-    flags = ("--index-url", running.simple)
-    with node(tmp_path / "b", *flags, DPIP_OSV_FEEDS=url, DPIP_PAGE_MAX_AGE="1") as second:
-        until(lambda: ask(f"{second.url}/osv/v1/vulns/MAL-2026-1")[0] == 200)
-        (tmp_path / "all.zip").write_text(json.dumps(record("MAL-2026-9", "demo", introduced="0")))
-        until(lambda: ask(f"{second.url}/osv/v1/vulns/MAL-2026-9")[0] == 200)
-    assert filenames(running.url, "demo") == []
+    (tmp_path / "all.zip").write_text(ALL_OF_DEMO)
+    until(lambda: filenames(running.url, "demo") == [])
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("tool", ["uv", "pip-audit", "osv-scanner"])
-def test_audit_tools(running: AnyNode, tmp_path: Path, tool: str) -> None:
-    project = tmp_path / "project"
+def test_a_feed_at_a_url_is_loaded_again(tmp_path: Path) -> None:
+    with FixtureIndex() as index:
+        index.add("demo", *WHEELS)
+        index.add("feed", Archive("all.zip", FORMS["zip"]))
+        environ: dict[str, Any] = {
+            "DPIP_OSV_FEEDS": f"{index.origin}/packages/all.zip",
+            "DPIP_PAGE_MAX_AGE": "1",
+        }
+        with node(tmp_path, "--index-url", index.url, **environ) as running:
+            wait_for_feeds(running)
+            assert filenames(running.url, "demo") == [each.filename for each in WHEELS[:2]]
+            index.projects["feed"] = [Archive("all.zip", ALL_OF_DEMO.encode())]
+            until(lambda: filenames(running.url, "demo") == [])
+
+
+def test_an_export_is_complete_or_fails(tmp_path: Path) -> None:
+    home, exported = tmp_path / "a", tmp_path / "db" / "osv-scanner" / "PyPI" / "all.zip"
+    export = ("rules", "osv", "export", str(tmp_path / "db"))
+    command(home, "config", "set", "osv_feeds", "feed")
+    done = dpip(*export, "--home", str(home))
+    assert (done.returncode, "no complete OSV data" in done.stderr) == (1, True)
+    assert not exported.exists()
+
+    (home / "feed").write_bytes(FORMS["array"])
+    command(home, "rules", "osv", "update")
+    command(home, *export)
+    with zipfile.ZipFile(exported) as archive:
+        found = {name: json.loads(archive.read(name)) for name in archive.namelist()}
+    assert found == {f"{each['id']}.json": each for each in RECORDS}
+
+
+@pytest.mark.process
+def test_osv_scanner_reads_an_export(tmp_path: Path) -> None:
+    home, project = tmp_path / "a", tmp_path / "project"
     project.mkdir()
-    command(running.home, "rules", "osv", "export", str(tmp_path / "db"))
-    words = {
-        "uv": f"audit --no-cache --service-url {running.url}/osv/ --default-index {running.simple}",
-        "pip-audit": f"-s osv --osv-url {running.url}/osv/v1/query"
-        " --disable-pip --no-deps -r requirements.txt",
-        "osv-scanner": "--offline .",
-    }[tool]
+    command(home, "config", "set", "osv_feeds", "feed")
+    (home / "feed").write_bytes(FORMS["zip"])
+    command(home, "rules", "osv", "update")
+    command(home, "rules", "osv", "export", str(tmp_path / "db"))
     environ = os.environ | {
         "HOME": str(tmp_path),
-        "UV_PYTHON": sys.executable,
         "OSV_SCANNER_LOCAL_DB_CACHE_DIRECTORY": str(tmp_path / "db"),
     }
     for version, is_affected in (("1.0", True), ("2.0", False)):
         (project / "requirements.txt").write_text(f"demo=={version}\n")
-        text = f'[project]\nname = "x"\nversion = "0"\ndependencies = ["demo=={version}"]\n'
-        (project / "pyproject.toml").write_text(text)
         done = subprocess.run(
-            [require(tool), *words.split()],
+            [require("osv-scanner"), "--offline", "."],
             cwd=project, env=environ, capture_output=True, text=True, check=False, timeout=100,
         )  # fmt: skip
         assert done.returncode == int(is_affected), done.stderr

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.guard.records import aged, ask, command, path_of, record
+from tests.guard.records import aged, ask, command, path_of, record, wait_for_feeds
 from tests.node import installers
 from tests.node.nodes import dpip, node
 from tests.node.uploading import token, upload
@@ -150,7 +150,7 @@ def test_private_packages_are_not_held_back_and_not_revealed(home: Path, tmp_pat
     (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-1", "acme", introduced="0")))
     own = wheel("acme", "1.0")
     with node(home, DPIP_COOLDOWN="7d", DPIP_OSV_FEEDS=str(tmp_path / "feed")) as running:
-        until(lambda: ask(f"{running.url}/osv/v1/vulns/MAL-2026-1")[0] == 200)
+        wait_for_feeds(running)
         assert upload(running, token(running), own)[0] == 200
         assert filenames(running.url, "acme") == [own.filename]
         command(home, "block", "acme", "--why", "has a password")
@@ -166,7 +166,6 @@ def test_quarantine_blocks_but_deletion_only_warns(home: Path, index: FixtureInd
     bad = wheel("evil", "1.0")
     index.add("evil", bad)
     with node(home) as running:
-        assert ask(f"{running.url}/osv/v1/query", {"package": {"name": "evil"}})[0] == 503
         for name, archive in (("demo", NEW), ("evil", bad)):
             assert filenames(running.url, name)
             assert ask(running.url + path_of(archive))[0] == 200

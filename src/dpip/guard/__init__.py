@@ -1,1 +1,1 @@
-"""Protection against bad releases: cooldown, blocks, alarms, and audits with local data."""
+"""Protection against bad releases: cooldown, blocks, malware feeds and alarms."""

@@ -67,17 +67,11 @@ class Advisories:
         for pool in (*self._pools, *self._retired):
             pool.close()
 
-    def about(self, name: str, *, malicious: bool = False) -> list[tuple[Advisory, bytes]]:
-        """Return the records about a project with their JSON, without withdrawn ones."""
+    def about(self, name: str, *, malicious: bool = False) -> list[Advisory]:
+        """Return the records about a project, without withdrawn ones."""
         query = "SELECT body FROM records WHERE name=? AND malicious>=?"
-        return [
-            pair for pair in _newest(self._all(query, name, malicious)) if not pair[0].withdrawn
-        ]
-
-    def record(self, identifier: str) -> bytes | None:
-        """Return the JSON of a record."""
-        found = _newest(self._all("SELECT body FROM records WHERE id=?", identifier))
-        return found[0][1] if found else None
+        found = _newest(self._all(query, name, malicious))
+        return [record for record, _ in found if not record.withdrawn]
 
     def malicious_among(self, names: Sequence[str]) -> set[str]:
         """Return those of the projects that a malicious-package record names."""
@@ -98,7 +92,7 @@ class Advisories:
         query = "SELECT DISTINCT id FROM records WHERE id>? ORDER BY id LIMIT ?"
         while rows := sorted(set(self._all(query, last, batch)))[:batch]:
             for (last,) in rows:
-                if body := self.record(last):
+                for _, body in _newest(self._all("SELECT body FROM records WHERE id=?", last)):
                     yield last, body
 
     def _all(self, query: str, *values: Any) -> list[tuple[Any, ...]]:

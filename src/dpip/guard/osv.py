@@ -15,11 +15,10 @@ _EVENTS = ("fixed", "introduced", "last_affected")
 
 
 class OsvPackage(msgspec.Struct, frozen=True, gc=False):
-    """A package in a record or a query."""
+    """A package in a record."""
 
     name: str = ""
     ecosystem: str = ""
-    purl: str = ""
 
 
 class OsvRange(msgspec.Struct, gc=False):

@@ -107,7 +107,7 @@ class GuardPolicy:
     def malicious(self, name: str) -> list[Advisory]:
         """Return the records about malware in a public project, from feeds and from the team."""
         own = self.advisories.about(name, malicious=True)
-        return [*(record for record, _ in own), *self.team.malicious.get(name, ())]
+        return [*own, *self.team.malicious.get(name, ())]
 
     def reload(self) -> None:
         """Apply new rulings, feeds and `locked` hashes. Thread-safe."""

@@ -181,7 +181,7 @@ class Watch:
             "alarms": [alarm for alarm in guard.alarms(name) if alarm.filename in names],
             "advisories": [
                 {"id": short_line(record.id), "summary": short_line(record.summary or "")}
-                for record, _ in records
+                for record in records
                 if not subject.version or subject.is_range or record.affects(name, subject.version)
             ],
         }

@@ -11,7 +11,6 @@ from functools import cache, partial
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
-from dpip.guard.audit import AuditApplication
 from dpip.index.files.downloads import Downloader
 from dpip.index.files.files import Files
 from dpip.index.files.provenance import ProvenanceStore
@@ -227,7 +226,6 @@ def _routes(
         Route("integrity", Access.FILE_FACTS, built.attestations),
         Route("resolve", Access.PROJECTS, built.closures),
         Route("legacy", Access.OWN_LOGIN, built.uploads),
-        Route("osv", Access.ANYONE, lambda _: AuditApplication(core.guarding.policy)),
         # IPFS
         Route("ipfs", Access.BLOCKS, gateway),
         Route("ipns", Access.BLOCKS, gateway),

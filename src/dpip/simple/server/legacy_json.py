@@ -50,7 +50,7 @@ class NoVulnerabilityData(DpipError):
     """A program asks about a release, and may take the node's answer for "no vulnerabilities"."""
 
     slug = "no-vulnerability-data"
-    default_hint = "ask the index itself, or the node's OSV API; see docs/how-to/bad-releases.md"
+    default_hint = "ask the index itself, or audit offline; see docs/how-to/bad-releases.md"
 
 
 class LegacyJsonApplication(Router):
