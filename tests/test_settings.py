@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from dpip import settings
-from dpip.cli.commands.config import change
 from dpip.errors import UsageError
 
 
@@ -123,43 +122,6 @@ def test_defaults_are_shown_as_they_can_be_set() -> None:
     for name in settings.names():
         if (value := getattr(defaults, name)) is not None:
             assert settings.coerce(name, settings.as_text(name, value)) == value
-
-
-@pytest.mark.parametrize(
-    ("old", "new"),
-    [
-        ("deduplicate", "deduplicate_beyond"),
-        ("engine", "kubo"),
-        ("fleet_secret", "cluster_secret"),
-        ("hot_size", "deduplicate_beyond"),
-        ("kubo_api", "kubo"),
-        ("kubo_authorization", "kubo"),
-        ("max_page_size", "max_file_size"),
-        ("tls_certificate", "tls_files"),
-        ("tls_key", "tls_files"),
-    ],
-)
-def test_an_old_name_is_an_error_that_names_the_new_one(tmp_path: Path, old: str, new: str) -> None:
-    with pytest.raises(UsageError, match=f"^DPIP_{old.upper()}: ") as variable:
-        settings.load({"home": tmp_path}, {f"DPIP_{old.upper()}": "s3cret"})
-    (tmp_path / "config.toml").write_text(f"{old} = 's3cret'")
-    with pytest.raises(UsageError, match=f"the setting {old} no longer exists") as in_file:
-        settings.load({"home": tmp_path}, {})
-    assert new in settings.names()
-    for error in (variable.value, in_file.value):
-        assert new in str(error.hint).split()
-        assert "s3cret" not in f"{error.message} {error.hint}"
-
-
-def test_an_older_home_still_follows_its_indexes(tmp_path: Path) -> None:
-    (tmp_path / "config.toml").write_text("index = ['a.example']")
-    assert settings.saved(tmp_path).followed_indexes == ("a.example",)
-    change(tmp_path, "name", "laptop")
-    assert settings.saved(tmp_path).followed_indexes == ("a.example",)
-    change(tmp_path, "followed_indexes", "")
-    assert settings.saved(tmp_path).followed_indexes == ()
-    with pytest.raises(UsageError, match="DPIP_INDEX: the setting index no longer exists"):
-        settings.load({"home": tmp_path}, {"DPIP_INDEX": "a.example"})
 
 
 @pytest.mark.parametrize(

@@ -72,6 +72,17 @@ class HomeNotWritable(DpipError):
     default_hint = "choose another directory with --home or DPIP_HOME, or fix its permissions"
 
 
+class HomeTooOld(DpipError):
+    """The home has a file in an older format. dpip does not convert it, and changes nothing."""
+
+    slug = "home-too-old"
+    exit_code = 3
+    default_hint = (
+        "move the home away, or choose another directory with --home or DPIP_HOME;"
+        " the dpip that made this one can still use it"
+    )
+
+
 class DiskFull(DpipError):
     """The disk of the home directory is full."""
 

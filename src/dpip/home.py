@@ -1,4 +1,4 @@
-"""The home directory: its layout, creation, permissions, and errors of its file system."""
+"""The home directory: layout, formats, creation, permissions, and errors of its file system."""
 
 from __future__ import annotations
 
@@ -9,11 +9,26 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.errors import DiskFull, DpipError, HomeNotWritable
+from dpip.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
 from dpip.system.files import create, is_private, make_private
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+# The formats of the databases that have had an older one. They are here, and not beside their
+# tables, so that a home can be refused before any of them is opened.
+STATE_FORMAT = 3
+CATALOG_FORMAT = 10
+PEER_DATABASE_FORMAT = 2
+PUBLISHED_INDEX_FORMAT = 2
+
+_FILES_OF_OLDER_LAYOUTS = {
+    "catalog.sqlite3": "from before cache.db",
+    "private.sqlite3": "from before state.db",
+    "guard/rulings.sqlite3": "from before state.db",
+    "extra-indexes/*/url": "in which each extra index had a store of its own",
+}
+"""Patterns of files that no current home has. Ignoring them would make private names public."""
 
 
 class _Entry:
@@ -58,8 +73,6 @@ class Home:
     """Exists once packages may have come from upstream with a login."""
     large_store_mark = _Entry("archives/large")
     """Exists while a server or an offline node has left more than a laptop would keep."""
-    extra_indexes = _Entry("extra-indexes")
-    """Only in homes that have not been upgraded."""
     reserve = _Entry("reserve")
     """Space that is released when the disk is full."""
 
@@ -95,19 +108,14 @@ class Home:
     import_lock = _Entry("import.lock")
     kubo_lock = _Entry("kubo.lock")
     refresh_lock = _Entry("refresh.lock")
-    upgrade_lock = _Entry("upgrade.lock")
-
-    old_catalog = _Entry("catalog.sqlite3")
-    old_private = _Entry("private.sqlite3")
-    old_rulings = _Entry("guard/rulings.sqlite3")
-
-    def has_old_layout(self) -> bool:
-        """Return whether the home has files from before `state.db`, see `dpip.store.upgrade`."""
-        return any(map(Path.exists, (self.old_catalog, self.old_private, self.old_rulings)))
 
     def has_state(self) -> bool:
-        """Return whether the home has, or had, databases. Commands that only read create none."""
-        return self.state_mark.exists() or self.state.exists() or self.has_old_layout()
+        """Return whether the home has, or had, databases. Commands that only read create none.
+
+        Raises HomeTooOld, so that nobody takes such a home for one without rules.
+        """
+        check_format(self.root)
+        return self.state_mark.exists() or self.state.exists()
 
     def published_index(self, name: str) -> Path:
         """Return the database of the index that is published under an IPNS name."""
@@ -143,13 +151,48 @@ def belongs_to_process(path: Path) -> bool:
     return path.suffix == ".lock" or str(path).startswith(tuple(of_node))
 
 
+def check_format(home: Path) -> None:
+    """Raise HomeTooOld if a home has a file in an older format. Nothing is written."""
+    for pattern, layout in _FILES_OF_OLDER_LAYOUTS.items():
+        if path := next(home.glob(pattern), None):
+            raise HomeTooOld(f"{path} has the format {layout}, which this release does not read")
+    paths = Home(home)
+    formats = {
+        paths.state: STATE_FORMAT,
+        paths.catalog: CATALOG_FORMAT,
+        paths.peer_database: PEER_DATABASE_FORMAT,
+        **{paths.published_index(name): PUBLISHED_INDEX_FORMAT for name in paths.published_names()},
+    }
+    for path, current in formats.items():
+        if 0 < (found := _format_of(path)) < current:
+            raise HomeTooOld(
+                f"{path} has format {found}, but this release reads format {current} only"
+            )
+
+
+def _format_of(database: Path) -> int:
+    """Return the format of an SQLite file; 0 if it is missing, new or damaged."""
+    if not database.exists():
+        return 0
+    import sqlite3  # noqa: PLC0415 - every command imports this module, and some need no database
+
+    # Without `immutable`, even a reader creates files beside the database, or merges its log.
+    uri = f"{database.absolute().as_uri()}?mode=ro&immutable=1"
+    try:
+        with contextlib.closing(sqlite3.connect(uri, uri=True)) as connection:
+            return int(connection.execute("PRAGMA user_version").fetchone()[0])
+    except sqlite3.Error:
+        return 0  # whoever opens it reports or repairs the damage
+
+
 def prepare(home: Path) -> None:
     """Create a home that only its owner can access and git ignores, or make an existing one so.
 
-    A directory that has other files too, or is shared like /tmp, does not change. Raises
-    HomeNotWritable.
+    A directory that has other files too, or is shared like /tmp, does not change. Whatever writes
+    to a home calls this first. Raises HomeTooOld and HomeNotWritable.
     """
     try:
+        check_format(home)
         home.parent.mkdir(parents=True, exist_ok=True)
         home.mkdir(mode=0o700, exist_ok=True)
         is_shared = home.stat().st_mode & stat.S_ISVTX

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, MutableMapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Any, Literal, get_args
@@ -31,20 +31,6 @@ SELECT_PACKAGES = (
     "osv_feeds",
 )  # fmt: skip
 """Settings that decide which packages a node offers."""
-_REMOVED = {
-    "deduplicate": "if it was on, set deduplicate_beyond to 2GiB",
-    "engine": "if it was kubo, set kubo to the daemon's URL, such as http://127.0.0.1:5001",
-    "fleet_secret": "set cluster_secret to the same value",
-    "hot_size": "if the node deduplicates, set deduplicate_beyond to the same value",
-    "index": "set followed_indexes to the same value; the upstream index is index_url",
-    "kubo_api": "to use the daemon, set kubo to the same value",
-    "kubo_authorization": "set kubo to a URL with this login, as in http://LOGIN@127.0.0.1:5001",
-    "max_page_size": "max_file_size also limits pages, which are never larger than 256MiB",
-    "private_nodes": "let those nodes join this one as a team: see `dpip invite`",
-    "tls_certificate": "set tls_files to CERTIFICATE,KEY",
-    "tls_key": "set tls_files to CERTIFICATE,KEY",
-}
-"""Settings that no longer exist, with what to do instead. Ignoring one could open a node."""
 
 
 def default_index() -> tuple[str, ...]:
@@ -423,12 +409,6 @@ def names() -> tuple[str, ...]:
 
 
 def _from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
-    for name, instead in _REMOVED.items():
-        if environ.get(variable := ENVIRONMENT_PREFIX + name.upper()):
-            raise UsageError(
-                f"{variable}: the setting {name} no longer exists",
-                hint=f"{instead}; then remove the variable",
-            )
     return {
         key: environ[ENVIRONMENT_PREFIX + key.upper()]
         for key in names()
@@ -463,16 +443,9 @@ def from_file(path: Path) -> dict[str, Any]:
         values = tomllib.loads(path.read_text("utf-8"))
     except (OSError, ValueError) as error:
         raise UsageError(f"cannot read {path}: {error}") from None
-    upgrade(values)
     for name in values:
         check_name(name, path)
     return values
-
-
-def upgrade(values: MutableMapping[str, Any]) -> None:
-    """Rename the setting that `dpip index use` wrote to the file in earlier versions."""
-    if "index" in values and "followed_indexes" not in values:
-        values["followed_indexes"] = values.pop("index")
 
 
 def check_name(name: str, path: Path | None = None) -> None:
@@ -483,9 +456,6 @@ def check_name(name: str, path: Path | None = None) -> None:
     if name in names():
         return
     place = f"{path}: " if path else ""
-    if name in _REMOVED:
-        hint = _REMOVED[name] + (f"; then run `dpip config unset {name}`" if path else "")
-        raise UsageError(f"{place}the setting {name} no longer exists", hint=hint)
     similar = _similar(name, names())
     hint = f"did you mean {similar}?" if similar else "see `dpip config list`"
     raise UsageError(f"{place}unknown setting {name!r}", hint=hint)

@@ -192,16 +192,6 @@ def test_a_value_that_could_not_be_read_again_is_refused(
     assert "(file)" not in said(capsys, "list")
 
 
-@pytest.mark.parametrize("words", [("unset", "index"), ("set", "hot_size", "2GB")])
-def test_no_hint_says_to_unset_what_is_not_set(
-    capsys: pytest.CaptureFixture[str], words: tuple[str, ...]
-) -> None:
-    assert main(["config", *words]) == 2
-    error = capsys.readouterr().err
-    assert "no longer exists" in error
-    assert "config unset" not in error
-
-
 @pytest.mark.parametrize(
     ("name", "value"),
     [("upstream_timeout", "inf"), ("kubo", "http://s3cret%0A@a"), ("kubo", "http://s3cret\r@a")],

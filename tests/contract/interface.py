@@ -109,7 +109,7 @@ def metrics(url: str) -> dict[str, str]:
 def current() -> dict[str, dict[str, Any]]:
     """Return the interface of this tree."""
     with tempfile.TemporaryDirectory() as made:
-        restore(HERE / "home-1.tar.gz", Path(made, "home"))
+        restore(HERE / "home-2.tar.gz", Path(made, "home"))
         with node(Path(made, "home"), "--offline") as running:
             rid(running.url)  # /koi-net answers only when the node has joined the network
             urls = answers(running.url)

@@ -1,4 +1,4 @@
-"""Make the small home that `test_old_homes.py` opens for good.
+"""Make the small home that `test_old_homes.py` opens.
 
 Run `python -m tests.contract.make_home N` with the code of the release whose formats are to
 stay readable, and commit what it writes: `home-N.tar.gz`, a backup of a home that was used, and

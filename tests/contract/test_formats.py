@@ -13,7 +13,6 @@ from tests.waiting import until
 
 from dpip.ipfs.database import DatabaseFormat, connect
 from dpip.store.backup import restore
-from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
 
@@ -22,8 +21,7 @@ NEEDED = ("cache.db", "state.db", "blocks/index.sqlite", "koi/ledger.sqlite3")
 
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
-    restore(HERE / "home-1.tar.gz", tmp_path / "home")
-    Databases(tmp_path / "home").close()
+    restore(HERE / "home-2.tar.gz", tmp_path / "home")
     return tmp_path / "home"
 
 
@@ -64,21 +62,12 @@ def test_a_node_without_its_network_state_serves_and_says_why(home: Path) -> Non
     assert version(home / "koi" / "koi.sqlite3") == 9999
 
 
-def test_an_upgrade_runs_once_and_whole(tmp_path: Path) -> None:
-    def first(_: sqlite3.Connection, version: int) -> str:
-        return "" if version else "CREATE TABLE a (x); INSERT INTO a VALUES (';');"
-
-    def second(database: sqlite3.Connection, version: int) -> str:
-        return f"{first(database, version)} CREATE TABLE b (x); INSERT INTO b SELECT x FROM a;"
-
-    def broken(database: sqlite3.Connection, version: int) -> str:
-        return f"{second(database, version)} INSERT INTO nowhere VALUES (1);"
-
-    path = tmp_path / "file"
-    connect(path, DatabaseFormat(1, first)).close()
+def test_tables_are_created_once_and_whole(tmp_path: Path) -> None:
+    schema = "CREATE TABLE a (x); INSERT INTO a VALUES (';');"
+    (path := tmp_path / "file").touch()
     with pytest.raises(sqlite3.OperationalError, match="nowhere"):
-        connect(path, DatabaseFormat(2, broken))
-    assert version(path) == 1
+        connect(path, DatabaseFormat(1, lambda: f"{schema} INSERT INTO nowhere VALUES (1);"))
+    assert version(path) == 0
     for _ in range(2):
-        with closing(connect(path, DatabaseFormat(2, second))) as database:
-            assert database.execute("SELECT x FROM b").fetchall() == [(";",)]
+        with closing(connect(path, DatabaseFormat(1, lambda: schema))) as database:
+            assert database.execute("SELECT x FROM a").fetchall() == [(";",)]

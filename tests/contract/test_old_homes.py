@@ -1,4 +1,7 @@
-"""Homes that earlier releases made open for good: what was stored, uploaded and agreed is there."""
+"""A home in the current format opens with all that it has; an older one is refused and left alone.
+
+`home-2.tar.gz` has the current format, `home-1.tar.gz` the layout from before `state.db`.
+"""
 
 from __future__ import annotations
 
@@ -6,8 +9,6 @@ import hashlib
 import json
 import shutil
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -17,24 +18,13 @@ from tests.node.nodes import dpip, node
 from tests.peers.processes import page, rid
 from tests.simple.fixture_index import wheel
 
+from dpip.cli.arguments import subcommands
+from dpip.cli.command_tree import all_parsers
 from dpip.guard.store import RulingLog
-from dpip.home import Home
 from dpip.store.backup import restore
 from dpip.store.databases import Databases
-from dpip.store.stores import Stores
 
 pytestmark = pytest.mark.process
-
-HOMES = sorted(HERE.glob("home-*.tar.gz"))
-
-
-@pytest.fixture(params=HOMES, ids=lambda path: path.name)
-def old(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[Path, dict[str, str]]:
-    """Return a home as an earlier release left it, and what must be in it."""
-    packed: Path = request.param
-    restore(packed, tmp_path / "home")
-    facts = json.loads(packed.with_name(packed.name.replace(".tar.gz", ".json")).read_text())
-    return tmp_path / "home", facts
 
 
 def check_state(home: Path, facts: dict[str, str]) -> None:
@@ -50,31 +40,11 @@ def check_state(home: Path, facts: dict[str, str]) -> None:
         assert databases.private.grant(facts["token"])
         assert facts["private"] in databases.private.listed_hashes()
         assert databases.catalog.archive(facts["whole"])
-    assert not Home(home).has_old_layout()
 
 
-def test_an_extra_index_moves_into_the_one_store(old: tuple[Path, dict[str, str]]) -> None:
-    source, facts = old
-    home = source.with_name("other")
-    folder = home / "extra-indexes" / "0123"
-    # It had the layout of a home.
-    shutil.copytree(source / "archives", folder / "archives")
-    for name in ("catalog.sqlite3", "private.sqlite3"):
-        shutil.copy(source / name, home)
-    shutil.copy(source / "catalog.sqlite3", folder)
-    (folder / "url").write_text(OTHER_INDEX)
-    with closing(sqlite3.connect(home / "catalog.sqlite3")) as database, database:
-        database.execute("DELETE FROM archives")
-    with Stores(home) as stores:
-        [file] = stores.catalog.for_index(OTHER_INDEX).files("warm")
-        assert file.sha256 == facts["whole"] in stores.owner_files
-        assert stores.catalog.archive(facts["whole"])
-        assert stores.contents.files.find(facts["whole"], file.filename)
-    assert not Home(home).extra_indexes.exists()
-
-
-def test_a_home_of_an_earlier_release_opens(old: tuple[Path, dict[str, str]]) -> None:
-    home, facts = old
+def test_a_home_in_the_current_format_opens(tmp_path: Path) -> None:
+    restore(HERE / "home-2.tar.gz", home := tmp_path / "home")
+    facts = json.loads((HERE / "home-2.json").read_text())
     with node(home, "--offline") as running:
         for name, fact in {"cold": "recipe", "warm": "whole", "acme-tool": "private"}.items():
             assert hashlib.sha256(fetch(running.url, name)).hexdigest() == facts[fact], name
@@ -90,51 +60,131 @@ def test_a_home_of_an_earlier_release_opens(old: tuple[Path, dict[str, str]]) ->
     assert dpip("store", "verify", **known).stdout.endswith(": no errors\n")
 
 
-KILLED_AT = """
-import os, pathlib, sys
-from dpip.store.state import State
-left = int(sys.argv[2])
-def count(event, arguments):
-    global left
-    if event in {"os.rename", "os.remove", "os.link", "sqlite3.connect"}:
-        left -= 1
-        if left < 0:
-            os._exit(9)
-sys.addaudithook(count)
-State(pathlib.Path(sys.argv[1]))
-"""
+def contents(home: Path) -> dict[Path, tuple[int, int, bytes]]:
+    """Return mode, time and bytes of all in a home. Short-lived files change a folder's time."""
+    found = {}
+    for path in (home, *home.rglob("*")):
+        status, data = path.stat(), b"" if path.is_dir() else path.read_bytes()
+        found[path] = status.st_mode, status.st_mtime_ns, data
+    return found
 
 
-def test_an_upgrade_that_is_killed_at_any_step_loses_nothing(tmp_path: Path) -> None:
-    facts = json.loads((HERE / "home-1.json").read_text())
-    for steps in range(100):
-        home = tmp_path / str(steps)
-        restore(HERE / "home-1.tar.gz", home)
-        done = subprocess.run([sys.executable, "-c", KILLED_AT, home, str(steps)], check=False)
-        check_state(home, facts)
-        if done.returncode != 9:
-            break
-    assert (done.returncode, steps > 8) == (0, True)
+def assert_refused(home: Path, command: str, reason: str, code: int = 3) -> None:
+    before = contents(home)
+    done = dpip(*command.split(), DPIP_HOME=str(home), DPIP_PORT="0")
+    assert contents(home) == before, command
+    assert (done.returncode, done.stdout) == (code, ""), (command, done.stderr)
+    assert reason in done.stderr, command
+    assert "\nhint: " in done.stderr, command
 
 
-def test_a_home_is_not_upgraded_under_an_earlier_node(tmp_path: Path) -> None:
-    restore(HERE / "home-1.tar.gz", tmp_path)
-    with closing(sqlite3.connect(tmp_path / "catalog.sqlite3")) as in_use:
-        in_use.execute("PRAGMA journal_mode=WAL")
-        in_use.execute("SELECT * FROM routes").fetchall()
-        done = dpip("rules", "route", "list", "--home", str(tmp_path))
-    assert (done.returncode, done.stdout) == (1, "")
-    assert "dpip node stop" in done.stderr
-    check_state(tmp_path, json.loads((HERE / "home-1.json").read_text()))
+CID = "bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku"
+NAME = "k51qzi5uqu5djh7btpkc5yskccxx96ncpb76tndc0kx86j3yyndbish58a94ag"
+REFUSED = [
+    "install lamp", "run -- python -V", "resolve lamp", "prefetch .", "pack lamp -m lamp -o x.pyz",
+    "setup", "doctor", "node run", "node start", "node restart", "node backup x.tar",
+    "node recover", "config set name laptop", "config unset page_max_age",
+    "block lamp --why bad", "rules list", "rules allow lamp==1 --why fix", "rules explain lamp",
+    "rules who-has lamp", "rules osv update", "rules route list", "rules route set lamp private",
+    "rules route remove torch", "private token add ci2", "private token list",
+    "private token remove ci", "private list", "private log acme-tool", "private import .",
+    "private yank x-1.zip", "private unyank x-1.zip", "private delete x-1.zip",
+    "mirror init --allow lamp", "mirror sync", "mirror status",
+    "index publish", f"index use {NAME}", f"index remove {NAME}", "index refresh", "index list",
+    "peers list", "peers status", "peers events", "peers rids", "peers get orn:x.y:z",
+    "store gc", "store verify", f"store pin {CID}", f"store unpin {CID}", "store pins",
+    "ipfs add requirements.txt", "ipfs block put requirements.txt",
+    "ipfs car import requirements.txt",
+    *(f"ipfs {each} {CID}" for each in ("cat", "get", "ls", "stat", "verify", "car export")),
+    *(f"ipfs {each} {CID}" for each in ("block get", "block stat", "block rm", "name publish")),
+    "ipfs key gen new", "ipfs key list",
+    "ipfs key import new self.pem --format pem-pkcs8-cleartext",
+    "ipfs key export self", "ipfs key rename self new", "ipfs key rm self",
+    f"ipfs name put {NAME} requirements.txt", f"ipfs name get {NAME}", f"ipfs name resolve {NAME}",
+]  # fmt: skip
+WITHOUT_DATABASES = [
+    "status", "node stop", "node logs", "node open", "node restore requirements.txt",
+    "config list", "config get name", "invite alice", "leave", "completion bash",
+    "rules osv export osv", "peers add http://127.0.0.1:9", "peers remove x",
+    "peers forget orn:x.y:z",
+]  # fmt: skip
+"""They read only settings and logs, or ask a running node. So an old node can still be stopped."""
+NOT_RUN = ["join", "node service install", "node service uninstall"]
+"""They first ask a team's node, or the service manager of this machine."""
 
 
-@pytest.mark.parametrize("left", [b"", b"rubbish" * 1000])
-def test_a_damaged_home_is_upgraded_only_on_request(tmp_path: Path, left: bytes) -> None:
-    restore(HERE / "home-1.tar.gz", tmp_path)
-    (tmp_path / "private.sqlite3").write_bytes(left)
-    done = dpip("rules", "route", "list", "--home", str(tmp_path))
-    assert (done.returncode, "private.sqlite3" in done.stderr) == (3, True)
-    assert dpip("node", "recover", "--home", str(tmp_path)).returncode == 0
-    with Databases(tmp_path) as databases:
-        assert databases.private.projects() == ["acme-tool"]
-        assert databases.state.routes()["secret-*"] == "private"
+@pytest.fixture
+def older_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a home with the old layout, with enough settings that commands get to their work."""
+    restore(HERE / "home-1.tar.gz", home := tmp_path / "home")
+    (home / "mirror.toml").write_text('[mirror]\nallow = ["lamp"]\n')
+    (home / "config.toml").write_text('page_max_age = 600\nosv_feeds = ["feed"]\n')
+    (project := tmp_path / "project").mkdir()
+    (project / "requirements.txt").write_text("lamp\n")
+    shutil.copy(home / "keys" / "self.pem", project)
+    monkeypatch.chdir(project)
+    return home
+
+
+def test_every_command_is_tried() -> None:
+    tried = [*REFUSED, *WITHOUT_DATABASES, *NOT_RUN]
+    names = [name for name, parser in all_parsers().items() if not subcommands(parser)]
+    assert [n for n in names if not any(f"{each} ".startswith(f"{n} ") for each in tried)] == []
+
+
+@pytest.mark.parametrize("command", REFUSED)
+def test_an_older_home_is_refused(older_home: Path, command: str) -> None:
+    reason = f"{older_home / 'catalog.sqlite3'} has the format from before cache.db"
+    assert_refused(older_home, command, reason)
+
+
+@pytest.mark.parametrize("command", WITHOUT_DATABASES)
+def test_other_commands_leave_an_older_home_alone(older_home: Path, command: str) -> None:
+    before = contents(older_home)
+    done = dpip(*command.split(), DPIP_HOME=str(older_home))
+    assert "usage:" not in done.stderr
+    assert contents(older_home) == before
+
+
+@pytest.mark.parametrize(
+    ("pattern", "version"),
+    [("state.db", 2), ("cache.db", 9), ("koi/ledger.sqlite3", 1), ("indexes/k*.sqlite3", 1)],
+)
+def test_one_older_database_is_enough(tmp_path: Path, pattern: str, version: int) -> None:
+    restore(HERE / "home-2.tar.gz", home := tmp_path / "home")
+    [path] = home.glob(pattern)
+    with closing(sqlite3.connect(path)) as database:
+        database.execute(f"PRAGMA user_version={version}")
+    for command in ("node run", "rules route list", "store gc"):
+        assert_refused(home, command, f"{path} has format {version}, but this release reads")
+
+
+@pytest.mark.parametrize(
+    "name", ["catalog.sqlite3", "private.sqlite3", "guard/rulings.sqlite3", "extra-indexes/01/url"]
+)
+def test_one_file_of_an_older_layout_is_enough(tmp_path: Path, name: str) -> None:
+    restore(HERE / "home-2.tar.gz", home := tmp_path / "home")
+    (home / name).parent.mkdir(parents=True, exist_ok=True)
+    (home / name).touch()
+    for command in ("node run", "rules route list"):
+        assert_refused(home, command, f"{home / name} has the format ")
+
+
+def test_the_log_that_a_killed_node_has_left_is_not_merged(tmp_path: Path) -> None:
+    restore(HERE / "home-2.tar.gz", running := tmp_path / "running")
+    with closing(sqlite3.connect(running / "cache.db")) as database:
+        database.executescript(
+            "PRAGMA user_version=9; PRAGMA wal_checkpoint; DELETE FROM archives;"
+        )
+        home = shutil.copytree(running, tmp_path / "home")
+    assert (home / "cache.db-wal").stat().st_size
+    assert_refused(home, "node run", f"{home / 'cache.db'} has format 9")
+
+
+def test_a_setting_that_no_longer_exists_is_refused_and_can_be_unset(tmp_path: Path) -> None:
+    restore(HERE / "home-2.tar.gz", home := tmp_path / "home")
+    (home / "config.toml").write_text('fleet_secret = "s3cret"\n')
+    for command in ("node run", "rules route list"):
+        assert_refused(home, command, f"{home / 'config.toml'}: unknown setting 'fleet_secret'", 2)
+    assert dpip("config", "unset", "fleet_secret", DPIP_HOME=str(home)).returncode == 0
+    assert dpip("rules", "route", "list", DPIP_HOME=str(home)).returncode == 0

@@ -24,7 +24,7 @@ def test_a_read_only_home(request: pytest.FixtureRequest, tmp_path: Path, killed
     if not in_own_mounts(request):
         return
     home = tmp_path / "home"
-    restore(HERE / "home-1.tar.gz", home)
+    restore(HERE / "home-2.tar.gz", home)
     with FixtureIndex() as index:
         for archive in (RECIPE, WHOLE, NEW):
             index.add(archive.filename.split("-")[0], archive)

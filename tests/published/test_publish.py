@@ -1,8 +1,6 @@
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -189,24 +187,6 @@ def test_killed_publication_is_resumed(
     fresh = Publisher(tmp_path / "fresh", store, PrivateKey.generate())
     assert fresh.publish([change(store, name, "2") for name in names], NOW).root == head.root
     fresh.close()
-
-
-def test_state_of_an_earlier_version_is_upgraded(tmp_path: Path, store: Counting) -> None:
-    key = PrivateKey.from_seed(bytes(32))
-    names = [f"p{number}" for number in range(600)]
-    publisher = Publisher(tmp_path / "state", store, key)
-    root = publisher.publish([change(store, name) for name in names], NOW).root
-    publisher.close()
-    with closing(sqlite3.connect(tmp_path / "state")) as database:
-        database.executescript(
-            "PRAGMA user_version=0; DROP TABLE leaves; DROP TABLE pending;"
-            "CREATE TABLE buckets (prefix TEXT PRIMARY KEY, cid BLOB, length INTEGER)"
-        )
-    publisher = Publisher(tmp_path / "state", store, key)
-    publisher.publish([change(store, "p-new")], NOW)
-    head = publisher.publish([ProjectChange("p-new", "", None, {})], NOW)
-    publisher.close()
-    assert head.root == root
 
 
 def test_heads_are_stored_and_renewed_before_expiry(

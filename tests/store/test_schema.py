@@ -1,4 +1,4 @@
-"""Upgrade, recovery and refusal of catalogs."""
+"""Recovery and refusal of catalogs."""
 
 from __future__ import annotations
 
@@ -8,24 +8,28 @@ from pathlib import Path
 
 import pytest
 
-from dpip.errors import DpipError
-from dpip.home import Home
+from dpip.errors import DpipError, HomeTooOld
+from dpip.home import CATALOG_FORMAT
 from dpip.peers.news.database import PeerDatabase
 from dpip.simple.model import Project
-from dpip.store.catalog import schema
 from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
 from dpip.store.catalog.totals import totals
 from dpip.store.sqlite import DatabaseTooNew
-from dpip.store.stores import Stores
 
 
-def test_newer_catalog_is_refused_unchanged(tmp_path: Path) -> None:
-    Catalog(tmp_path / "catalog").close()
-    with sqlite3.connect(tmp_path / "catalog") as database:
-        database.execute(f"PRAGMA user_version={schema.VERSION + 1}")
-    database.close()
-    with pytest.raises(DatabaseTooNew):
-        Catalog(tmp_path / "catalog")
+@pytest.mark.parametrize(
+    ("version", "error"), [(CATALOG_FORMAT + 1, DatabaseTooNew), (CATALOG_FORMAT - 1, HomeTooOld)]
+)
+def test_a_catalog_of_another_format_is_refused_unchanged(
+    tmp_path: Path, version: int, error: type[DpipError]
+) -> None:
+    Catalog(path := tmp_path / "catalog").close()
+    with closing(sqlite3.connect(path)) as database:
+        database.execute(f"PRAGMA user_version={version}")
+    before = path.read_bytes()
+    with pytest.raises(error, match=f"catalog has format {version},"):
+        Catalog(path)
+    assert path.read_bytes() == before
 
 
 def test_totals_are_updated(tmp_path: Path) -> None:
@@ -49,16 +53,3 @@ def test_the_replacement_of_a_damaged_database_is_logged(
     (path := tmp_path / "some.db").write_bytes(b"rubbish" * 1000)
     opener(path).close()
     assert caplog.messages == [f"{path} was damaged; it is now {tmp_path / 'some.damaged-1.db'}"]
-
-
-@pytest.mark.parametrize("name", [Home.catalog, Home.old_catalog])
-def test_a_catalog_that_is_too_old_is_refused_unchanged(name: Path, tmp_path: Path) -> None:
-    with closing(sqlite3.connect(path := tmp_path / name)) as database:
-        database.executescript("CREATE TABLE projects (name); PRAGMA user_version=5;")
-    before = path.read_bytes()
-    with pytest.raises(DpipError, match=f"{name} has format 5") as refused:
-        Stores(tmp_path)
-    assert "move the file out of the home" in refused.value.hint
-    assert path.read_bytes() == before
-    path.unlink()
-    Stores(tmp_path).close()

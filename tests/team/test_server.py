@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import sqlite3
-from contextlib import aclosing, closing
+from contextlib import aclosing
 from pathlib import Path
 from unittest.mock import patch
 
@@ -93,31 +92,6 @@ def test_the_serial_of_the_rules_grows_even_if_the_clock_is_set_back(tmp_path: P
     with Databases(tmp_path) as databases:
         serial = Teams(databases.state).own_serial
         assert serial("a", 100) == serial("a", 200) < serial("b", 50) < serial("a", 50)
-
-
-def test_a_home_from_before_teams_is_upgraded(tmp_path: Path) -> None:
-    command(tmp_path, "rules", "route", "set", "acme-*", "private")
-    with closing(sqlite3.connect(tmp_path / "state.db")) as database:
-        for table in ("teams", "own_rules", "upload_log"):
-            database.execute(f"DROP TABLE {table}")
-        database.execute("CREATE TABLE peer_names AS SELECT 'theirs' AS name, 'key' AS owner")
-        database.execute("PRAGMA user_version=1")
-    with Databases(tmp_path) as databases:
-        assert databases.routes().source_of("acme-a") == "private"
-        assert databases.routes().source_of("theirs") == "private"
-        assert Teams(databases.state).kept() is None
-
-
-def test_a_removed_setting_is_explained_and_can_be_unset(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    (tmp_path / "config.toml").write_text('private_nodes = ["branch"]\n')
-    assert main(["rules", "route", "list", "--home", str(tmp_path)]) == 2
-    said = capsys.readouterr().err
-    assert "private_nodes no longer exists" in said
-    assert "as a team: see `dpip invite`; then run `dpip config unset private_nodes`" in said
-    command(tmp_path, "config", "unset", "private_nodes")
-    command(tmp_path, "rules", "route", "list")
 
 
 @in_office()

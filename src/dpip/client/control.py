@@ -36,6 +36,7 @@ from dpip.errors import (
     DiskFull,
     DpipError,
     HomeNotWritable,
+    HomeTooOld,
     NotRunning,
     PortTaken,
     UsageError,
@@ -72,7 +73,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 _KNOWN: dict[str, type[DpipError]] = {
-    kind.slug: kind for kind in (AlreadyRunning, DiskFull, HomeNotWritable, PortTaken, UsageError)
+    kind.slug: kind
+    for kind in (AlreadyRunning, DiskFull, HomeNotWritable, HomeTooOld, PortTaken, UsageError)
 }
 SETUP_HINT = "stop the other process, or choose another port with `dpip setup --port`"
 HEALTH_TIMEOUT = 20.0

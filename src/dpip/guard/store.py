@@ -38,7 +38,7 @@ CREATE TABLE IF NOT EXISTS alarms (
 );
 CREATE INDEX IF NOT EXISTS alarms_by_time ON alarms (since);
 """
-_FORMAT = DatabaseFormat(1, lambda *_: _HISTORY, ("requests", "downloads", "alarms"))
+_FORMAT = DatabaseFormat(1, lambda: _HISTORY, ("requests", "downloads", "alarms"))
 MAX_DOWNLOADS = 1_000_000
 MAX_ALARMS = 1000
 

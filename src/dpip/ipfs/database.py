@@ -1,6 +1,6 @@
 """SQLite files with format versions and recovery from damage.
 
-The format version is the file's `PRAGMA user_version`. Older formats are upgraded. A damaged file
+The format version is the file's `PRAGMA user_version`. Other formats are refused. A damaged file
 is renamed, never deleted, and its readable rows are copied into a new one.
 """
 
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from dpip.system.files import FULL_SYNC, rename_new, sync
 
-from .errors import NewerFormat
+from .errors import NewerFormat, OlderFormat
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -31,13 +31,12 @@ MIN_FREE_BYTES = 2**17
 class DatabaseFormat:
     """Format of a database file.
 
-    `upgrade` returns the SQL statements that convert a file of an earlier version. Version 0 is a
-    new file, or one from before the format had versions. `tables` are rescued when the file is
+    `schema` returns the SQL statements that fill a new file. `tables` are rescued when the file is
     damaged. Without `has_log`, the file has a rollback journal in place of a write-ahead log.
     """
 
     version: int
-    upgrade: Callable[[sqlite3.Connection, int], str]
+    schema: Callable[[], str]
     tables: tuple[str, ...] = ()
     has_log: bool = True
 
@@ -50,7 +49,7 @@ class DatabaseFormat:
 def connect(
     path: Path, format_: DatabaseFormat, *, synchronous: str = "FULL"
 ) -> sqlite3.Connection:
-    """Open or create a database. Raises NewerFormat and sqlite3.Error.
+    """Open or create a database. Raises NewerFormat, OlderFormat and sqlite3.Error.
 
     Reads only a few pages, whatever the file's size, so damage elsewhere is found later.
     """
@@ -64,7 +63,7 @@ def connect(
         database.execute(f"PRAGMA synchronous={synchronous}")
         database.execute(FULL_SYNC)
         if _version(database) != format_.version:
-            _upgrade(database, path, format_)
+            _create_or_refuse(database, path, format_)
         for table in format_.tables:
             if not columns(database, table):
                 raise _incomplete(table)
@@ -154,7 +153,7 @@ def _create(path: Path, format_: DatabaseFormat) -> None:
         with contextlib.closing(sqlite3.connect(scratch, isolation_level=None)) as database:
             database.execute("PRAGMA synchronous=OFF")
             database.execute(f"PRAGMA journal_mode={format_.journal_mode}")
-            _upgrade(database, path, format_)
+            _create_or_refuse(database, path, format_)
         with scratch.open("rb+") as file:
             sync(file.fileno())
         with contextlib.suppress(OSError):
@@ -168,18 +167,23 @@ def _version(database: sqlite3.Connection) -> int:
     return int(database.execute("PRAGMA user_version").fetchone()[0])
 
 
-def _upgrade(database: sqlite3.Connection, path: Path, format_: DatabaseFormat) -> None:
+def _create_or_refuse(database: sqlite3.Connection, path: Path, format_: DatabaseFormat) -> None:
+    """Create the tables of a new file, whose version is 0; refuse a file of another format."""
     database.execute("BEGIN IMMEDIATE")
     try:
-        # Another process may have upgraded it while this one waited.
+        # Another process may have created them while this one waited.
         version = _version(database)
         if version > format_.version:
             raise NewerFormat(
                 f"{path} has format {version}, but this release reads formats up to"
                 f" {format_.version} only"
             )
-        if version < format_.version:
-            for statement in _statements(format_.upgrade(database, version)):
+        if 0 < version < format_.version:
+            raise OlderFormat(
+                f"{path} has format {version}, but this release reads format {format_.version} only"
+            )
+        if version <= 0:
+            for statement in _statements(format_.schema()):
                 database.execute(statement)
             database.execute(f"PRAGMA user_version={format_.version}")
     except BaseException:
@@ -208,9 +212,7 @@ def salvage(damaged: Path, into: sqlite3.Connection, tables: tuple[str, ...]) ->
 
 
 def _copy(table: str, source: sqlite3.Connection, into: sqlite3.Connection) -> None:
-    # Columns that an earlier format did not have get their default.
-    there = set(columns(source, table))
-    names = ",".join(column for column in columns(into, table) if column in there)
+    names = ",".join(columns(into, table))
     marks = ",".join("?" * len(names.split(",")))
     insert = f"INSERT OR IGNORE INTO {table} ({names}) VALUES ({marks})"
     into.execute("BEGIN")

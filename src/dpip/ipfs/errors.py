@@ -85,5 +85,9 @@ class NewerFormat(IpfsError):
     """A file was written by a newer version, in a format that this version cannot read."""
 
 
+class OlderFormat(IpfsError):
+    """A file was written by an older version, in a format that this version no longer reads."""
+
+
 class Damaged(IpfsError):
     """Files of a store are damaged. `disk/fsck.py` finds the details."""

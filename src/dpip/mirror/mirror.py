@@ -187,7 +187,8 @@ def _changed(path: Path) -> tuple[int, int]:
 
 @contextlib.contextmanager
 def sync_lock(home: Path) -> Iterator[None]:
-    """Lock a home for one sync. Raises AlreadyRunning and HomeNotWritable."""
+    """Lock a home for one sync. Raises AlreadyRunning, HomeTooOld and HomeNotWritable."""
+    prepare(home)
     lock = FileLock(Home(home).mirror_lock, timeout=0)
     try:
         lock.acquire()

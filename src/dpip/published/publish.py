@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from dpip.home import PUBLISHED_INDEX_FORMAT
 from dpip.index.files.archive_metadata import NotAWheel, read_wheel_metadata
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.codecs import dagpb
@@ -60,7 +61,6 @@ CREATE TABLE IF NOT EXISTS published (
 CREATE TABLE IF NOT EXISTS pending (
   name TEXT PRIMARY KEY, listed INTEGER NOT NULL
 ) WITHOUT ROWID;
-DROP TABLE IF EXISTS buckets;
 CREATE TABLE IF NOT EXISTS head (
   one INTEGER PRIMARY KEY CHECK (one = 1), root BLOB, sequence INTEGER NOT NULL, record BLOB,
   cursor TEXT NOT NULL
@@ -70,7 +70,7 @@ CREATE TABLE IF NOT EXISTS lifetime (
   one INTEGER PRIMARY KEY CHECK (one = 1), seconds REAL NOT NULL
 );
 """
-FORMAT = DatabaseFormat(2, lambda _, __: _DDL + tree.DDL)
+FORMAT = DatabaseFormat(PUBLISHED_INDEX_FORMAT, lambda: _DDL + tree.DDL)
 
 
 _BY_SLOTS = """

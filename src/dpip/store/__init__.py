@@ -1,1 +1,1 @@
-"""What a home keeps: its two databases, the archives, backups and upgrades."""
+"""What a home keeps: its two databases, the archives and backups."""

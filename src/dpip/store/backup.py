@@ -30,10 +30,7 @@ if TYPE_CHECKING:
 
 DATABASES = (".db", ".sqlite", ".sqlite3")
 LEFT_OUT = (Home.partial_downloads, Home.reserve)
-PACKAGES = (
-    *(Home.catalog, Home.archives, Home.blocks, Home.extra_indexes),
-    *(Home.state, Home.state_mark),
-)
+PACKAGES = (Home.catalog, Home.archives, Home.blocks, Home.state, Home.state_mark)
 """The parts of a home with packages, and the state that says which are private or blocked.
 
 Keys and settings are in none of them, and tokens are deleted from the copy.

@@ -18,7 +18,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.errors import DiskFull, DpipError, HomeNotWritable, UsageError
+from dpip.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, UsageError
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs.archive.encoders import Search
 from dpip.ipfs.disk import size_limit
@@ -35,6 +35,7 @@ from dpip.ipfs.errors import (
     IpfsError,
     NewerFormat,
     NotFound,
+    OlderFormat,
     Unavailable,
     Unwritable,
 )
@@ -114,6 +115,8 @@ def ipfs_errors() -> Iterator[None]:
         raise StoreDamaged(str(error)) from None
     except NewerFormat as error:
         raise DatabaseTooNew(str(error)) from None
+    except OlderFormat as error:
+        raise HomeTooOld(str(error)) from None
     except Unavailable as error:
         raise StoreBusy(str(error)) from None
     except Unwritable as error:

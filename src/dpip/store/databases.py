@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 class Databases:
     """The two databases of a home. Close it after use, or use it as a context manager.
 
-    `state` is opened first, so a home is upgraded, or refused, before anything else is read. The
-    catalog is opened at its first use. Raises the errors of `State`.
+    `state` is opened first, so a home whose state is lost is refused before anything else is read.
+    The catalog is opened at its first use. Raises the errors of `State`.
     """
 
     def __init__(self, home: Path, *, recovering: bool = False) -> None:

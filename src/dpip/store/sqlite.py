@@ -1,6 +1,6 @@
 """Open the SQLite databases of a home, and map SQLite errors to dpip errors.
 
-`dpip.ipfs.database` upgrades, replaces and salvages database files.
+`dpip.ipfs.database` creates, replaces and salvages database files.
 """
 
 from __future__ import annotations
@@ -9,10 +9,10 @@ import logging
 import sqlite3
 from typing import TYPE_CHECKING, Any
 
-from dpip.errors import DiskFull, DpipError, HomeNotWritable
+from dpip.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
 from dpip.home import from_os, prepare
 from dpip.ipfs import database
-from dpip.ipfs.errors import NewerFormat
+from dpip.ipfs.errors import NewerFormat, OlderFormat
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -50,7 +50,7 @@ def open_database(
     """Open or create a database; also return the new path of a damaged one that was replaced.
 
     Pass `repair=False` if another process may be writing: it would go on with the old file. Raises
-    HomeNotWritable, DiskFull, DatabaseTooNew, DatabaseBusy and DatabaseDamaged.
+    HomeNotWritable, DiskFull, HomeTooOld, DatabaseTooNew, DatabaseBusy and DatabaseDamaged.
     """
     try:
         prepare(path.parent)
@@ -59,6 +59,8 @@ def open_database(
         connection, aside = database.connect_or_replace(path, format_, synchronous=synchronous)
     except NewerFormat as error:
         raise DatabaseTooNew(str(error)) from None
+    except OlderFormat as error:
+        raise HomeTooOld(str(error)) from None
     except sqlite3.Error as error:
         raise from_sqlite(error, path) from None
     except OSError as error:

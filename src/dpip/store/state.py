@@ -18,17 +18,15 @@ import threading
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
-from dpip.home import Home, protect
+from dpip.home import STATE_FORMAT, Home, protect
 from dpip.ipfs.database import DatabaseFormat
 from dpip.simple.routing import PRIVATE, add_team_routes
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
-from dpip.store.upgrade import upgrade_home
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-VERSION = 3
 _DDL = """
 CREATE TABLE tokens (
   id TEXT PRIMARY KEY, name TEXT NOT NULL, digest TEXT NOT NULL UNIQUE, projects TEXT,
@@ -45,30 +43,18 @@ CREATE TABLE routes (pattern TEXT PRIMARY KEY, source TEXT NOT NULL) WITHOUT ROW
 CREATE TABLE rulings (
   topic TEXT NOT NULL, at REAL NOT NULL, body BLOB NOT NULL, PRIMARY KEY (topic, at)
 );
-CREATE TABLE peer_names (
-  name TEXT NOT NULL, owner TEXT NOT NULL, PRIMARY KEY (name, owner)
-) WITHOUT ROWID;
 CREATE TABLE blocked_nodes (node TEXT PRIMARY KEY) WITHOUT ROWID;
-"""
-_SINCE_2 = """
 CREATE TABLE teams (
   key TEXT PRIMARY KEY, is_joined INTEGER NOT NULL, serial INTEGER NOT NULL,
   confirmed_at REAL NOT NULL, routes TEXT NOT NULL, rules BLOB NOT NULL
 );
 CREATE TABLE own_rules (digest TEXT NOT NULL, serial INTEGER NOT NULL);
-"""
-_SINCE_3 = """
 CREATE TABLE upload_log (
   filename TEXT NOT NULL, at TEXT NOT NULL, action TEXT NOT NULL, user TEXT NOT NULL,
   reason TEXT NOT NULL
 );
 CREATE INDEX upload_log_by_file ON upload_log (filename);
-INSERT INTO upload_log SELECT filename, uploaded, 'upload', owner, '' FROM uploads;
-INSERT OR IGNORE INTO routes SELECT name, 'private' FROM peer_names;
-DROP TABLE peer_names;
 """
-_UPGRADES = (_DDL, _SINCE_2, _SINCE_3)
-"""Each leads from the version that is its index to the next one."""
 TABLES = (
     "tokens", "uploads", "routes", "rulings", "blocked_nodes", "teams", "own_rules", "upload_log",
 )  # fmt: skip
@@ -84,10 +70,11 @@ class StateLost(DpipError):
 
 
 class State:
-    """The open `state.db` of a home, which is created or upgraded if necessary. Thread-safe.
+    """The open `state.db` of a home, which is created if necessary. Thread-safe.
 
     `recovering` is for `dpip node recover`: it accepts that data is missing. Opening and all
-    methods raise StateLost, HomeNotWritable, DiskFull, DatabaseBusy and DatabaseTooNew.
+    methods raise StateLost, HomeNotWritable, DiskFull, DatabaseBusy, HomeTooOld and
+    DatabaseTooNew.
     """
 
     def __init__(self, home: Path, *, recovering: bool = False) -> None:
@@ -98,25 +85,22 @@ class State:
         # The mark is written after the database and read before it, so a new home is never refused.
         had_one = not recovering and paths.state_mark.exists()
 
-        def create(_: sqlite3.Connection, version: int) -> str:
-            if had_one and not version:
+        def schema() -> str:
+            if had_one:
                 raise StateLost(f"{self._path} is missing or empty; it lists the private names")
-            return "".join(_UPGRADES[version:])
+            return _DDL
 
-        format_ = DatabaseFormat(VERSION, create, TABLES, has_log=False)
-        with _damage_as_loss(), contextlib.ExitStack() as undo:
+        format_ = DatabaseFormat(STATE_FORMAT, schema, TABLES, has_log=False)
+        with _damage_as_loss():
             # With FULL, SQLite does not sync the deletion of its rollback journal, and a power cut
             # undoes the last commit.
             self._connection, _ = open_database(
                 self._path, format_, repair=False, synchronous="EXTRA"
             )
-            undo.callback(self._connection.close)
-            protect(self._path)
+        protect(self._path)
+        with contextlib.suppress(OSError):  # the next process tries again
             if not paths.state_mark.exists():
-                with contextlib.suppress(OSError):  # the next process tries again
-                    paths.state_mark.write_text(_MARK)
-            upgrade_home(paths, self._connection, skip_damaged=recovering)
-            undo.pop_all()
+                paths.state_mark.write_text(_MARK)
 
     def close(self) -> None:
         """Close the database."""

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.errors import AlreadyRunning, HomeNotWritable
-from dpip.home import Home, belongs_to_process, disk_errors
+from dpip.home import Home, belongs_to_process, check_format, disk_errors
 from dpip.http.urls import without_credentials
 from dpip.ipc.process import home_lock, is_own_directory, read_record, temporary_home
 from dpip.ipfs.disk.archives import Archives
@@ -25,7 +25,6 @@ from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.rebuild import rebuild_catalog
 from dpip.store.sqlite import DAMAGED
-from dpip.store.upgrade_extra_indexes import import_extra_indexes
 from dpip.system.files import is_read_only
 
 if TYPE_CHECKING:
@@ -65,7 +64,6 @@ class Stores(Databases):
             text = "%s could not be read and was rebuilt"
             log.warning(text, self.home.blocks / INDEX, extra=DAMAGED)
         _restore_catalog(home, self)
-        import_extra_indexes(home, self.catalog, archives, self.owner_files)
         disk_reserve.refill(home, was_full=was_full)
 
 
@@ -100,14 +98,14 @@ def saved_index_url(settings: Settings, catalog: Catalog) -> str | None:
 # data is lost when the node stops.
 
 LINKED = (Home.whole_archives, Home.packs)
-LEFT_OUT = (Home.reserve, Home.partial_downloads, Home.extra_indexes, Home.tools)
+LEFT_OUT = (Home.reserve, Home.partial_downloads, Home.tools)
 
 
 @contextmanager
 def locked_home(settings: Settings) -> Iterator[Settings]:
     """Lock a home for one node, and yield the settings to run it with.
 
-    Raises AlreadyRunning, HomeNotWritable and DiskFull.
+    Raises AlreadyRunning, HomeTooOld, HomeNotWritable and DiskFull.
     """
     home = settings.home
     if not is_read_only(home):
@@ -116,6 +114,7 @@ def locked_home(settings: Settings) -> Iterator[Settings]:
         return
     if (found := read_record(home)) is not None:
         raise AlreadyRunning(f"a node already runs on {home} at {found.url} (process {found.pid})")
+    check_format(home)  # here, so that the error names the home and not its copy
     copy = temporary_home(home)
     with disk_errors(copy):
         copy.mkdir(mode=0o700, exist_ok=True)

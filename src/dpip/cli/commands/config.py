@@ -103,7 +103,6 @@ def change(home: Path, name: str, value: str | None) -> bytes:
     path = Home(home).config
     document = toml_files.read(path)
     before = toml_files.encode(document)
-    settings.upgrade(document)
     if value is not None:
         parsed = _checked(home, name, value)
         document[name] = (

@@ -17,7 +17,7 @@ from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import print_result
 from dpip.client import control
 from dpip.errors import NotRunning
-from dpip.home import Home
+from dpip.home import Home, check_format
 from dpip.ipc.process import read_record
 from dpip.peers.news.trust import key_hash
 from dpip.peers.peer import PeerStatus
@@ -74,6 +74,7 @@ def run(args: argparse.Namespace) -> int:
 
 def _state(config: Settings) -> KoiState:
     """Return the state of the home. A new node creates it only after it has begun to answer."""
+    check_format(config.home)  # reading the database would create files beside it
     state = KoiState(Home(config.home).koi)
     deadline = time.monotonic() + config.timeouts.node_settling
     while read_record(config.home) is not None and time.monotonic() < deadline:

@@ -141,11 +141,10 @@ class Traffic:
         """Return the counters in that JSON; invalid data counts as zero."""
         traffic = cls()
         try:
-            traffic._month, monthly, total, *more = json.loads(text)
+            traffic._month, monthly, total, hours, unserved = json.loads(text)
             traffic._monthly, traffic.total = _counters(monthly), _counters(total)
-            hours = more[0] if more else {}
             traffic.hours = {int(hour): _counters(table) for hour, table in hours.items()}
-            traffic._unserved = dict.fromkeys(more[1] if len(more) > 1 else ())
+            traffic._unserved = dict.fromkeys(unserved)
         except (ValueError, TypeError, AttributeError):
             return cls()
         return traffic

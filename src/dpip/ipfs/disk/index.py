@@ -39,10 +39,6 @@ if TYPE_CHECKING:
 
 
 VERSION = 1
-NAMED_PINS = """
-CREATE INDEX IF NOT EXISTS named_pins ON pins (name) WHERE name <> 'archive';
-"""
-"""Index for pins by name, without the automatic pins, of which there can be millions."""
 SCHEMA = """
 CREATE TABLE packs (id INTEGER PRIMARY KEY AUTOINCREMENT, size INTEGER NOT NULL);
 CREATE TABLE frames (
@@ -57,6 +53,8 @@ CREATE TABLE blocks (
 CREATE INDEX blocks_of_frame ON blocks (frame);
 CREATE TABLE pins (
   cid BLOB NOT NULL, name TEXT NOT NULL, PRIMARY KEY (cid, name)) WITHOUT ROWID;
+-- Without the automatic pins, of which there can be millions.
+CREATE INDEX named_pins ON pins (name) WHERE name <> 'archive';
 CREATE TABLE pinned (changes INTEGER NOT NULL);
 INSERT INTO pinned VALUES (0);
 CREATE TRIGGER pin_added AFTER INSERT ON pins
@@ -75,7 +73,7 @@ CREATE TABLE proved (key BLOB PRIMARY KEY, encoder TEXT NOT NULL) WITHOUT ROWID;
 """
 
 
-FORMAT = DatabaseFormat(VERSION, lambda _, version: SCHEMA + NAMED_PINS if version == 0 else "")
+FORMAT = DatabaseFormat(VERSION, lambda: SCHEMA)
 
 
 class BlockIndex:
@@ -90,7 +88,6 @@ class BlockIndex:
             with store_errors(path):
                 self._writer = connect(path, FORMAT)
                 self._open.append(self._writer)
-                self._writer.execute(NAMED_PINS)
                 self._file = path.stat()
         except BaseException:
             self.close()

@@ -10,6 +10,7 @@ import sqlite3
 import threading
 from typing import TYPE_CHECKING, Any
 
+from dpip.home import PEER_DATABASE_FORMAT
 from dpip.ipfs.database import DatabaseFormat
 from dpip.store.sqlite import handle_sqlite_error, open_database
 
@@ -21,10 +22,8 @@ _DDL = """
 CREATE TABLE IF NOT EXISTS pending (name TEXT PRIMARY KEY, stamp INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS applied (name TEXT PRIMARY KEY, etag TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
-DROP TABLE IF EXISTS guarded; DROP TABLE IF EXISTS dropped; DROP TABLE IF EXISTS orders;
 """
-FORMAT = DatabaseFormat(2, lambda _, __: _DDL, ("pending", "applied", "meta"))
-"""Version 1 had more tables, which `dpip.store.upgrade` has copied before this one is opened."""
+FORMAT = DatabaseFormat(PEER_DATABASE_FORMAT, lambda: _DDL, ("pending", "applied", "meta"))
 _CURSOR = "cursor"
 
 

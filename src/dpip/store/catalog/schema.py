@@ -7,21 +7,17 @@ All data can be restored: pages from upstream, archives from their directory. Se
 from __future__ import annotations
 
 import secrets
-import sqlite3
-from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError
+from dpip.home import CATALOG_FORMAT
 from dpip.ipfs.database import DatabaseFormat
-from dpip.store.catalog import triggers, upgrade
+from dpip.store.catalog import triggers
 from dpip.store.sqlite import open_database
 
 if TYPE_CHECKING:
+    import sqlite3
     from pathlib import Path
 
-VERSION = 10
-OLDEST_VERSION = 9
-"""The oldest format that can be upgraded."""
 TABLES = (
     "projects", "pages", "listings", "files", "archives", "metadata", "changes",
     "tombstones", "followed", "marks", "provenance", "arrivals",
@@ -83,34 +79,8 @@ CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT NOT NULL) WIT
 """
 
 
-class CatalogTooOld(DpipError):
-    """The catalog was written by a version of dpip that is too old to upgrade from."""
-
-    slug = "catalog-too-old"
-    exit_code = 3
-    default_hint = (
-        "move the file out of the home; stored packages stay, but routes may be lost, so check"
-        " `dpip rules route list` before you install"
-    )
-
-
-def check_format(path: Path) -> None:
-    """Raise CatalogTooOld, without changing the file, if a catalog cannot be upgraded."""
-    if not path.exists():
-        return
-    # Other errors are reported, or repaired, when the catalog is opened.
-    with suppress(sqlite3.Error), closing(sqlite3.connect(path)) as connection:
-        (version,) = connection.execute("PRAGMA user_version").fetchone()
-        if 0 < version < OLDEST_VERSION:
-            raise CatalogTooOld(
-                f"{path} has format {version}, but this release reads formats from"
-                f" {OLDEST_VERSION} on only"
-            )
-
-
 def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
     """Open or create the catalog; also return the new path of a damaged one that was replaced."""
-    check_format(path)
     connection, aside = open_database(path, FORMAT, synchronous="NORMAL")
     # Savepoints would otherwise copy all changed pages to a temporary file.
     connection.execute("PRAGMA temp_store=MEMORY")
@@ -118,12 +88,9 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
     return connection, aside
 
 
-def _upgrade(connection: sqlite3.Connection, version: int) -> str:
-    """Return the SQL that creates a catalog, or upgrades one of the last format."""
-    made = f"{_DDL} {triggers.DDL}"
-    if version:
-        return upgrade.from_version_9(connection, made)
-    return f"{made} PRAGMA application_id={secrets.randbelow(2**31)};"
+def _schema() -> str:
+    """Return the SQL that creates a catalog, with a random number that tells it from others."""
+    return f"{_DDL} {triggers.DDL} PRAGMA application_id={secrets.randbelow(2**31)};"
 
 
-FORMAT = DatabaseFormat(VERSION, _upgrade, TABLES)
+FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES)

@@ -23,7 +23,6 @@ CREATE TRIGGER IF NOT EXISTS archive_went AFTER DELETE ON archives BEGIN
   UPDATE totals SET value=value-old.size WHERE key='archive_bytes';
 END;
 """
-TRIGGERS = ("page_came", "page_went", "archive_came", "archive_went")
 COUNT = """
 REPLACE INTO totals SELECT 'pages', count(*) FROM pages;
 REPLACE INTO totals SELECT 'archives', count(*) FROM archives;

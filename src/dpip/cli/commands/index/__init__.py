@@ -30,7 +30,7 @@ from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary, terminal_of
 from dpip.client import control
 from dpip.errors import DpipError, UsageError
-from dpip.home import Home, prepare
+from dpip.home import Home, check_format, prepare
 from dpip.index.sharing import UpstreamSharing
 from dpip.ipc.process import read_record
 from dpip.ipfs.names import ipns
@@ -127,6 +127,7 @@ def _add_snapshot_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code."""
     config = settings.load()
+    check_format(config.home)
     if getattr(args, "serve", None):
         _address(args.serve)
     if args.action == "list":

@@ -23,6 +23,7 @@ from dpip.client.setup import pip_settings, plain_tools, project_environment
 from dpip.client.team import team_lines
 from dpip.client.tool_settings import names_proxy
 from dpip.errors import NotRunning, PortTaken
+from dpip.home import check_format
 from dpip.http.pip_config import PipMissing, environment_python, pip_indexes, user_environment
 from dpip.ipc.admin import Admin
 from dpip.ipc.process import read_record
@@ -50,6 +51,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Print the findings; returns 1 if something bypasses the node, or the node has a problem."""
     config = settings.load()
+    check_format(config.home)
     is_active = os.environ.get("VIRTUAL_ENV")
     environment = None if is_active else project_environment(Path.cwd(), os.environ)
     python = environment.joinpath(*PYTHON) if environment else environment_python()

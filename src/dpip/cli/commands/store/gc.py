@@ -11,6 +11,7 @@ from dpip.cli.arguments import add_home, add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
 from dpip.errors import NotRunning
+from dpip.home import check_format
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import PIN
 from dpip.ipfs.disk.collect import GRACE, collect
@@ -62,6 +63,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Delete, keep the size limits, and compact the store; returns the exit code."""
     home = settings.load().home
+    check_format(home)  # not `prepare`, which may need the space that is released first
     was_full = disk_reserve.release(home)
     try:
         return _collect(args)
