@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import contextlib
 import json
 import subprocess
 import sys
@@ -11,10 +12,12 @@ from urllib.error import HTTPError
 from urllib.parse import urljoin
 
 import pytest
-from tests.node.nodes import dpip, node
+from tests.node.nodes import dpip, node, node_process
 from tests.peers.transfer.lab import CountingIndex
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 from tests.waiting import until
+
+from dpip.ipc.process import read_record
 
 pytestmark = pytest.mark.process
 
@@ -30,7 +33,10 @@ def upstream() -> FixtureIndex:
 
 
 def mirror(home: Path, *words: str) -> tuple[int, dict[str, Any]]:
-    done = dpip("mirror", *words, "--home", str(home), "--json")
+    # The command would start a node as a process, which takes much longer.
+    needs_node = words[0] == "sync" and read_record(home) is None
+    with node(home) if needs_node else contextlib.nullcontext():
+        done = dpip("mirror", *words, "--home", str(home), "--json")
     assert done.stdout, done.stderr
     return done.returncode, json.loads(done.stdout)
 
@@ -187,11 +193,15 @@ def test_a_killed_sync_is_resumed(tmp_path: Path) -> None:
         part = tmp_path / "archives" / "arriving" / f"{large.sha256}.part"
         dpip("mirror", "init", "--home", str(tmp_path), "--index-url", index.url)
         command = [sys.executable, "-m", "dpip", "mirror", "sync", "--home", str(tmp_path)]
-        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as running:
+        with (
+            node_process(tmp_path) as downloading,
+            subprocess.Popen(command, stdout=subprocess.DEVNULL) as running,
+        ):
             try:
                 until(lambda: part.exists() and part.stat().st_size > 500_000)
             finally:
                 running.kill()
+                downloading.kill()
         asked = len(index.requests)
         code, answer = mirror(tmp_path, "status")
         assert code == 1

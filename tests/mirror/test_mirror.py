@@ -8,27 +8,19 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.mirror.syncing import sync, sync_in_running_node
 from tests.node.nodes import AnyNode, node
 from tests.peers.processes import fetch
 from tests.simple.fixture_index import Archive, FixtureIndex, Switches, wheel
 from tests.waiting import until
 
-from dpip import settings
 from dpip.mirror import mirror
-from dpip.mirror.sync.queue import Coverage
-from dpip.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
 
 BOMB = b"""<?xml version='1.0'?><!DOCTYPE b [<!ENTITY a "aaaaaaaaaa"><!ENTITY b "&a;&a;&a;">]>
 <methodResponse><params><param><value>&b;</value></param></params></methodResponse>"""
-
-
-def sync(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:
-    config = settings.load({"home": str(home), "index_url": index.url})
-    limits = SyncLimits(max_wait=0.0)
-    return mirror.sync(config, limits=limits, progress=lambda _: None)
 
 
 def upstream() -> FixtureIndex:
@@ -85,7 +77,7 @@ def test_the_changelog_can_be_disabled(tmp_path: Path, rules: dict[str, Any]) ->
 
 @pytest.fixture
 def beside(tmp_path: Path) -> Iterator[tuple[AnyNode, FixtureIndex, Archive]]:
-    """Yield a node with a file, and a home `b` whose stopped node knows it as a peer."""
+    """Yield a node with a file, while the node of a home `b` knows it as a peer."""
     made = wheel("thing", "1.0", size=200_000)
     with FixtureIndex() as index:
         index.add("thing", made)
@@ -95,16 +87,16 @@ def beside(tmp_path: Path) -> Iterator[tuple[AnyNode, FixtureIndex, Archive]]:
             assert fetch(f"{a.url}/files/{made.sha256}/{made.filename}") == made.content
             with node(tmp_path / "b", *flags, "--first-contact", a.url) as b:
                 until(lambda: json.loads(fetch(f"{b.url}/healthz"))["peers"])
-            index.requests.clear()
-            mirror.write(tmp_path / "b", {})
-            yield a, index, made
+                index.requests.clear()
+                mirror.write(tmp_path / "b", {})
+                yield a, index, made
 
 
 def test_a_sync_downloads_from_peers(
     tmp_path: Path, beside: tuple[AnyNode, FixtureIndex, Archive]
 ) -> None:
     _, index, made = beside
-    done, covered = sync(tmp_path / "b", index)
+    done, covered = sync_in_running_node(tmp_path / "b", index)
     assert covered.complete
     assert (done.files, done.from_peers, done.bytes) == (1, 1, len(made.content))
     assert index.count("/packages/") == 0
@@ -116,7 +108,7 @@ def test_a_sync_is_complete_despite_a_lying_peer(
     a, index, made = beside
     [held] = (a.home / "archives" / "whole").glob(f"*/{made.sha256}/*")
     held.write_bytes(made.content[:-1] + b"x")
-    done, covered = sync(tmp_path / "b", index)
+    done, covered = sync_in_running_node(tmp_path / "b", index)
     assert covered.complete
     assert (done.files, done.from_peers) == (1, 0)
     [kept] = (tmp_path / "b" / "archives" / "whole").glob(f"*/{made.sha256}/*")
@@ -128,7 +120,7 @@ def test_a_sync_is_complete_despite_an_unreachable_peer(
 ) -> None:
     a, index, _ = beside
     a.stop()
-    done, covered = sync(tmp_path / "b", index)
+    done, covered = sync_in_running_node(tmp_path / "b", index)
     assert covered.complete
     assert (done.files, done.from_peers) == (1, 0)
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from tests.mirror.syncing import sync
 from tests.simple.fixture_index import FixtureIndex, Switches, sdist, wheel
 
-from dpip import settings
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.mirror import mirror
-from dpip.mirror.sync.queue import Coverage
-from dpip.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.simple import json_codec
 from dpip.store.catalog.catalog import Catalog
+
+pytestmark = pytest.mark.process
 
 OLD, NEW = wheel("plain", "1.0", requires=["other"]), wheel("plain", "2.0")
 SOURCE, OTHER = sdist("plain", "2.0"), wheel("other", "1.0")
@@ -30,12 +30,6 @@ def plain(*, hashes: bool, etag: bool) -> FixtureIndex:
     index.add("other", OTHER)
     index.add("empty")
     return index
-
-
-def sync(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:
-    config = settings.load({"home": str(home), "index_url": index.url})
-    limits = SyncLimits(max_wait=0.0)
-    return mirror.sync(config, limits=limits, progress=lambda _: None)
 
 
 @pytest.mark.parametrize("hashes", [True, False], ids=["hashes", "no hashes"])

@@ -1,4 +1,4 @@
-"""`dpip mirror sync` beside a running node, and offline."""
+"""`dpip mirror sync` and its node: one that it starts, one that is running, and offline."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from tests.contract.make_home import fetch
 from tests.guard.records import command
-from tests.node.nodes import node, node_process
+from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import patient
 from tests.waiting import until
@@ -19,6 +19,7 @@ from tests.waiting import until
 from dpip.cli.main import main
 from dpip.client import control
 from dpip.errors import DpipError
+from dpip.ipc.process import read_record
 from dpip.mirror import mirror
 from dpip.mirror.sync.sync import SyncLimits
 from dpip.node.admin.application import AdminApplication
@@ -67,22 +68,42 @@ def test_a_sync_takes_files_from_the_fleet(home: Path, index: FixtureIndex, tmp_
     assert index.count("/packages/") == 0
 
 
-def test_an_offline_node_serves_what_the_command_has_synced(home: Path) -> None:
-    with node(home, "--offline") as running:
-        assert command(home, "mirror", "sync", "--json")["complete"]
-        assert fetch(running.url, "demo") == DEMO.content
+def test_a_sync_starts_a_node_with_its_index_and_stops_it(home: Path, index: FixtureIndex) -> None:
+    with FixtureIndex() as other:
+        other.add("demo", DEMO, wheel("demo", "2.0"))
+        assert command(home, "mirror", "sync", "--index-url", other.url, "--json")["stored"] == 2
+    assert index.requests == []
+    assert "ready at" in (home / "node.log").read_text()
+    assert read_record(home) is None
 
 
-def test_the_command_finishes_a_sync_whose_node_is_killed(home: Path, index: FixtureIndex) -> None:
+def test_a_node_with_other_settings_is_neither_used_nor_stopped(
+    home: Path, index: FixtureIndex
+) -> None:
+    sync, other = ("mirror", "sync", "--home", str(home)), "http://127.0.0.1:9/simple/"
+    for flags, words, code, reason in (
+        (["--offline"], [], 2, "while its node is offline"),
+        (["--index-url", other], [], 5, f"the node's upstream is {other}"),
+        ([], ["--index-url", other], 5, "DPIP_INDEX_URL would change it"),
+    ):
+        with node(home, *flags):
+            done = dpip(*sync, *words)
+            assert (done.returncode, reason in done.stderr) == (code, True), done.stderr
+            assert read_record(home) is not None
+    assert index.count("/simple/demo") == 0
+
+
+def test_the_next_sync_finishes_one_whose_node_is_killed(home: Path, index: FixtureIndex) -> None:
     index.switches.status = 503
     with node_process(home) as running:
-
-        def kill(_: object) -> None:
-            running.kill()
-            index.switches.status = None
-
         settings = Settings(home=home, index_url=index.url, timeouts=patient())
-        assert mirror.sync(settings, limits=SyncLimits(), progress=kill)[1].complete
+        done, _ = mirror.sync(
+            settings, control.admin(home), limits=SyncLimits(), progress=lambda _: running.kill()
+        )
+    assert done.problems == ["the node stopped during the sync; the next sync continues it"]
+    index.switches.status = None
+    with node(home):
+        assert command(home, "mirror", "sync", "--json")["complete"]
 
 
 def test_a_sync_ends_with_its_command() -> None:

@@ -32,14 +32,19 @@ pytestmark = pytest.mark.process
 PROJECTS = verification.BATCH + 2
 
 
+def sync(home: Path) -> None:
+    with node(home):
+        done = dpip("mirror", "sync", "--home", str(home))
+    assert done.returncode == 0, done.stderr
+
+
 def mirrored(home: Path, index: FixtureIndex, count: int) -> None:
     for number in range(count):
         name = f"demo-{number:03}"
         index.add(name, wheel(name, "1.0"))
     made = dpip("mirror", "init", "--home", str(home), "--index-url", index.url)
     assert made.returncode == 0, made.stderr
-    done = dpip("mirror", "sync", "--home", str(home))
-    assert done.returncode == 0, done.stderr
+    sync(home)
 
 
 def verify(home: Path, *words: str) -> tuple[int, dict[str, Any]]:
@@ -80,7 +85,7 @@ def test_archives_that_were_taken_apart_are_hashed_and_not_put_back(tmp_path: Pa
     with FixtureIndex() as index:
         index.add("demo", archive)
         dpip("mirror", "init", "--home", str(tmp_path), "--index-url", index.url)
-        assert dpip("mirror", "sync", "--home", str(tmp_path)).returncode == 0
+        sync(tmp_path)
         with opened(tmp_path) as archives:
             archives.add(archive.sha256)
             archives.files.delete(archive.sha256)
@@ -104,7 +109,7 @@ def test_archives_that_no_page_lists_are_extra(tmp_path: Path) -> None:
         index.projects["demo-000"].clear()
         index.add("demo-000", wheel("demo-000", "2.0"))
         index.switches.serial = 2000
-        assert dpip("mirror", "sync", "--home", str(tmp_path)).returncode == 0
+        sync(tmp_path)
         assert verify(tmp_path)[0] == 0, "what upstream deleted has a tombstone"
         stray, uploaded = wheel("stray", "1.0"), wheel("ours", "1.0")
         put(tmp_path, stray)
@@ -166,7 +171,7 @@ def attested(home: Path, index: FixtureIndex, maker: Maker, *archives: Archive) 
     index.add("demo", *archives)
     index.provenance[archives[0].filename] = maker.provenance()
     dpip("mirror", "init", "--home", str(home), "--index-url", index.url)
-    assert dpip("mirror", "sync", "--home", str(home)).returncode == 0
+    sync(home)
     root = home / "root.json"
     root.write_bytes(maker.trusted_root())
     return root

@@ -48,6 +48,12 @@ def ask(home: Path, *words: str, code: int = 0) -> Any:
     return json.loads(run(home, *words, "--json", code=code))
 
 
+def sync(home: Path) -> Any:
+    """Sync a mirror. The command would start a node as a process, which takes much longer."""
+    with node(home):
+        return ask(home, "mirror", "sync")
+
+
 def get(url: str) -> bytes:
     with urllib.request.urlopen(url, timeout=60) as response:
         return bytes(response.read())
@@ -76,17 +82,17 @@ def upstream(monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIndex]:
 def head(upstream: FixtureIndex, tmp_path: Path) -> Any:
     """The head of a mirror that lacks upstream's newest release."""
     run(tmp_path / "mirror", "mirror", "init", "--allow", "demo", "--publish", "team")
-    published = ask(tmp_path / "mirror", "mirror", "sync")["published"]
+    published = sync(tmp_path / "mirror")["published"]
     upstream.add("demo", NEW)
     return published
 
 
 def test_mirror_publishes_only_rounds_that_changed_something(head: Any, tmp_path: Path) -> None:
-    rounds = [ask(tmp_path / "mirror", "mirror", "sync")["published"] for _ in range(2)]
+    rounds = [sync(tmp_path / "mirror")["published"] for _ in range(2)]
     assert head["sequence"] < rounds[0]["sequence"] == rounds[1]["sequence"]
     assert f"published as {head['name']}, " in run(tmp_path / "mirror", "mirror", "status")
     run(tmp_path / "other", "mirror", "init", "--allow", "demo", "--publish", "team")
-    assert ask(tmp_path / "other", "mirror", "sync")["published"]["name"] != head["name"]
+    assert sync(tmp_path / "other")["published"]["name"] != head["name"]
 
 
 def test_follower_gets_all_of_upstream_with_and_without_the_publisher(
@@ -161,7 +167,7 @@ def test_closed_index_wins_over_upstream_in_resolve_and_mirror_sync(
 
 def test_root_is_followed_by_its_cid(head: Any, tmp_path: Path) -> None:
     home = tmp_path / "home"
-    run(tmp_path / "mirror", "mirror", "sync")
+    sync(tmp_path / "mirror")
     with node(tmp_path / "mirror") as publisher:
         follow(home, "--only", f"{head['root']}@{publisher.url}")
         with node(home) as follower:

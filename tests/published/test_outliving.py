@@ -12,12 +12,13 @@ import pytest
 from tests import programs
 from tests.ipfs import swarms
 from tests.node.nodes import dpip, node, node_process
-from tests.published.test_following import ask, get, run
+from tests.published.test_following import ask, get, run, sync
 from tests.published.test_kubo import install, mounted
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.home import Home
+from dpip.ipc.process import read_record
 from dpip.ipfs.cid import CID
 from dpip.ipfs.kubo.rpc import Kubo
 from dpip.ipfs.names import ipns
@@ -44,7 +45,8 @@ def publish(home: Path, upstream: FixtureIndex | None = None) -> Any:
         for name, file in {"demo": DEMO, "needed": NEEDED, "unused": UNUSED}.items():
             index.add(name, file)
         run(home, "mirror", "init", "--index-url", index.url, "--publish", "self")
-        return ask(home, "mirror", "sync")["published"]
+        done = ask(home, "mirror", "sync") if read_record(home) else sync(home)
+        return done["published"]
 
 
 def serves(url: str) -> bool:
@@ -102,7 +104,7 @@ def test_whole_index_is_kept_and_followed(tmp_path: Path) -> None:
     def pins() -> dict[str, str]:
         return {pin["name"]: f"/ipfs/{pin['cid']}" for pin in ask(b, "store", "pins")}
 
-    with node(a, "--offline") as publisher, FixtureIndex() as upstream:
+    with FixtureIndex() as upstream, node(a, "--index-url", upstream.url) as publisher:
         head = publish(a, upstream)
         run(b, "index", "use", "--keep", f"{head['name']}@{publisher.url}")
         run(b, "ipfs", "verify", head["root"])

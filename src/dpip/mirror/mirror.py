@@ -5,9 +5,7 @@ See `dpip.mirror.rules.config` for the configuration. Without it, a home is only
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import time
 import tomllib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -17,45 +15,27 @@ from filelock import FileLock, Timeout
 from dpip import toml_files
 from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
 from dpip.home import Home, prepare
-from dpip.http.pip_config import is_of_one_command, is_upstream, lacks_connection
-from dpip.index.files.downloads import Downloader
-from dpip.index.files.files import Files
-from dpip.index.files.provenance import ProvenanceStore
-from dpip.index.files.restricted_files import PrivateFiles
-from dpip.index.files.sources import BucketSource, OriginSource
-from dpip.index.files.traffic import Traffic
-from dpip.index.upstream import ConfiguredUpstream
-from dpip.ipc.admin import Admin, NodeUnreachable
 from dpip.mirror.dependency_closure import closure_finder
 from dpip.mirror.published_index import publish_mirror
 from dpip.mirror.required import MirrorInputs, read_inputs
 from dpip.mirror.rules.config import parse_config
-from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
 from dpip.mirror.rules.scope import MirrorScope, decode_closure, encode_closure, fingerprint
 from dpip.mirror.sync.queue import SyncQueue, coverage
-from dpip.mirror.sync.sync import Sync, SyncLimits, SyncRound
-from dpip.mirror.sync_peers import open_peers
+from dpip.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.output import OutputFile
-from dpip.published.followed import open_followed_indexes
 from dpip.published.kubo import KuboUnavailable
-from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store import content_store
 from dpip.store.databases import Databases
-from dpip.store.owner_files import Audience, OwnerFiles
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from dpip.index.protocols import FileFetcher, PageFetcher
-    from dpip.ipc.process import RunningNode
-    from dpip.ipfs.disk.archive_store import ArchiveStore
+    from dpip.ipc.admin import Admin
     from dpip.mirror.rules.config import MirrorConfig as Selection
     from dpip.mirror.rules.filters import Required
     from dpip.mirror.rules.scope import FindClosure
     from dpip.mirror.sync.queue import Coverage
     from dpip.settings import Settings
-    from dpip.store.catalog.catalog import Catalog
 
 BEFORE = ".toml.before"
 """Suffix of the previous configuration after `dpip mirror init`."""
@@ -204,180 +184,38 @@ def sync_lock(home: Path) -> Iterator[None]:
         lock.release()
 
 
-def build_sync(
-    scope: MirrorScope,
-    *,
-    upstream: ConfiguredUpstream,
-    pages: PageFetcher,
-    catalog: Catalog,
-    archives: ArchiveStore,
-    downloader: Downloader,
-    files: Files,
-    owner_files: OwnerFiles,
-    is_own: Callable[[str], bool],
-    limits: SyncLimits,
-    progress: Callable[[SyncRound], object] = lambda _: None,
-) -> Sync:
-    """Return a sync that works with these parts, which are a node's or a command's.
-
-    `pages` are those of upstream with the followed indexes in front of them.
-    """
-    return Sync(
-        upstream=pages,
-        # Upstream's changelog does not cover followed indexes.
-        changelog=upstream.changelog if scope.config.changelog and pages is upstream else None,
-        index_url=lambda: upstream.root,
-        scope=scope,
-        rules=scope.fingerprint,
-        is_own=is_own,
-        catalog=catalog,
-        queue=SyncQueue(catalog),
-        archives=archives,
-        downloader=downloader,
-        metadata_filter=MetadataFilter(catalog, read_through(lambda: files)),
-        now=time.time,
-        limits=limits,
-        progress=progress,
-        owner_only=owner_files,
-        origin=upstream,
-    )
-
-
-async def _sync_here(
-    settings: Settings,
-    databases: Databases,
-    scope: MirrorScope,
-    limits: SyncLimits,
-    progress: Callable[[SyncRound], object],
-) -> SyncRound:
-    """Sync once in this process."""
-    upstream, traffic = ConfiguredUpstream(settings), Traffic()
-    catalog, routes = databases.catalog, databases.routes()
-    async with contextlib.AsyncExitStack() as until_done:
-        contents = until_done.enter_context(content_store.opened(settings.home))
-        catalog.check_against(contents.has)
-        archives = contents.files
-        until_done.push_async_callback(upstream.aclose)
-        following = _with_followed(settings, upstream, databases)
-        pages, origin = await until_done.enter_async_context(following)
-
-        def is_own(name: str) -> bool:
-            return routes.source_of(name) == DEFAULT_SOURCE
-
-        peers = await until_done.enter_async_context(open_peers(settings, is_own, traffic))
-        bucket = BucketSource(archives, lambda name: not is_own(name))
-        owner_files = OwnerFiles(settings.home)
-        downloader = Downloader(
-            sources=[bucket, peers, OriginSource(origin)],
-            archives=archives,
-            catalog=catalog,
-            now=time.time,
-            max_size=settings.max_file_size,
-            timeouts=settings.timeouts,
-            traffic=traffic,
-            audience=Audience(owner_files, catalog, is_public=lambda _: False),
-        )
-        downloader.after_storing(ProvenanceStore(catalog, upstream).prefetch)
-        until_done.push_async_callback(downloader.close)
-        files = Files(
-            archives=archives,
-            catalog=catalog,
-            downloader=downloader,
-            upstream=origin,
-            offline=False,
-            timeouts=settings.timeouts,
-            share_metadata=peers.metadata,
-        )
-        done = await build_sync(
-            scope,
-            upstream=upstream,
-            pages=pages,
-            catalog=catalog,
-            archives=archives,
-            downloader=downloader,
-            files=files,
-            owner_files=owner_files,
-            is_own=is_own,
-            limits=limits,
-            progress=progress,
-        ).run()
-    done.from_peers, done.bytes_saved = traffic.total["peer_files"], traffic.saved_by_deltas
-    return done
-
-
 def _sync_in_node(
-    settings: Settings, limits: SyncLimits, progress: Callable[[SyncRound], object]
-) -> SyncRound | None:
-    """Have the home's node sync once. None if there is none, or if it stopped before the end.
-
-    A node that is offline, or has another upstream than the command names, is not asked either.
-    """
-    with contextlib.suppress(NotRunning, NodeUnreachable):
-        if (admin := Admin.find(settings.home)) is None:
-            return None
-        node = admin.get("upstream")
-        if node["offline"] or not _has_same_index(settings, admin.node, node):
-            return None
-        for report in admin.stream(
+    node: Admin, limits: SyncLimits, progress: Callable[[SyncRound], object]
+) -> SyncRound:
+    """Have a node sync once, and return what it has done."""
+    state = SyncRound()
+    # A node may be restarted at any time. That is no reason to end `dpip mirror sync --follow`.
+    with contextlib.suppress(NotRunning):
+        for report in node.stream(
             "sync", workers=limits.workers, max_wait=limits.max_wait, recheck=limits.recheck
         ):
             progress(state := SyncRound(**report["round"]))
             if report["done"]:
                 return state
-    return None
-
-
-def _has_same_index(settings: Settings, node: RunningNode, upstream: dict[str, Any]) -> bool:
-    """Return whether a node would mirror the index that this command means."""
-    if settings.index_url:
-        return bool(upstream["index_url"] == settings.index_url)
-    if node.variables is None and not is_of_one_command(settings.url):
-        # The user has started the node with its upstream, and this command names no other.
-        return True
-    return is_upstream(settings.url, upstream) and not lacks_connection(upstream, upstream["url"])
-
-
-@contextlib.asynccontextmanager
-async def _with_followed(
-    settings: Settings, upstream: ConfiguredUpstream, databases: Databases
-) -> AsyncIterator[tuple[PageFetcher, FileFetcher]]:
-    """Yield upstream with the followed indexes in front of it, as the node has them."""
-    if not settings.followed_indexes:
-        yield upstream, upstream
-        return
-    with content_store.opened(settings.home) as contents:
-        private = PrivateFiles.of(databases, contents)
-        following = open_followed_indexes(settings, private.blocks_for_indexes(contents))
-        try:
-            # Pages that were stored before this time do not count.
-            following.closed_since()
-            if not settings.offline:
-                await following.refresh()
-            yield following.wrap(upstream, upstream, databases.catalog)
-        finally:
-            await following.aclose()
+    state.problems.append("the node stopped during the sync; the next sync continues it")
+    return state
 
 
 def sync(
-    settings: Settings, *, limits: SyncLimits, progress: Callable[[SyncRound], object]
+    settings: Settings, node: Admin, *, limits: SyncLimits, progress: Callable[[SyncRound], object]
 ) -> tuple[SyncRound, Coverage]:
     """Sync once; return what was done, and how complete the mirror is.
 
-    The node downloads if it is running. Resolving and publishing are done here, so that they do not
-    slow it down. Raises UsageError if dpip is offline.
+    The home's node downloads. Resolving and publishing are done here, so that they do not slow it
+    down.
     """
-    if settings.offline:
-        hint = "run `dpip config unset offline`, or set DPIP_OFFLINE=false for this command"
-        raise UsageError("a mirror cannot be synced offline", hint=hint)
     configured = read(settings.home)
     with Databases(settings.home) as databases:
         queue = SyncQueue(databases.catalog)
         problems = _store_closure(
             configured, queue, closure_finder(settings, configured.inputs.installs)
         )
-        done = _sync_in_node(settings, limits, progress) or asyncio.run(
-            _sync_here(settings, databases, scope_of(configured, queue), limits, progress)
-        )
+        done = _sync_in_node(node, limits, progress)
         covered = coverage(databases.catalog)
     done.problems += problems
     if key := configured.selection.publish:

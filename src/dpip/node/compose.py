@@ -291,7 +291,7 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         guarding=guarding,
         page_writes=page_writes,
         koi_node=koi_node,
-        peers=PeerNetwork(graph, settings.timeouts, graph.own_url),
+        peers=PeerNetwork(graph, settings.timeouts),
         traffic=Traffic.decode(stored.catalog.get_mark(TRAFFIC_MARK) or ""),
         routing=ipfs_content.routing(
             settings, access.reader_blocks, access.public_blocks, network.heads.is_followed

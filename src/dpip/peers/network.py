@@ -16,9 +16,9 @@ from dpip.peers.peer import LocalNode, PeerStatus
 from dpip.peers.table import PeerTable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Mapping
 
-    from dpip.peers.discovery.koi import PeerGraph, StoredPeers
+    from dpip.peers.discovery.koi import PeerGraph
     from dpip.peers.peer import Discovery
     from dpip.settings import Settings
     from dpip.timeouts import Timeouts
@@ -31,15 +31,10 @@ SEARCH_INTERVAL = 15.0
 
 
 class PeerNetwork:
-    """The peers of a node, or of a command. `own_url`: see `LocalNode`."""
+    """The peers of a node."""
 
-    def __init__(
-        self,
-        koi: PeerGraph | StoredPeers,
-        timeouts: Timeouts,
-        own_url: Callable[[], str] = lambda: "",
-    ) -> None:
-        self.local = LocalNode(own_url)
+    def __init__(self, koi: PeerGraph, timeouts: Timeouts) -> None:
+        self.local = LocalNode(koi.own_url)
         self.addresses = PeerAddresses()
         self.timeouts = timeouts
         """The time-outs for the kind of network that is searched."""

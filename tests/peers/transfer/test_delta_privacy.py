@@ -25,7 +25,7 @@ def test_a_peer_cannot_confirm_a_guess_at_a_private_block(*, is_public: bool) ->
 
     async def request(cids: Sequence[CID]) -> bytes:
         requested.extend(cids)
-        return Recipes(theirs).pack(recipe, list(map(str, cids)))
+        return Recipes(theirs, theirs.has).pack(recipe, list(map(str, cids)))
 
     def has(cid: CID) -> bool:
         return ours.has(cid) and (is_public or cid != GUESS.cid)

@@ -17,17 +17,13 @@ from tests.peers.transfer.local import (
     Run,
 )
 from tests.simple.fixture_index import Archive, wheel
-from tests.timeouts import patient
 from tests.waiting import until_async
 
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
-from dpip.mirror import mirror
-from dpip.mirror.sync.sync import SyncLimits
 from dpip.peers.client import HELLO, ContentKey
 from dpip.peers.protocol import ContentKind
 from dpip.peers.transfer.deltas import Recipes
-from dpip.settings import Settings
 
 WAYS = pytest.mark.parametrize("way", ["cluster", "first_contact"])
 
@@ -59,19 +55,6 @@ def test_cold_nodes_take_one_copy(run: Run, way: str, count: int) -> None:
         for node in local.nodes.values():
             assert len(node.peers.report(node.koi_node.delivery_problems())) == count - 1
             assert bool(node.peers.local.port) == (way == "cluster"), "only then is the port open"
-
-    run(scenario)
-
-
-def test_a_sync_without_a_node_downloads_from_the_cluster(run: Run) -> None:
-    async def scenario(local: LocalNetwork) -> None:
-        await local.install(url := await local.node())
-        mirror.write(home := local.folder / "mirror", {"changelog": False})
-        settings = Settings(home=home, index_url=local.index.url, cluster=url, timeouts=patient())
-        done, _ = await asyncio.to_thread(
-            mirror.sync, settings, limits=SyncLimits(), progress=lambda _: None
-        )
-        assert (done.files, done.from_peers, local.index.downloaders) == (1, 1, ["127.0.0.1"])
 
     run(scenario)
 

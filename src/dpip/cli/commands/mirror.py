@@ -5,11 +5,13 @@
     dpip mirror status
 
 The selected projects and files are configured in `mirror.toml` in the home. The next sync applies
-changes of it also to what is stored. A node on the same home serves the mirror.
+changes of it also to what is stored. The node of the home downloads and serves the mirror.
 """
 
 from __future__ import annotations
 
+import contextlib
+import os
 import sys
 import time
 from dataclasses import asdict
@@ -21,6 +23,7 @@ from dpip.cli.arguments import add_home, add_json, seconds, size
 from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
+from dpip.client.mirror_node import node_for_sync
 from dpip.errors import UsageError
 from dpip.http.urls import index_root
 from dpip.mirror import mirror
@@ -32,6 +35,7 @@ from dpip.units import counted, format_size
 
 if TYPE_CHECKING:
     import argparse
+    from collections.abc import Iterator
 
     from dpip.mirror.sync.queue import Coverage
     from dpip.mirror.sync.sync import SyncRound
@@ -49,7 +53,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     sync = actions.add_parser("sync", help="Download what is new")
     sync.add_argument(
-        "--index-url", metavar="URL", help="Upstream index (default: the configured one)"
+        "--index-url",
+        metavar="URL",
+        help="Upstream index, like DPIP_INDEX_URL (default: the configured one)",
     )
     sync.add_argument(
         "--workers",
@@ -207,12 +213,28 @@ def _absolute(path: str) -> str:
 def _sync(config: Settings, args: argparse.Namespace) -> int:
     limits = SyncLimits(workers=max(1, args.workers), recheck=args.recheck)
     mirror.read(config.home)
-    with mirror.sync_lock(config.home):
+    with mirror.sync_lock(config.home), _index_for_node(args.index_url):
         while True:
             code = _one_round(config, limits, args)
             if args.follow is None:
                 return code
             _sleep(args.follow)
+
+
+@contextlib.contextmanager
+def _index_for_node(url: str | None) -> Iterator[None]:
+    """Set DPIP_INDEX_URL for a block: a node that starts by itself gets variables, not options."""
+    if not url:
+        yield
+        return
+    before = os.environ.get("DPIP_INDEX_URL")
+    os.environ["DPIP_INDEX_URL"] = url
+    try:
+        yield
+    finally:
+        del os.environ["DPIP_INDEX_URL"]
+        if before is not None:
+            os.environ["DPIP_INDEX_URL"] = before
 
 
 def _sleep(period: float) -> None:
@@ -227,8 +249,8 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
     def show(state: SyncRound) -> None:
         progress.show(state.planned, state.done)
 
-    with progress:
-        done, covered = mirror.sync(config, limits=limits, progress=show)
+    with node_for_sync(config) as node, progress:
+        done, covered = mirror.sync(config, node, limits=limits, progress=show)
     for problem in done.problems:
         sys.stderr.write(f"warning: {problem}\n")
     unknown = mirror.unknown_projects(config.home)

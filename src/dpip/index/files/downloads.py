@@ -105,6 +105,7 @@ class Downloader:
         self._invalid: LRUCache[str, _InvalidFile] = LRUCache(MAX_INVALID_FILES)
         self._running: dict[str, PartialDownload] = {}
         self._tasks: set[asyncio.Task[None]] = set()
+        self._following_up: set[asyncio.Task[None]] = set()
         self._none_running = asyncio.Event()
         self._storing = ThreadPoolExecutor(STORING_THREADS, "store")
 
@@ -156,6 +157,11 @@ class Downloader:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
+    async def wait_for_follow_ups(self) -> None:
+        """Wait for the follow-ups of the files that are stored by now, not for later ones."""
+        if self._following_up:
+            await asyncio.wait(set(self._following_up))
+
     async def wait_idle(self) -> None:
         """Wait until no download is running."""
         while self._tasks:
@@ -177,7 +183,10 @@ class Downloader:
         try:
             download.finish(await self._download(request, download))
             if self._follow_ups and record.index_url == OWN_INDEX:
-                self._run_in_background(asyncio.create_task(self._follow_up(record)))
+                task = asyncio.create_task(self._follow_up(record))
+                self._run_in_background(task)
+                self._following_up.add(task)
+                task.add_done_callback(self._following_up.discard)
         except DpipError as error:
             # Messages may contain a hash or a time, so equal errors are grouped by slug.
             extra = {"cause": f"fetching {record.filename}: {error.slug}"}

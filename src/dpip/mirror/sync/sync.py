@@ -17,7 +17,6 @@ from dpip.index.pages.storing import store_page
 from dpip.mirror.rules.filtered_source import FilteredPages
 from dpip.mirror.sync.due import PageSummary, RetryDelays, is_absence_confirmed, judge_page
 from dpip.mirror.sync.plan import SyncPlanner
-from dpip.mirror.sync.queue import coverage
 from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -35,7 +34,7 @@ if TYPE_CHECKING:
     from dpip.mirror.rules.scope import MirrorScope
     from dpip.mirror.sync.due import FollowedProject
     from dpip.mirror.sync.plan import FindChangelog
-    from dpip.mirror.sync.queue import Coverage, SyncQueue
+    from dpip.mirror.sync.queue import SyncQueue
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
@@ -80,7 +79,7 @@ class Sync:
 
     `rules` is the fingerprint of the scope. `is_own` returns whether a project may come from this
     upstream (private ones may not). `metadata_filter` applies metadata rules. `changelog` finds
-    upstream's changelog, `index_url` returns its URL. `progress` is called after every step.
+    upstream's changelog, `index_url` returns its URL.
 
     A stored file that is `owner_only` joins the mirror only if `origin` sends it again, because a
     public page can list the hash of any file.
@@ -102,7 +101,6 @@ class Sync:
         changelog: FindChangelog | None = None,
         index_url: Callable[[], str] = str,
         limits: SyncLimits | None = None,
-        progress: Callable[[SyncRound], object] = lambda _: None,
         owner_only: Container[str] = (),
         origin: FileFetcher | None = None,
     ) -> None:
@@ -116,7 +114,6 @@ class Sync:
         self._downloader = downloader
         self._now = now
         self._limits = limits or SyncLimits()
-        self._progress = progress
         self._files = asyncio.Semaphore(self._limits.workers)
         self._planner = SyncPlanner(
             upstream=upstream,
@@ -135,12 +132,9 @@ class Sync:
         """Plan, and update until nothing is due. Raises errors that stop the whole sync."""
         await self.plan()
         await self.work()
-        await self._downloader.wait_idle()
+        # They store attestations, for example, and the node may be stopped right after the sync.
+        await self._downloader.wait_for_follow_ups()
         return self.round
-
-    def coverage(self) -> Coverage:
-        """Return how complete the mirror is."""
-        return coverage(self._catalog)
 
     async def plan(self) -> None:
         """Queue projects that changed upstream, or because of new rules."""
@@ -178,7 +172,6 @@ class Sync:
         for task in done:
             del running[task.get_name()]
             task.result()
-        self._progress(self.round)
 
     async def _wait(self) -> bool:
         """Wait for the next retry; return False if it is too far away."""
@@ -274,7 +267,6 @@ class Sync:
                 return f"{file.filename}: {error.message}"
         self.round.files += 1
         self.round.bytes += whole.size
-        self._progress(self.round)
         return ""
 
     async def _recover(self, file: FileRecord) -> bool:

@@ -1,15 +1,17 @@
-"""A sync of the mirror inside the running node, with the node's downloader and so its peers."""
+"""The sync of a mirror, with the node's downloader and so its peers."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from typing import TYPE_CHECKING, Any
 
 from dpip.http.pip_config import connection_settings
 from dpip.mirror import mirror
+from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
 from dpip.mirror.sync.queue import SyncQueue
-from dpip.mirror.sync.sync import SyncLimits
+from dpip.mirror.sync.sync import Sync, SyncLimits
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -60,28 +62,14 @@ class NodeSync:
 
         The command holds the lock of the sync, and has stored the dependencies of the projects.
         """
-        catalog, traffic = self._stored.catalog, self._traffic
+        traffic = self._traffic
+        if self._index.following.indexes:
+            # Otherwise the mirror would lag behind them until the node next looks for heads.
+            await self._index.following.refresh()
         configured = await asyncio.to_thread(mirror.read, self._settings.home)
-        work = mirror.build_sync(
-            mirror.scope_of(configured, SyncQueue(catalog)),
-            upstream=self._index.upstream,
-            pages=self._index.unfiltered(),
-            catalog=catalog,
-            archives=self._stored.contents.files,
-            downloader=self._downloader,
-            files=self._files,
-            owner_files=self._stored.owner_files,
-            is_own=lambda name: not self._index.is_private(name),
-            limits=SyncLimits(workers, max_wait, recheck),
-        )
-
-        async def run() -> None:
-            # Unlike `Sync.run`, this does not wait for an idle downloader: clients use it too.
-            await work.plan()
-            await work.work()
-
+        work = self._build(configured, SyncLimits(workers, max_wait, recheck))
         files, saved = traffic.total["peer_files"], traffic.saved_by_deltas
-        running = asyncio.create_task(run())
+        running = asyncio.create_task(work.run())
         try:
             while not running.done():
                 yield {"round": work.round, "done": False}
@@ -95,3 +83,26 @@ class NodeSync:
         work.round.bytes_saved = max(0, min(work.round.bytes, traffic.saved_by_deltas - saved))
         self._index.sources.pages[DEFAULT_SOURCE].clear_cache()
         yield {"round": work.round, "done": True}
+
+    def _build(self, configured: mirror.ConfiguredMirror, limits: SyncLimits) -> Sync:
+        catalog, upstream = self._stored.catalog, self._index.upstream
+        queue, pages = SyncQueue(catalog), self._index.unfiltered()
+        scope = mirror.scope_of(configured, queue)
+        return Sync(
+            upstream=pages,
+            # Upstream's changelog does not cover followed indexes.
+            changelog=upstream.changelog if scope.config.changelog and pages is upstream else None,
+            index_url=lambda: upstream.root,
+            scope=scope,
+            rules=scope.fingerprint,
+            is_own=lambda name: not self._index.is_private(name),
+            catalog=catalog,
+            queue=queue,
+            archives=self._stored.contents.files,
+            downloader=self._downloader,
+            metadata_filter=MetadataFilter(catalog, read_through(lambda: self._files)),
+            now=time.time,
+            limits=limits,
+            owner_only=self._stored.owner_files,
+            origin=upstream,
+        )

@@ -1,27 +1,22 @@
-"""Find peers in the KOI network: in the graph of the running node, or in the state that it left."""
+"""Find peers in the KOI network, in the graph of the running node."""
 
 from __future__ import annotations
 
 import asyncio
-import json
 import random
 from typing import TYPE_CHECKING
 
-from dpip.peers.commands import contact_url
 from dpip.peers.news.rids import IpnsName
 from dpip.peers.peer import PeerLocation
-from dpip.peers.status import KoiState, NoNetworkState
 from koinode import KoiError
 from koinode.errors import ForbiddenAddress
 from koinode.network.address import AddressPolicy
-from koinode.network.contact import Contact
 from koinode.network.dial import dialer
 from koinode.protocol.consts import PREFIX
 from koinode.protocol.node import NodeType
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
-    from pathlib import Path
 
     from koinode import RID, Cache, KoiNetNode, NodeInterface
     from koinode.network.address import Address
@@ -107,41 +102,6 @@ class PeerGraph:
         )
 
 
-class StoredPeers:
-    """A `Discovery` for commands, over the KOI state in `directory`, the home's `koi/`.
-
-    `networks` and `contacts` are the settings that allow private addresses, as for a node.
-    """
-
-    def __init__(self, directory: Path, networks: Sequence[str], contacts: Sequence[str]) -> None:
-        self._state = KoiState(directory)
-        named = tuple(Contact.parse(contact_url(contact)).url for contact in contacts)
-        self._addresses = AddressPolicy.for_node(
-            _own_url(directory), allowed=tuple(networks), named=named
-        )
-        self.check_address = self._addresses.check_address
-        self._found: list[PeerLocation] = []
-
-    def locations(self) -> list[PeerLocation]:
-        """Return the nodes that have a server at an allowed address."""
-        return self._found
-
-    async def search(self) -> None:
-        """Read the state again."""
-        try:
-            rows = await asyncio.to_thread(self._state.peers)
-        except NoNetworkState:
-            rows = []
-        self._found = [
-            PeerLocation(url, row["rid"])
-            for row in rows
-            if (url := _callable_url(row["type"], row["url"], self._addresses))
-        ]
-
-    async def aclose(self) -> None:
-        """Do nothing: nothing is open."""
-
-
 def _callable_url(node_type: str, base_url: str | None, addresses: AddressPolicy) -> str:
     """Return the URL of a node without the path of KOI-net; empty if it may not be called."""
     if node_type != NodeType.FULL or not base_url:
@@ -157,11 +117,3 @@ def _announcer(node: NodeInterface, rid: RID) -> str | None:
     cache: Cache = node.cache  # type: ignore[assignment]
     record = cache.record(rid)
     return None if record is None else record.source
-
-
-def _own_url(directory: Path) -> str | None:
-    try:
-        url = json.loads((directory / "identity.json").read_bytes())["profile"].get("base_url")
-    except (OSError, ValueError, KeyError, AttributeError):
-        return None
-    return url if isinstance(url, str) else None

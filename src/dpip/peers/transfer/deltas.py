@@ -56,9 +56,9 @@ class Recipes:
     `has_public` returns whether a block is stored, and everybody may know that.
     """
 
-    def __init__(self, blocks: Blockstore, has_public: Callable[[CID], bool] | None = None) -> None:
+    def __init__(self, blocks: Blockstore, has_public: Callable[[CID], bool]) -> None:
         self.blocks = blocks
-        self.has_public = has_public or blocks.has
+        self.has_public = has_public
         # Not the default thread pool, which a sync of many files would fill.
         self._threads = ThreadPoolExecutor(REBUILDS_AT_ONCE, thread_name_prefix="recipes")
         self._parts = lru_cache(maxsize=8)(self._find_parts)

@@ -84,7 +84,7 @@ class PeerExchange:
         *,
         traffic: Traffic,
         folder: Path,
-        leaves: Callable[[str], Awaitable[list[Extent]]] | None = None,
+        leaves: Callable[[str], Awaitable[list[Extent]]],
     ) -> None:
         self.contents: dict[str, SharedContent] = {}
         """What peers can read before it is stored, by the path of their requests."""
@@ -121,7 +121,7 @@ class PeerExchange:
             partial(self._rules.shares_file, record.key, record.filename),
         )
         limit = min(record.size or request.max_size, request.max_size)
-        leaves = partial(self._leaves, record.url) if self._leaves else None
+        leaves = partial(self._leaves, record.url)
         wanted = Wanted(limit, bool(record.size), leaves, self._recipes)
         self.contents[content.id.path] = content
         follower = Follower(self._network, content, wanted)
