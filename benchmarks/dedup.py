@@ -90,7 +90,8 @@ def measure(project: str, releases: list[Release], folder: Path) -> Measured:
     result.whole = size_limit.trim(archives, 0).refused
     collect(archives, grace=0)  # an import that is given up leaves blocks
     compact(store, dead=size_limit.DEAD)
-    store.index.shrink()
+    for statement in ("VACUUM", "PRAGMA wal_checkpoint(TRUNCATE)"):  # deleted rows do not count
+        store.index.read(statement).fetchall()
     result.stored = sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())
     result.whole = sum(archive.recipe is None for _, archive in found)
     for release, archive in found:

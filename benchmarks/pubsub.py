@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING
 
 from benchmarks.report import Row, print_rows
 from benchmarks.solver import deliver, take
+from tests.ipfs.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
 
 from dpip.ipfs.errors import IpfsError
-from dpip.ipfs.kubo.rpc import Kubo
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
 
@@ -64,7 +64,7 @@ def line(seconds: float) -> Iterator[Callable[[str], str]]:
 class Way:
     """One way for a name to travel between two daemons."""
 
-    def __init__(self, first: Kubo, second: Kubo) -> None:
+    def __init__(self, first: KuboClient, second: KuboClient) -> None:
         self._daemons = first, second
         self._key = PrivateKey.generate()
         self._sequence = 0
@@ -88,11 +88,11 @@ class Way:
         self.known.append(time.perf_counter() - begin)
         putting.join()
 
-    def _put(self, first: Kubo, name: str, raw: bytes, begin: float) -> None:
+    def _put(self, first: KuboClient, name: str, raw: bytes, begin: float) -> None:
         first.name_put(name, raw)
         self.put.append(time.perf_counter() - begin)
 
-    def _resolved(self, second: Kubo, name: str) -> str:
+    def _resolved(self, second: KuboClient, name: str) -> str:
         try:
             return second.name_resolve(name, cached=False)
         except IpfsError:
@@ -109,7 +109,7 @@ def measured(seconds: float, rounds: int) -> list[Row]:
             daemons = stack.enter_context(
                 pair(folder, pubsub=pubsub, routing=routing, through=through)
             )
-            ways.append(Way(*(stack.enter_context(Kubo(one.api)) for one in daemons)))
+            ways.append(Way(*(stack.enter_context(KuboClient(one.api)) for one in daemons)))
         # The first round of each also finds the peer, and with PubSub subscribes.
         for _ in range(rounds + 1):
             for way in ways:

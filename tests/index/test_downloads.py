@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from tests.index.downloading import wait_idle
 from tests.index.fakes import BASE, FakeIndex
 from tests.index.homes import Mirror
 
@@ -76,7 +77,7 @@ def test_clients_do_not_wait_for_a_slow_store(
         assert await receive(await listed(mirror)) == DATA
         assert mirror.archives.find(SHA256) is None
         received.set()
-        await mirror.downloader.wait_idle()
+        await wait_idle(mirror.downloader)
         assert mirror.catalog.archive(SHA256) is not None
 
     asyncio.run(story())

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 
 import pytest
+from tests.index.downloading import wait_idle
 from tests.index.fakes import BASE
 from tests.index.homes import Mirror
 from tests.index.test_downloads import DATA, NAME, SHA256, collect, listed, receive
@@ -70,7 +71,7 @@ def download(mirror: Mirror, *, clients: int = 1) -> tuple[str, int]:
     async def story() -> None:
         files = mirror.files()
         assert await asyncio.gather(*(receive(files) for _ in range(clients))) == [DATA] * clients
-        await mirror.downloader.wait_idle()
+        await wait_idle(mirror.downloader)
 
     asyncio.run(story())
     stored, record = mirror.archives.find(SHA256, NAME), mirror.catalog.archive(SHA256)
@@ -145,7 +146,7 @@ def test_closing_ends_the_threads_that_store(mirror: Mirror) -> None:
 
     async def story() -> list[threading.Thread]:
         mirror.downloader.fetch(mirror.catalog.files("thing")[0])
-        await mirror.downloader.wait_idle()
+        await wait_idle(mirror.downloader)
         started = set(threading.enumerate()) - before
         await mirror.downloader.close()
         return [thread for thread in started if thread.name.startswith("store")]
@@ -227,7 +228,7 @@ def test_any_order_of_events_gives_the_right_file(mirror: Mirror) -> None:
             mirror.index.break_after = chance.choice([None, 400_000, 1_500_000])
             files = mirror.files()
             assert set(await asyncio.gather(receive(files), receive(files))) == {DATA}
-            await mirror.downloader.wait_idle()
+            await wait_idle(mirror.downloader)
             mirror.archives.delete(SHA256)
             await asyncio.wrap_future(mirror.catalog.drop_archive(SHA256))
 

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING
 
 from tests import programs
 from tests.ipfs import kubo as scratch
-
-from dpip.ipfs.kubo.rpc import Kubo
+from tests.ipfs.kubo_client import KuboClient
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -51,7 +50,7 @@ def members(
 
 def connect(daemon: scratch.Kubo, to: scratch.Kubo, through: Callable[[str], str] = str) -> None:
     """Connect a daemon to another one, at `through` of its address."""
-    with Kubo(to.api) as one, Kubo(daemon.api) as other:
+    with KuboClient(to.api) as one, KuboClient(daemon.api) as other:
         addresses = one.identity()["Addresses"]
         other.swarm_connect(through(next(text for text in addresses if "/tcp/" in text)))
 

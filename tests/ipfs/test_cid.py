@@ -99,4 +99,5 @@ def test_binary_and_text_round_trip(digest: bytes, codec: int) -> None:
     for base in "bkzfu":
         assert CID.parse(cid.encode(base)) == cid
     assert CID.read(cid.raw + b"more") == (cid, len(cid.raw))
-    assert CID.parse(str(CID.v0(digest))) == CID.v0(digest)
+    v0 = CID(b"\x12\x20" + digest)
+    assert CID.parse(str(v0)) == v0

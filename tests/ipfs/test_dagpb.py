@@ -15,7 +15,7 @@ from dpip.ipfs.unixfs import nodes as unixfs
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-cids = st.binary(min_size=32, max_size=32).map(CID.v0)
+cids = st.binary(min_size=32, max_size=32).map(lambda digest: CID(b"\x12\x20" + digest))
 names = st.binary(max_size=12).map(lambda raw: raw.decode("utf-8", "surrogateescape"))
 links = st.builds(Link, cids, names, st.integers(0, (1 << 64) - 1))
 nodes = st.builds(

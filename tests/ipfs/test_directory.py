@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
-    from dpip.ipfs.codecs.dagpb import Link
 
 SMALL = UNIXFS_V1_2025.__class__(
     "small", 1, "size-1024", raw_leaves=True, max_links=4, hamt_threshold=300
@@ -65,7 +64,10 @@ class Churn(RuleBasedStateMachine):
 
     @invariant()
     def has_the_entries(self) -> None:
-        found = {link.name: link.cid for link in self.directory.entries()}
+        # Not by writing it, which would leave no change for the next step to build on.
+        shard, plain = self.directory._shard, self.directory._plain
+        entries = plain.values() if shard is None else shard.entries(self.directory._load)
+        found = {link.name: link.cid for link in entries}
         assert found == self.expected
         assert self.directory.get("absent") is None
 
@@ -158,14 +160,6 @@ def test_file_is_not_a_directory() -> None:
     store = MemoryBlockstore([Block(CID.of(b"file"), b"file")])
     with pytest.raises(InvalidBlock):
         Directory.load(store, CID.of(b"file"))
-
-
-def links(found: Iterable[Link]) -> list[str]:
-    return [link.name for link in found]
-
-
-def test_plain_entries_come_by_name() -> None:
-    assert links(filled(["b", "a", "ä"]).entries()) == ["a", "b", "ä"]
 
 
 @given(

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 from tests import programs
 from tests.ipfs import kubo as scratch
+from tests.ipfs.kubo_client import KuboClient
 
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.errors import NotFound, Unavailable
 from dpip.ipfs.kubo.engine import Holdings, KuboEngine
-from dpip.ipfs.kubo.rpc import Kubo
 from dpip.ipfs.traverse import walk
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import FileHasher
@@ -32,8 +32,8 @@ def add(store: MemoryBlockstore, data: bytes) -> CID:
 
 
 @pytest.fixture
-def rpc(kubo: scratch.Kubo) -> Iterator[Kubo]:
-    with Kubo(kubo.api) as client:
+def rpc(kubo: scratch.Kubo) -> Iterator[KuboClient]:
+    with KuboClient(kubo.api) as client:
         yield client
 
 
@@ -44,11 +44,11 @@ def directory(store: MemoryBlockstore, *files: bytes) -> CID:
     return made.write().cid
 
 
-def held(rpc: Kubo) -> set[bytes]:
+def held(rpc: KuboClient) -> set[bytes]:
     return {cid.multihash for cid in rpc.refs_local()}
 
 
-def test_only_own_pins_are_released(rpc: Kubo) -> None:
+def test_only_own_pins_are_released(rpc: KuboClient) -> None:
     store = MemoryBlockstore()
     ours, theirs = add(store, os.urandom(3_000_000)), rpc.block_put(b"the user's")
     rpc.pin_add(theirs)
@@ -61,7 +61,7 @@ def test_only_own_pins_are_released(rpc: Kubo) -> None:
     assert (rpc.is_pinned(ours), rpc.is_pinned(theirs)) == (False, True)
 
 
-def test_new_index_root_replaces_the_old_one(rpc: Kubo) -> None:
+def test_new_index_root_replaces_the_old_one(rpc: KuboClient) -> None:
     store, shared = MemoryBlockstore(), os.urandom(100)
     old, new = directory(store, shared), directory(store, shared, b"new")
     engine = KuboEngine(rpc, store, "publisher")
@@ -76,7 +76,7 @@ def test_new_index_root_replaces_the_old_one(rpc: Kubo) -> None:
     assert "test" not in rpc.files_ls("/dpip")
 
 
-def test_part_of_an_index_survives_garbage_collection(rpc: Kubo, kubo: scratch.Kubo) -> None:
+def test_part_of_an_index_survives_garbage_collection(rpc: KuboClient, kubo: scratch.Kubo) -> None:
     store, page, archive = MemoryBlockstore(), os.urandom(100), os.urandom(1_500_000)
     root, pinned = directory(store, page, archive, b"never used"), add(store, archive)
     engine, parts = KuboEngine(rpc, store, "follower"), [root, CID.of(page)]
@@ -91,7 +91,7 @@ def test_part_of_an_index_survives_garbage_collection(rpc: Kubo, kubo: scratch.K
     assert root.multihash not in held(rpc)
 
 
-def test_incomplete_dag_does_not_block_others(rpc: Kubo) -> None:
+def test_incomplete_dag_does_not_block_others(rpc: KuboClient) -> None:
     store = MemoryBlockstore()
     holed, whole = add(store, os.urandom(3_000_000)), add(store, b"whole")
     leaf = next(block for block in walk(store, holed) if block.cid != holed)
@@ -120,10 +120,10 @@ def test_import_is_repeated_after_the_daemon_was_killed(tmp_path: Path) -> None:
 
     try:
         daemon.start()
-        with Kubo(daemon.api) as client, pytest.raises(Unavailable, match="Kubo"):
+        with KuboClient(daemon.api) as client, pytest.raises(Unavailable, match="Kubo"):
             KuboEngine(client, Killing(store), "one").sync(Holdings([root]))
         daemon.start()
-        with Kubo(daemon.api) as client:
+        with KuboClient(daemon.api) as client:
             KuboEngine(client, store, "one").sync(Holdings([root]))
             assert client.is_pinned(root)
     finally:

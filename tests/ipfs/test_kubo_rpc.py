@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Iterator
 
 import pytest
 from tests.ipfs import kubo as scratch
 from tests.ipfs.conformance.blockstore import BlockstoreConformance, block
+from tests.ipfs.kubo_client import KuboClient
 
 from dpip.ipfs.blockstore import Blockstore
 from dpip.ipfs.cid import CID, RAW
@@ -16,23 +16,17 @@ from dpip.ipfs.codecs import dagpb
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.kubo.blockstore import KuboBlockstore
 from dpip.ipfs.kubo.http import RpcError
-from dpip.ipfs.kubo.rpc import Kubo
 
 pytestmark = pytest.mark.process
 
 
 @pytest.fixture
-def rpc(kubo: scratch.Kubo) -> Iterator[Kubo]:
-    with Kubo(kubo.api) as client:
+def rpc(kubo: scratch.Kubo) -> Iterator[KuboClient]:
+    with KuboClient(kubo.api) as client:
         yield client
 
 
-def test_version_and_identity(rpc: Kubo) -> None:
-    assert rpc.version().startswith("0.")
-    assert rpc.identity()["ID"]
-
-
-def test_blocks_round_trip(rpc: Kubo) -> None:
+def test_blocks_round_trip(rpc: KuboClient) -> None:
     cid = rpc.block_put(b"some bytes")
     assert cid == CID.of(b"some bytes")
     assert rpc.block_get(cid, offline=True) == b"some bytes"
@@ -42,7 +36,7 @@ def test_blocks_round_trip(rpc: Kubo) -> None:
         rpc.block_get(cid, offline=True)
 
 
-def test_dag_export_and_import(kubo: scratch.Kubo, rpc: Kubo) -> None:
+def test_dag_export_and_import(kubo: scratch.Kubo, rpc: KuboClient) -> None:
     data = bytes(range(256)) * 8192
     root = CID.parse(kubo.add(data, cid_version=1, raw_leaves=True))
     car = b"".join(rpc.dag_export(root))
@@ -53,7 +47,7 @@ def test_dag_export_and_import(kubo: scratch.Kubo, rpc: Kubo) -> None:
     assert not rpc.is_pinned(root)
 
 
-def test_incomplete_car_is_rejected(kubo: scratch.Kubo, rpc: Kubo) -> None:
+def test_incomplete_car_is_rejected(kubo: scratch.Kubo, rpc: KuboClient) -> None:
     root = CID.parse(kubo.add(os.urandom(2_400_000), cid_version=1))
     car = b"".join(rpc.dag_export(root))
     leaves = [CID.v1(RAW, link.cid.multihash) for link in dagpb.decode(rpc.block_get(root)).links]
@@ -63,7 +57,7 @@ def test_incomplete_car_is_rejected(kubo: scratch.Kubo, rpc: Kubo) -> None:
         rpc.dag_import(lambda: [header_and_root])
 
 
-def test_mfs_copy(rpc: Kubo) -> None:
+def test_mfs_copy(rpc: KuboClient) -> None:
     old, new = rpc.block_put(b"old"), rpc.block_put(b"new")
     rpc.files_mkdir("/dpip")
     for cid in (old, new, new):
@@ -76,16 +70,10 @@ def test_mfs_copy(rpc: Kubo) -> None:
     rpc.files_rm("/dpip")
 
 
-def test_publish_under_a_new_key(rpc: Kubo) -> None:
-    key = rpc.key_gen(f"k{time.time_ns()}")
-    cid = rpc.block_put(b"published")
-    assert rpc.name_publish(cid, key.name) == key.id
-
-
 class LessItsOwn(KuboBlockstore):
     """Does not list the empty directory that a daemon always holds."""
 
-    def __init__(self, rpc: Kubo, own: bytes) -> None:
+    def __init__(self, rpc: KuboClient, own: bytes) -> None:
         super().__init__(rpc)
         self._own = own
 
@@ -97,7 +85,7 @@ class TestKuboBlockstore(BlockstoreConformance):
     """The same suite as every blockstore, in a daemon emptied before each test."""
 
     @pytest.fixture
-    def store(self, rpc: Kubo) -> Blockstore:
+    def store(self, rpc: KuboClient) -> Blockstore:
         for cid in list(rpc.pins()):
             rpc.pin_rm(cid)
         root = rpc.files_stat("/").cid.multihash

@@ -4,11 +4,12 @@ import os
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.ipfs.in_memory import MemoryRecords, has_record
 
 from dpip.ipfs.errors import InvalidRecord, NotFound
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.names.records import DiskRecords, MemoryRecords, RecordStore
+from dpip.ipfs.names.records import DiskRecords, RecordStore
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -33,15 +34,16 @@ class RecordStoreConformance:
         assert records.put(KEY.name, signed(1), NOW).sequence == 2
         assert records.put(KEY.name, signed(3), NOW).raw == signed(3)
         assert records.get(KEY.name).raw == signed(3)
-        assert list(records.names()) == [KEY.name]
 
     def test_invalid_records_are_refused(self, records: RecordStore) -> None:
         for raw in (b"", signed(1)[:-1], signed(1, lifetime=0)):
             with pytest.raises(InvalidRecord):
                 records.put(KEY.name, raw, NOW)
+        other = PrivateKey.generate().name
         with pytest.raises(InvalidRecord):
-            records.put(PrivateKey.generate().name, signed(1), NOW)
-        assert list(records.names()) == []
+            records.put(other, signed(1), NOW)
+        assert not has_record(records, KEY.name)
+        assert not has_record(records, other)
 
 
 class TestMemoryRecords(RecordStoreConformance):
@@ -76,12 +78,13 @@ class TestDiskRecords(RecordStoreConformance):
             records.put(key.name, signed[key], NOW, guest=True)
             for path in tmp_path.rglob(f"{key.name.encode('k')}*"):
                 os.utime(path, (age, age))
-        assert set(records.names()) == {key.name for key in (own, *guests[-3:])}
+        assert {key for key in signed if has_record(records, key.name)} == {own, *guests[-3:]}
         assert records.get(guests[-1].name).raw == signed[guests[-1]]
         records.put(guests[-3].name, signed[guests[-3]], NOW)
         for key in guests[:3]:
             records.put(key.name, signed[key], NOW, guest=True)
-        assert set(records.names()) == {key.name for key in (own, guests[-3], *guests[:3])}
+        kept = {key for key in signed if has_record(records, key.name)}
+        assert kept == {own, guests[-3], *guests[:3]}
 
     def test_newer_guest_record_replaces_the_older(self, tmp_path: Path) -> None:
         records = DiskRecords(tmp_path)

@@ -19,13 +19,13 @@ from pathlib import Path
 import pytest
 from tests import programs
 from tests.ipfs import kubo as scratch
+from tests.ipfs.kubo_client import KuboClient
 from tests.node.installers import INSTALLERS, LOCKERS, install, lock
 from tests.node.nodes import dpip, node
 from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.ipfs.cid import CID
-from dpip.ipfs.kubo.rpc import Kubo
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
 RULES = ["--allow", "flask", "--with-dependencies", "--latest", "2", "--platform", "linux"]
@@ -94,7 +94,7 @@ def kubo_that_got_everything(home: Path, folder: Path) -> Iterator[tuple[scratch
         )
         daemon.start()
         try:
-            with Kubo(daemon.api) as rpc:
+            with KuboClient(daemon.api) as rpc:
                 rpc.pin_add(CID.parse(root))
                 assert rpc.name_resolve(name) == f"/ipfs/{root}"
             mirror.stop()

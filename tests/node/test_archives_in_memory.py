@@ -8,18 +8,21 @@ import urllib.request
 from pathlib import Path
 
 import pytest
+from tests.ipfs.in_memory import MemoryArchives
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip import settings
-from dpip.ipfs.disk.archive_store import MemoryArchives
 from dpip.node.compose import build
 from dpip.node.http.server import serve
 
 
 @pytest.mark.process
-def test_pip_installs_from_a_node_that_keeps_archives_in_memory(tmp_path: Path) -> None:
+def test_pip_installs_from_a_node_that_keeps_archives_in_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     needed, demo = wheel("needed", "2.0", size=300_000), wheel("demo", "1.0", requires=["needed"])
     archives = MemoryArchives(tmp_path / "scratch")
+    monkeypatch.setattr("dpip.store.stores.open_archives", lambda _: archives)
     with FixtureIndex() as index:
         index.add("demo", demo)
         index.add("needed", needed)
@@ -40,7 +43,7 @@ def _read(request: urllib.request.Request) -> bytes:
 
 async def _install_twice(tmp_path: Path, index: FixtureIndex, archives: MemoryArchives) -> None:
     config = settings.load({"home": tmp_path / "home", "index_url": index.url}, {})
-    node = build(config, archives)
+    node = build(config)
     stop = node.stop
     ready: asyncio.Future[str] = asyncio.get_running_loop().create_future()
     serving = asyncio.create_task(

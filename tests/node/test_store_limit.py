@@ -66,7 +66,7 @@ def test_a_large_store_survives_a_start_without_the_earlier_options(
         monkeypatch.setattr("shutil.disk_usage", lambda _: disk)
         totals = {"archives": 1, "archive_bytes": size * GB}
         settings = Settings(home=tmp_path, timeouts=patient(quiet_store=0), **given)
-        maintenance = StoreMaintenance(settings, lambda: totals)
+        maintenance = StoreMaintenance(settings, lambda: totals, lambda: 0)
 
         async def run_round(limit: int) -> dict[str, int]:
             limits.append(limit)
@@ -131,7 +131,7 @@ def test_the_limit_is_that_of_the_disk_with_the_archives(
     (archives := tmp_path / "archives").mkdir()
     disks = {tmp_path: (20 * GB, 19 * GB, GB), archives: (1000 * GB, 0, 1000 * GB)}
     monkeypatch.setattr("shutil.disk_usage", disks.__getitem__)
-    use = StoreMaintenance(Settings(home=tmp_path), lambda: {"archive_bytes": 0}).use()
+    use = StoreMaintenance(Settings(home=tmp_path), lambda: {"archive_bytes": 0}, lambda: 0).use()
     assert use.limit == 100 * GB
 
 
@@ -140,7 +140,7 @@ def test_a_node_that_is_never_quiet_keeps_its_limit_or_says_why_not(
 ) -> None:
     totals, rounds = {"archives": 0, "archive_bytes": 0}, []
     settings = Settings(home=tmp_path, store_size=2 * GB, timeouts=patient())
-    maintenance = StoreMaintenance(settings, lambda: totals)
+    maintenance = StoreMaintenance(settings, lambda: totals, lambda: 0)
     monkeypatch.setattr(schedule, "ROUND_INTERVAL", 0.0)
 
     async def run_round(limit: int) -> dict[str, int]:

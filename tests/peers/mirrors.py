@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from tests.index.fakes import FakeIndex
+from tests.ipfs.in_memory import MemoryRecords
 from tests.timeouts import patient
 
 from dpip.index.pages.freshness import FreshnessPolicy
 from dpip.index.pages.pages import Pages
-from dpip.ipfs.names.records import MemoryRecords
 from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.handlers import NewsHandlers
 from dpip.peers.news.importer import NewsImporter
@@ -92,7 +92,9 @@ class Mirrors(Ring):
         }
         node = super()._make(number)
         node.network.undated = frozenset({IpnsName})
-        announcer = NewsPublisher(catalog, ledger, node.processor, cache)
+        announcer = NewsPublisher(
+            catalog, ledger, node.processor, cache, is_secret=lambda *_: False
+        )
         self.parts[number] = Parts(catalog, ledger, pages, adopter, announcer)
         if number in {SOURCE, RELAY}:
             self.trusted.append(str(node.identity.rid))

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.ipfs.in_memory import MemoryRecords
 
-from dpip.ipfs.names.records import MemoryRecords
 from dpip.peers.news.handlers import NewsHandlers
 from dpip.peers.news.index_heads import IndexHeads
 from dpip.peers.news.records import FileClaim, claim_of, file_contents, project_contents

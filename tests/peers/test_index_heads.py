@@ -6,6 +6,7 @@ import urllib.error
 from typing import TYPE_CHECKING
 
 import pytest
+from tests.ipfs.in_memory import MemoryRecords
 from tests.node.nodes import dpip, node_process
 from tests.peers.processes import fetch, filenames, page
 from tests.simple.fixture_index import FixtureIndex, wheel
@@ -14,7 +15,6 @@ from tests.waiting import until
 from dpip.ipfs.errors import IpfsError, NotFound
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey, parse_name
-from dpip.ipfs.names.records import MemoryRecords
 from dpip.peers.news.handlers import NewsHandlers
 from dpip.peers.news.index_heads import IndexHeads, head_contents, read_head
 from dpip.peers.news.records import BadClaim

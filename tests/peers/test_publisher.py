@@ -52,7 +52,8 @@ def telling(
 ) -> tuple[NewsPublisher, Heard]:
     heard = Heard()
     cache = Cache(tmp_path / "cache")
-    return NewsPublisher(catalog, database, heard, cache), heard  # type: ignore[arg-type]
+    made = NewsPublisher(catalog, database, heard, cache, is_secret=lambda *_: False)  # type: ignore[arg-type]
+    return made, heard
 
 
 def test_new_changes_are_published_before_the_backlog(
@@ -119,5 +120,6 @@ def test_404_of_upstream_removes_a_published_project(
     if was_published:
         cache.write(Bundle.generate(PypiProject("acme"), {}))
     catalog.put_page_record(PageRecord("acme", 1.0, absent=True)).result()
-    news = NewsPublisher(catalog, database, Heard(), cache).news("acme")  # type: ignore[arg-type]
+    made = NewsPublisher(catalog, database, Heard(), cache, is_secret=lambda *_: False)  # type: ignore[arg-type]
+    news = made.news("acme")
     assert bool(news) is was_published

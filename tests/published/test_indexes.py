@@ -27,7 +27,7 @@ from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
 from dpip.ipfs.names.records import DiskRecords
 from dpip.ipfs.traverse import walk
-from dpip.ipfs.unixfs.directory import Directory
+from dpip.ipfs.unixfs import dag
 from dpip.published import indexes, publish
 from dpip.published.indexes import (
     Publication,
@@ -129,7 +129,8 @@ def assert_whole(home: Path, done: Publication, projects: int) -> None:
     """Check that all blocks and projects of a published index exist."""
     with opened(home) as archives:
         blocks = list(walk(ArchiveBlockstore(archives), done.head.root))
-        entries = {link.name for link in Directory.load(archives.store, done.head.root).entries()}
+        root = dag.load(archives.store, done.head.root)
+        entries = {link.name for link in dag.entries(archives.store, root)}
     assert entries == {"index.html", *(f"p{number}" for number in range(projects))}
     assert len(blocks) > 4 * projects
 

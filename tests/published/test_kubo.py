@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from tests import programs
 from tests.ipfs import kubo as scratch
+from tests.ipfs.kubo_client import KuboClient
 from tests.ipfs.swarms import pair
 from tests.node.nodes import AnyNode, dpip, node
 from tests.ports import free_port
@@ -130,7 +131,7 @@ def test_kubo_fetches_our_index_over_http_and_pip_installs_from_its_gateway(
         }
     with publisher(tmp_path / "home", **environ) as running:
         name, root = published(running)
-        with fetching_kubo(tmp_path / "kubo", running.url) as daemon, Kubo(daemon.api) as rpc:
+        with fetching_kubo(tmp_path / "kubo", running.url) as daemon, KuboClient(daemon.api) as rpc:
             assert rpc.name_resolve(name) == f"/ipfs/{root}"
             assert rpc.name_inspect(rpc.name_get(name), name)["Validation"]["Valid"] is True
             install(f"{daemon.gateway}/ipns/{name}/", tmp_path / "into")
@@ -143,7 +144,7 @@ def test_kubo_publishes_names_through_our_node(tmp_path: Path) -> None:
     with (
         publisher(tmp_path / "home") as running,
         fetching_kubo(tmp_path / "kubo", running.url) as daemon,
-        Kubo(daemon.api) as rpc,
+        KuboClient(daemon.api) as rpc,
     ):
         cid = rpc.block_put(b"published by the daemon")
         key = rpc.key_gen("theirs")
@@ -165,7 +166,7 @@ def test_new_content_is_sent_to_the_daemon_also_after_an_outage(tmp_path: Path) 
             # Nobody listens yet: the work waits on the disk.
             name, root = published(running, **settings)
             daemon.start()
-            with Kubo(daemon.api) as rpc:
+            with KuboClient(daemon.api) as rpc:
                 until(lambda: rpc.is_pinned(CID.parse(root)))
                 until(lambda: mounted(rpc, name) == CID.parse(root))
                 path = f"{daemon.gateway}/ipfs/{root}/demo/index.html"
@@ -211,17 +212,17 @@ def test_daemon_holds_what_the_home_holds(tmp_path: Path, monkeypatch: pytest.Mo
     public, private = wheel("demo", "1.0"), wheel("secret", "1.0")
 
     @contextmanager
-    def daemon(name: str) -> Iterator[Kubo]:
+    def daemon(name: str) -> Iterator[KuboClient]:
         made = scratch.create(programs.require("kubo"), tmp_path / name)
         made.configure({"Addresses": {"API": f"/ip4/127.0.0.1/tcp/{api}"}})
         try:
             made.start()
-            with Kubo(made.api) as rpc:
+            with KuboClient(made.api) as rpc:
                 yield rpc
         finally:
             made.stop()
 
-    def pins(rpc: Kubo) -> set[str]:
+    def pins(rpc: KuboClient) -> set[str]:
         return {str(cid) for cid, name in rpc.pins().items() if name}
 
     with daemon("first") as rpc:

@@ -36,7 +36,7 @@ def test_the_login_in_the_url_is_sent(login: str, header: str) -> None:
         threading.Thread(target=server.handle_request, daemon=True).start()
         url = coerce("kubo", f"http://{login}127.0.0.1:{server.server_port}")
         with kubo.client(Settings(kubo=url)) as daemon:
-            assert daemon.version() == header
+            assert daemon._http.call("version")["Version"] == header
 
 
 def test_an_invalid_address_is_shown_without_its_login() -> None:

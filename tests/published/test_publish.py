@@ -10,9 +10,8 @@ from dpip.ipfs.cid import CID
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
 from dpip.ipfs.traverse import walk
-from dpip.ipfs.unixfs import files
+from dpip.ipfs.unixfs import dag, files
 from dpip.ipfs.unixfs.dag import resolve
-from dpip.ipfs.unixfs.directory import Directory
 from dpip.published import publish
 from dpip.published.publish import ProjectChange, Publisher
 from dpip.published.tree import PublishedFile, put_file
@@ -70,7 +69,7 @@ def test_published_index_is_readable_from_its_head(store: Counting, publisher: P
     listing = read(store, head.root, "index.html")
     assert listing.index(b"click/") < listing.index(b"flask/")
     assert publisher.head() == head
-    assert list(publisher.names()) == ["click", "flask"]
+    assert all(map(publisher.published_state, ("click", "flask")))
 
 
 def test_update_and_remove_a_project(store: Counting, publisher: Publisher) -> None:
@@ -83,7 +82,9 @@ def test_update_and_remove_a_project(store: Counting, publisher: Publisher) -> N
         [ProjectChange("flask", "", None, {}), ProjectChange("never", "", None, {})], NOW
     )
     assert b"flask" not in read(store, head.root, "index.html")
-    assert list(publisher.names()) == ["click"]
+    assert publisher.published_state("click")
+    assert not publisher.published_state("flask")
+    assert not publisher.published_state("never")
 
 
 def test_root_does_not_depend_on_the_order(tmp_path: Path, store: Counting) -> None:
@@ -179,9 +180,8 @@ def test_killed_publication_is_resumed(
     renewed = publisher.renew(NOW + LIFETIME)
     assert renewed is not None
     assert renewed.root == first.root, "a renewal does not publish pending changes"
-    assert {entry.name for cid in kept for entry in Directory.load(store, cid).entries()} == {
-        *names[:30]
-    }
+    entries = [entry for cid in kept for entry in dag.entries(store, dag.load(store, cid))]
+    assert {entry.name for entry in entries} == {*names[:30]}
     head = publisher.publish(changes(30), NOW)
     assert read_up_to[-15:] == names[30:]
     fresh = Publisher(tmp_path / "fresh", store, PrivateKey.generate())

@@ -2,8 +2,7 @@ from __future__ import annotations
 
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
-from dpip.ipfs.unixfs import files
-from dpip.ipfs.unixfs.directory import Directory
+from dpip.ipfs.unixfs import dag, files
 from dpip.published.tree import (
     HEAD,
     TAIL,
@@ -40,15 +39,15 @@ def test_page_lists_the_stored_files() -> None:
     assert [(file.url, file.core_metadata) for file in page.files] == [
         ("thing-2-py3-none-any.whl", {})
     ]
-    directory = Directory.load(store, write_project(store, PAGE, held).cid)
-    names = [entry.name for entry in directory.entries()]
+    directory = dag.load(store, write_project(store, PAGE, held).cid)
+    names = [entry.name for entry in dag.entries(store, directory)]
     assert names == [
         "index.html",
         "index.json",
         "thing-2-py3-none-any.whl",
         "thing-2-py3-none-any.whl.metadata",
     ]
-    entries = {entry.name: entry.cid for entry in directory.entries()}
+    entries = {entry.name: entry.cid for entry in dag.entries(store, directory)}
     assert content(store, entries["thing-2-py3-none-any.whl"]) == b"whl"
     assert content(store, entries["thing-2-py3-none-any.whl.metadata"]) == b"Name: thing\n"
     html = html_codec.decode_project(content(store, entries["index.html"]), name="thing")

@@ -17,7 +17,7 @@ from dpip.resolution.markers import environment
 from dpip.resolution.search.facts import (
     CandidateFile,
     Dependencies,
-    InMemoryFacts,
+    DirectReference,
     ProjectPage,
     UnavailableFact,
 )
@@ -31,6 +31,28 @@ if TYPE_CHECKING:
     from dpip.resolution.search.facts import FactRequest
 
 LINUX = environment.target("3.12", "linux")
+
+
+class InMemoryFacts:
+    """Facts in three dictionaries that the caller fills."""
+
+    def __init__(self) -> None:
+        self.projects: dict[str, ProjectPage | UnavailableFact] = {}
+        self.metadata: dict[str, Dependencies | UnavailableFact] = {}
+        """By file name."""
+        self.direct_references: dict[str, DirectReference | UnavailableFact] = {}
+
+    def project(self, name: str) -> ProjectPage | UnavailableFact | None:
+        """Return the page in `projects`."""
+        return self.projects.get(name)
+
+    def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:
+        """Return the record in `metadata`."""
+        return self.metadata.get(file.filename)
+
+    def direct(self, url: str) -> DirectReference | UnavailableFact | None:
+        """Return the record in `direct_references`."""
+        return self.direct_references.get(url)
 
 
 def given(*texts: str) -> tuple[UserRequirement, ...]:

@@ -9,10 +9,10 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.resolution import indexes
-from tests.resolution.indexes import LINUX, World, pins
+from tests.resolution.indexes import LINUX, InMemoryFacts, World, pins
 
 from dpip.resolution.formats.requirement import parse
-from dpip.resolution.search.facts import FactRequest, InMemoryFacts
+from dpip.resolution.search.facts import FactRequest
 from dpip.resolution.search.request import ResolveRequest
 from dpip.resolution.search.result import Impossible, NeedMore, Solution
 from dpip.resolution.search.session import Session

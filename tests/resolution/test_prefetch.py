@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from tests.resolution.indexes import LINUX, World, given, pins
+from tests.resolution.indexes import LINUX, InMemoryFacts, World, given, pins
 
-from dpip.resolution.search.facts import InMemoryFacts
 from dpip.resolution.search.request import ResolveRequest
 from dpip.resolution.search.result import NeedMore
 from dpip.resolution.search.session import Session

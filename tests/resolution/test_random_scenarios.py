@@ -11,13 +11,13 @@ import random
 import pytest
 from packaging.markers import Marker
 from tests.resolution import indexes
-from tests.resolution.indexes import scenario_world
+from tests.resolution.indexes import InMemoryFacts, scenario_world
 from tests.resolution.random_scenarios import Scenario, scenario
 from tests.resolution.validity import Judge, environment, environments, tags_of
 
 from dpip.resolution.markers import algebra
 from dpip.resolution.markers import environment as targets
-from dpip.resolution.search.facts import FactRequest, InMemoryFacts
+from dpip.resolution.search.facts import FactRequest
 from dpip.resolution.search.request import ALL, FormatControl, ReleaseControl, ResolveRequest
 from dpip.resolution.search.result import Impossible, NeedMore, Pin, Solution
 from dpip.resolution.search.session import Session

@@ -9,6 +9,7 @@ import pytest
 from tests import programs
 from tests.resolution.indexes import (
     LINUX,
+    InMemoryFacts,
     World,
     given,
     load_scenario,
@@ -21,7 +22,7 @@ from dpip.http.errors import Unreachable
 from dpip.resolution import names
 from dpip.resolution.markers import environment
 from dpip.resolution.resolver import run_session
-from dpip.resolution.search.facts import FactRequest, InMemoryFacts
+from dpip.resolution.search.facts import FactRequest
 from dpip.resolution.search.request import ALL, FormatControl, ReleaseControl, ResolveRequest
 from dpip.resolution.search.result import Impossible, Solution
 

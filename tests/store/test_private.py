@@ -73,7 +73,6 @@ def test_upload_is_listed_after_reopening(private: PrivatePackages, tmp_path: Pa
     )  # fmt: skip
     assert file.core_metadata == {"sha256": hashlib.sha256(b"Name: tool\n").hexdigest()}
     assert page.versions == ("1",)
-    assert private.metadata(file.sha256 or "") == b"Name: tool\n"
     assert private.attestations(file.filename) == "[]"
     assert private.projects() == ["tool"]
 

@@ -60,11 +60,6 @@ class CID:
         return cls((_V1_PREFIX.get(codec) or b"\x01" + varint.encode(codec)) + multihash)
 
     @classmethod
-    def v0(cls, digest: bytes) -> CID:
-        """Return the CIDv0 for a 32-byte sha2-256 digest."""
-        return cls(_SHA256_PREFIX + digest)
-
-    @classmethod
     def of(cls, data: bytes, codec: int = RAW, hash_code: int = SHA2_256) -> CID:
         """Hash `data` and return its CIDv1."""
         return cls.v1(codec, multihash_of(data, hash_code))

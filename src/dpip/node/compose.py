@@ -75,7 +75,6 @@ from dpip.team.sources import TeamIndex, TeamSource
 
 if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
-    from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.node.admin.application import Operations
     from dpip.node.http.mounts import Application
     from dpip.peers.peer import PeerStatus
@@ -152,7 +151,6 @@ class _MonitoringParts:
 
 def build(
     settings: Settings,
-    archives: ArchiveStore | None = None,
     launch: Launch | None = None,
     supervisor: Supervisor | None = None,
 ) -> Node:
@@ -160,7 +158,7 @@ def build(
 
     `supervisor` decides when the background tasks run; by default, each on its own schedule.
     """
-    core = _build_core(settings, Stores(settings.home, archives))
+    core = _build_core(settings, Stores(settings.home))
     downloads = _build_downloads(core)
     policy = Policy(
         core.access,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, cast
 
 from dpip.errors import DpipError
@@ -78,13 +78,13 @@ class PeerConfig:
     trust: Trust
     heads: IndexHeads
     blocked: BlockedNodes
+    is_secret_url: Callable[[str, str], bool]
     always_publish: bool = False
     url: str = ""
     contacts: Sequence[str] = ()
     networks: Sequence[str] = ()
     unsigned: bool = False
     excluded_routes: frozenset[str] = frozenset()
-    is_secret_url: Callable[[str, str], bool] = field(default=lambda _url, _origin: False)
 
 
 class KoiConnection:

@@ -163,15 +163,6 @@ class Publisher:
         found = row.fetchone()
         return str(found[0]) if found else None
 
-    def names(self) -> Iterator[str]:
-        """Iterate over the published projects, sorted by name."""
-        last = ""
-        while rows := self._rows(
-            "SELECT name FROM published WHERE name>? ORDER BY name LIMIT 1000", last
-        ):
-            yield from (name for (name,) in rows)
-            last = rows[-1][0]
-
     def publish(
         self,
         changes: Iterable[ProjectChange],

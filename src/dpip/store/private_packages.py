@@ -281,13 +281,6 @@ class PrivatePackages:
         versions = tuple(dict.fromkeys(str(row[1]) for row in rows))
         return Project(name, tuple(_file(row) for row in rows), versions)
 
-    def metadata(self, sha256: str) -> bytes | None:
-        """Return the core metadata of an uploaded file as bytes."""
-        rows = self._state.read(
-            "SELECT metadata FROM uploads WHERE sha256=? AND NOT deleted", sha256
-        )
-        return bytes(rows[0][0]) if rows and rows[0][0] else None
-
     def attestations(self, filename: str) -> str | None:
         """Return the attestations (PEP 740) that were uploaded with a file."""
         rows = self._state.read("SELECT attestations FROM uploads WHERE filename=?", filename)

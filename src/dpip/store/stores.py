@@ -30,7 +30,6 @@ from dpip.system.files import is_read_only
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
 
@@ -44,14 +43,13 @@ REINDEXED_AT_START = 2**30
 class Stores(Databases):
     """The databases and the archives of a home, for its node. A lost catalog is rebuilt.
 
-    `archives` is used in place of the home's own whole archives. Raises the errors of `Databases`,
-    and StoreDamaged.
+    Raises the errors of `Databases`, and StoreDamaged.
     """
 
-    def __init__(self, home: Path, archives: ArchiveStore | None = None) -> None:
+    def __init__(self, home: Path) -> None:
         was_full = disk_reserve.release(home)
         super().__init__(home)
-        archives = open_archives(home) if archives is None else archives
+        archives = open_archives(home)
         self.blocks, remade = open_blocks(home, max_size=REINDEXED_AT_START)
         self._opened.callback(self.blocks.close)
         self.contents = Archives(self.blocks, archives)

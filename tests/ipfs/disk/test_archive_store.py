@@ -13,8 +13,9 @@ from tests.ipfs.conformance.archive_store import (
     finished,
     put,
 )
+from tests.ipfs.in_memory import MemoryArchives
 
-from dpip.ipfs.disk.archive_store import ArchiveStore, LocalArchives, MemoryArchives
+from dpip.ipfs.disk.archive_store import ArchiveStore, LocalArchives
 
 
 class TestMemoryArchives(ArchiveStoreConformance):

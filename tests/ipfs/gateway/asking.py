@@ -8,6 +8,8 @@ import io
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from tests.ipfs.in_memory import MemoryRecords
+
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_CBOR, DAG_PB
@@ -15,7 +17,6 @@ from dpip.ipfs.codecs import dagcbor, dagpb
 from dpip.ipfs.gateway.server import GatewayApplication
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
-from dpip.ipfs.names.records import MemoryRecords
 from dpip.ipfs.unixfs import nodes
 from dpip.ipfs.unixfs.directory import Directory
 from dpip.ipfs.unixfs.importer import FileHasher

@@ -7,6 +7,7 @@ import random
 from typing import Any
 
 import pytest
+from tests.index.downloading import wait_idle
 from tests.peers.transfer.local import (
     DEMO,
     PIECES,
@@ -69,7 +70,7 @@ async def releases(local: LocalNetwork, way: str) -> tuple[str, str, Archive]:
     first, second = await start(local, way, 2)
     for url, archive in ((first, old), (second, old), (first, new)):
         await local.install(url, archive)
-        await local.nodes[url].downloader.wait_idle()
+        await wait_idle(local.nodes[url].downloader)
         await asyncio.to_thread(local.nodes[url].stored.contents.add, archive.sha256)
     return first, second, new
 

@@ -162,11 +162,6 @@ class Downloader:
         if self._following_up:
             await asyncio.wait(set(self._following_up))
 
-    async def wait_idle(self) -> None:
-        """Wait until no download is running."""
-        while self._tasks:
-            await asyncio.wait(self._tasks)
-
     async def close(self) -> None:
         """Cancel all downloads and end their threads; the partial files stay, to be resumed."""
         while self._tasks:

@@ -64,11 +64,6 @@ class PartialDownload:
         self._outcome: StoredArchive | DpipError | None = None
         self._changed = asyncio.Event()
 
-    @property
-    def outcome(self) -> StoredArchive | DpipError | None:
-        """The stored file or the error; None while the download is running."""
-        return self._outcome
-
     def start(self, part: Path, size: int | None) -> None:
         """Set the path and the total size; called when upstream starts to send."""
         if self._part is None:

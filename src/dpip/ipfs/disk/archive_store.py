@@ -1,4 +1,4 @@
-"""Stores of whole archives by SHA-256: the protocol, a local folder, and memory.
+"""Stores of whole archives by SHA-256: the protocol, and a local folder.
 
 Everything else that handles archives uses the protocol and does not know where they are stored.
 Another kind of store, such as a bucket of an object store, is another class with these methods;
@@ -8,15 +8,12 @@ Another kind of store, such as a bucket of an object store, is another class wit
 from __future__ import annotations
 
 import hashlib
-import io
 import os
 import re
 import shutil
 import tempfile
-import time
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Protocol, runtime_checkable
 
@@ -208,42 +205,6 @@ class LocalArchives:
             found = self.find(path.parent.name)
             if found is None or found.path != path:
                 yield path
-
-
-class MemoryArchives:
-    """Archives in memory, for tests and for nodes that keep nothing."""
-
-    def __init__(self, scratch: Path) -> None:
-        self.scratch = scratch
-        scratch.mkdir(parents=True, exist_ok=True)
-        self._archives: dict[str, StoredArchive] = {}
-
-    def find(self, sha256: str, filename: str | None = None) -> StoredArchive | None:
-        """Return an archive."""
-        is_name = filename is None or _is_filename(filename)
-        return self._archives.get(sha256) if is_name else None
-
-    def put(self, source: Path, sha256: str, filename: str) -> StoredArchive:
-        """Read a finished file and remove it."""
-        check_names(sha256, filename)
-        data, known = source.read_bytes(), self.find(sha256)
-        name, opened = known.filename if known else filename, partial(io.BytesIO, data)
-        found = StoredArchive(sha256, name, len(data), time.time(), opened)
-        self._archives[sha256] = found
-        source.unlink()
-        return found
-
-    def delete(self, sha256: str) -> None:
-        """Forget an archive."""
-        self._archives.pop(sha256, None)
-
-    def __iter__(self) -> Iterator[StoredArchive]:
-        """Iterate over all archives in order of their hash."""
-        return iter([archive for _, archive in sorted(self._archives.items())])
-
-    def strays(self) -> Iterable[Path]:
-        """Return nothing: no files are kept."""
-        return ()
 
 
 def local_archive(path: Path, sha256: str, about: os.stat_result | None = None) -> StoredArchive:

@@ -183,10 +183,6 @@ class ReachableBlocks:
         """What partial pins reach. This keeps blocks, but no archive."""
         self.missing: set[CID] = set()
 
-    def is_current(self) -> bool:
-        """Return whether no pin was added since the last `update`."""
-        return self._changes == count_added_pins(self._store.index)
-
     def update(self, progress: Callable[[int, int, str], object] = lambda *_: None) -> None:
         """Mark the blocks that new pins reach."""
         index = self._store.index

@@ -144,12 +144,6 @@ class BlockIndex:
             (count,) = db.execute("SELECT changes FROM pinned").fetchone()
             db.execute("UPDATE pinned SET changes = ?", (count,))
 
-    def shrink(self) -> None:
-        """Return the space of deleted rows to the disk. Writers have to wait, readers do not."""
-        with self._writing, store_errors(self._path):
-            self._writer.execute("VACUUM")
-            self._writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
-
     def close(self) -> None:
         """Close every connection."""
         for db in self._open:

@@ -60,7 +60,7 @@ class NameFollower:
         Names without a record are checked less and less often.
         """
         try:
-            if not self._last or not self._kubo.pubsub.names_enabled():
+            if not self._last or not self._kubo.uses_pubsub_for_names():
                 return 0
         except IpfsError:
             return 0

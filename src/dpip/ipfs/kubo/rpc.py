@@ -6,12 +6,11 @@ All methods raise NotFound, RpcError (Unauthorized) and Unavailable.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Self
 
 from ..cid import CID
 from ..errors import InvalidArgument, NotFound
 from .http import FilePart, RpcClient, RpcError
-from .pubsub import PubSub
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -30,27 +29,18 @@ class FileStat:
     kind: str
 
 
-@dataclass(frozen=True, slots=True)
-class KuboKey:
-    """An IPNS key of the daemon: its local name and its IPNS name (`k51…`)."""
-
-    name: str
-    id: str
-
-
 class Kubo:
     """One Kubo daemon.
 
-    Example: `Kubo("http://127.0.0.1:5001").version()`. Thread-safe; close it when done.
+    Example: `Kubo("http://127.0.0.1:5001").pins()`. Thread-safe; close it when done.
     """
 
     def __init__(
         self, url: str = "http://127.0.0.1:5001", *, authorization: str | None = None
     ) -> None:
         self._http = RpcClient(url, authorization=authorization)
-        self.pubsub = PubSub(self._http)
 
-    def __enter__(self) -> Kubo:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(
@@ -64,14 +54,6 @@ class Kubo:
     def close(self) -> None:
         """Close idle connections."""
         self._http.close()
-
-    def version(self) -> str:
-        """Return the daemon's version, such as "0.43.0"."""
-        return str(self._http.call("version")["Version"])
-
-    def identity(self) -> dict[str, Any]:
-        """Return the daemon's peer ID, addresses and agent (`ipfs id`)."""
-        return self._http.call("id")
 
     # Blocks and DAGs
 
@@ -93,10 +75,6 @@ class Kubo:
                 raise NotFound(f"{root['Cid']['/']} cannot be pinned: {root['PinErrorMsg']}")
             roots.append(CID.parse(root["Cid"]["/"]))
         return roots
-
-    def dag_export(self, cid: CID) -> Iterator[bytes]:
-        """Yield a CAR file with the whole DAG below a CID."""
-        return self._http.chunks("dag/export", [("arg", str(cid)), ("progress", "false")])
 
     def block_get(self, cid: CID, *, offline: bool = False) -> bytes:
         """Return a block's data, unverified. With `offline`, the daemon does not ask its peers."""
@@ -150,14 +128,6 @@ class Kubo:
         lines = self._http.lines("pin/ls", params)
         return {CID.parse(line["Cid"]): line.get("Name") or "" for line in lines}
 
-    def is_pinned(self, cid: CID) -> bool:
-        """Return whether a CID is pinned recursively."""
-        try:
-            self._http.call("pin/ls", [("arg", str(cid)), ("type", "recursive")])
-        except NotFound:
-            return False
-        return True
-
     # MFS
 
     def files_cp(self, cid: CID, path: str) -> None:
@@ -204,13 +174,7 @@ class Kubo:
         """Write MFS changes to the datastore."""
         self._http.call("files/flush", [("arg", _mfs(path))])
 
-    # Keys and names
-
-    def key_gen(self, name: str) -> KuboKey:
-        """Create an Ed25519 key."""
-        params = [("arg", name), ("type", "ed25519"), ("ipns-base", "base36")]
-        made = self._http.call("key/gen", params)
-        return KuboKey(made["Name"], made["Id"])
+    # Names
 
     def name_put(self, name: str, record: bytes) -> None:
         """Publish a signed IPNS record. The daemon does not need the key."""
@@ -222,36 +186,14 @@ class Kubo:
         """Return the best signed record that the daemon finds for a name."""
         return b"".join(self._http.chunks("name/get", [("arg", name)]))
 
-    def name_inspect(self, record: bytes, name: str) -> dict[str, Any]:
-        """Return the daemon's analysis of a record; ["Validation"]["Valid"] is the result."""
-        return self._http.call("name/inspect", [("verify", name)], FilePart(lambda: [record]))
+    def uses_pubsub_for_names(self) -> bool:
+        """Return whether `Pubsub.Enabled` and `Ipns.UsePubsub` are on.
 
-    def name_publish(self, cid: CID, key: str = "self") -> str:
-        """Sign and publish with a key of the daemon; return the name."""
-        params = [
-            ("arg", f"/ipfs/{cid}"),
-            ("key", key),
-            ("lifetime", "48h"),
-            ("allow-offline", "true"),
-            ("ipns-base", "base36"),
-        ]
-        return str(self._http.call("name/publish", params, timeout=TRANSFER_TIMEOUT)["Name"])
-
-    def name_resolve(self, name: str, *, cached: bool = True) -> str:
-        """Return the path that a name points to."""
-        params = [("arg", name), ("nocache", _flag(not cached))]
-        return str(self._http.call("name/resolve", params, timeout=90)["Path"])
-
-    # The network
-
-    def provide(self, cid: CID) -> None:
-        """Announce a block to the network now."""
-        for _ in self._http.lines("routing/provide", [("arg", str(cid))], timeout=TRANSFER_TIMEOUT):
-            pass
-
-    def swarm_connect(self, address: str) -> None:
-        """Connect to a peer by its multiaddress with /p2p/ID."""
-        self._http.call("swarm/connect", [("arg", address)])
+        The daemon then subscribes to a name when it first resolves it, and from then on returns
+        the newest record that anybody has published
+        (https://specs.ipfs.tech/ipns/ipns-pubsub-router/).
+        """
+        return bool(self._http.call("name/pubsub/state").get("Enabled"))
 
 
 def _flag(value: bool) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import threading
 from typing import TYPE_CHECKING, Protocol
 
 from filelock import FileLock
@@ -13,10 +12,8 @@ from dpip.system.files import create, rename_new, replace, sync
 
 from ..errors import InvalidRecord, NotFound
 from . import ipns
-from .keys import parse_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
     from pathlib import Path
 
     from ..cid import CID
@@ -40,38 +37,6 @@ class RecordStore(Protocol):
     def put(self, name: CID, raw: bytes, now: int) -> ipns.Record:
         """Store a record if it is better than the existing one."""
         ...
-
-    def names(self) -> Iterator[CID]:
-        """Iterate over the names that have a record."""
-        ...
-
-
-class MemoryRecords:
-    """IPNS records in a dictionary."""
-
-    def __init__(self) -> None:
-        self._records: dict[bytes, tuple[CID, ipns.Record]] = {}
-        self._lock = threading.Lock()
-
-    def get(self, name: CID) -> ipns.Record:
-        """Return the record of a name, or raise NotFound."""
-        try:
-            return self._records[name.multihash][1]
-        except KeyError:
-            raise NotFound(f"no IPNS record for {name.encode('k')}") from None
-
-    def put(self, name: CID, raw: bytes, now: int) -> ipns.Record:
-        """Store a record if it is better than the existing one. Raises InvalidRecord."""
-        record = ipns.verify(raw, name, now)
-        with self._lock:
-            there = self._records.get(name.multihash)
-            best = ipns.best([record] if there is None else [there[1], record])
-            self._records[name.multihash] = name, best or record
-            return best or record
-
-    def names(self) -> Iterator[CID]:
-        """Iterate over the names that have a record."""
-        return iter([name for name, _ in list(self._records.values())])
 
 
 MAX_GUESTS = 1024
@@ -114,12 +79,6 @@ class DiskRecords:
             else:
                 self._remove_old_guests(visiting)
         return best
-
-    def names(self) -> Iterator[CID]:
-        """Iterate over the names that have a record."""
-        paths = [*self._directory.glob(_FILES), *self._guests.glob(_FILES)]
-        for name in {path.name for path in paths}:
-            yield parse_name(name.removesuffix(".ipns-record"))
 
     def _paths(self, name: CID) -> tuple[Path, Path]:
         """Return the paths for a regular record and for a guest's record."""

@@ -15,7 +15,7 @@ from .nodes import Kind
 from .profiles import UNIXFS_V1_2025, Profile
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Sequence
 
     from ..blockstore import Blockstore
     from ..cid import CID
@@ -77,12 +77,6 @@ class Directory:
             self._shrunk = True
         if removed is None:
             raise InvalidPath(f"no entry {name!r} in the directory")
-
-    def entries(self) -> Iterator[Link]:
-        """Yield the entries, sorted by name if plain, in trie order if sharded."""
-        if self._shard is not None:
-            return self._shard.entries(self._load)
-        return iter(sorted(self._plain.values(), key=lambda link: link.name_bytes))
 
     def write(self) -> Link:
         """Store the changed blocks and return a link to the directory."""

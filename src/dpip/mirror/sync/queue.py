@@ -39,11 +39,6 @@ class SyncQueue:
             yield from rows
             last = rows[-1].name
 
-    def get(self, name: str) -> FollowedProject | None:
-        """Return a mirrored project, or None."""
-        rows = self._read("WHERE name=?", name)
-        return rows[0] if rows else None
-
     def due(self, now: float, limit: int) -> list[FollowedProject]:
         """Return projects that are due, oldest first."""
         return self._read("WHERE due_at<=? ORDER BY due_at LIMIT ?", now, limit)

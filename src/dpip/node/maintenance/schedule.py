@@ -64,7 +64,7 @@ class StoreMaintenance:
         self,
         settings: Settings,
         totals: Callable[[], Mapping[str, int]],
-        additions: Callable[[], int] = lambda: 0,
+        additions: Callable[[], int],
     ) -> None:
         self._settings = settings
         self._totals = totals

@@ -59,7 +59,7 @@ class NewsPublisher:
         processor: ProcessorInterface,
         cache: Cache,
         *,
-        is_secret: Callable[[str, str], bool] = lambda _url, _origin: False,
+        is_secret: Callable[[str, str], bool],
     ) -> None:
         self._is_secret = is_secret
         self._catalog = catalog

@@ -203,25 +203,3 @@ class FactRequest(msgspec.Struct, frozen=True):
 
     def __bool__(self) -> bool:
         return bool(self.projects or self.metadata or self.direct)
-
-
-class InMemoryFacts:
-    """Facts in three dictionaries that the caller fills."""
-
-    def __init__(self) -> None:
-        self.projects: dict[str, ProjectPage | UnavailableFact] = {}
-        self.metadata: dict[str, Dependencies | UnavailableFact] = {}
-        """By file name."""
-        self.direct_references: dict[str, DirectReference | UnavailableFact] = {}
-
-    def project(self, name: str) -> ProjectPage | UnavailableFact | None:
-        """Return the page in `projects`."""
-        return self.projects.get(name)
-
-    def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:
-        """Return the record in `metadata`."""
-        return self.metadata.get(file.filename)
-
-    def direct(self, url: str) -> DirectReference | UnavailableFact | None:
-        """Return the record in `directs`."""
-        return self.direct_references.get(url)
