@@ -7,7 +7,7 @@ answers with slug, message and hint.
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Literal
+from typing import Any, ClassVar, Literal, Self
 
 Side = Literal["ours", "theirs"]
 
@@ -24,6 +24,8 @@ class DpipError(Exception):
     exit_code: ClassVar[int] = 1
     side: ClassVar[Side] = "ours"
     default_hint: ClassVar[str] = ""
+    # What a server answers. Without one, that is 500 for our side and 502 for theirs.
+    http_status: ClassVar[int | None] = None
 
     def __init__(
         self,
@@ -38,6 +40,16 @@ class DpipError(Exception):
         self.message = message
         self.hint = self.default_hint if hint is None else hint
         self.context = context
+        self.headers: dict[str, str] = {}
+
+    def with_headers(self, headers: dict[str, str]) -> Self:
+        """Return this error with headers that a server adds to its answer.
+
+        It is a copy, because all requests that wait for one download get the same error.
+        """
+        copy = type(self).__new__(type(self), *self.args)
+        vars(copy).update(vars(self), headers=self.headers | headers)
+        return copy
 
     def as_dict(self) -> dict[str, Any]:
         """Return the JSON form printed under `--json`."""

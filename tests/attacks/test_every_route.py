@@ -7,9 +7,11 @@ import contextlib
 from pathlib import Path
 
 import pytest
+from starlette.routing import compile_path
 from tests.guard.records import ask, command
 from tests.node.nodes import node
 from tests.node.uploading import token, upload
+from tests.simple import asking
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import patient
 
@@ -19,48 +21,58 @@ from dpip.settings import Settings
 from dpip.store.content_store import opened
 
 BLOCKED, PRIVATE = wheel("demo", "1.0"), wheel("acme", "7.7")
-PATHS = {
-    "simple": ["NAME/"],
-    "files": ["SHA256/FILE", "SHA256/FILE.metadata", "SHA256/other-1-py3-none-any.whl"],
-    "packages": ["SHA256/FILE"],
-    "pypi": ["NAME/json"],
-    "upstream": ["HOST/simple/NAME/", "HOST/packages/FILE", "HOST/pypi/NAME/json"],
-    "extra": ["HEX/simple/NAME/", "HEX/files/SHA256/FILE"],
-    "integrity": ["SHA256/FILE"],
-    "resolve": ["v1/closure"],
-    "legacy": ["FILE"],
-    "ipfs": ["ROOT", "ROOT?format=raw", "ROOT?format=car", "f01551220SHA256"],
-    "ipns": ["ROOT"],
-    "routing": ["v1/providers/ROOT"],
-    "koi-net": ["bundles/fetch"],
-    "peer": ["v1/file/SHA256", "v1/stored/SHA256"],
-    "team": [""],  # only POST; tests/team/ asks it
-    "admin": ["explain?subject=NAME"],
-    "proof": ["?NAME"],
-    "healthz": [""],
-    "readyz": [""],
-    "metrics": [""],
-    "open": [""],
-    "": [""],
-    "search": ["?q=ac"],
-    "project": ["NAME/"],
-    "network": [""],
-    "mirror": [""],
-    "sign-in": [""],
-    "uv.toml": [""],
-    "events": [],  # a stream without an end; tests/node/test_web.py reads it
-    "static": ["../files/SHA256/FILE"],
-}
+PATHS = [
+    *("/simple", "/simple/", "/simple/NAME/"),
+    *("/files/SHA256/FILE", "/files/SHA256/FILE.metadata"),
+    "/files/SHA256/other-1-py3-none-any.whl",
+    "/packages/SHA256/FILE",
+    *("/pypi/NAME/json", "/pypi/NAME/1.0/json"),
+    *("/upstream/HOST/simple/NAME/", "/upstream/HOST/packages/FILE"),
+    "/upstream/HOST/pypi/NAME/json",
+    *("/integrity/FILE", "/integrity/SHA256/FILE"),
+    "/legacy/FILE",
+    *("/ipfs/ROOT", "/ipfs/ROOT?format=raw", "/ipfs/ROOT?format=car", "/ipfs/f01551220SHA256"),
+    "/ipns/ROOT",
+    "/routing/v1/providers/ROOT",
+    "/koi-net/bundles/fetch",
+    *("/peer/v1/file/SHA256", "/peer/v1/stored/SHA256"),
+    "/team/",  # only POST; tests/team/ asks it
+    "/admin/explain?subject=NAME",
+    *("/proof?NAME", "/healthz", "/readyz", "/metrics", "/open"),
+    *("/", "/search/?q=ac", "/project/NAME/", "/network", "/mirror", "/sign-in", "/uv.toml"),
+    "/static/../files/SHA256/FILE",
+]
+EVENTS = "/events/"
+"""A stream without an end; tests/node/test_web.py reads it."""
 
 
 def test_every_route_is_visited(tmp_path: Path) -> None:
-    async def paths() -> set[str]:
+    async def table() -> list[str]:
         async with contextlib.aclosing(
             build(Settings(home=tmp_path, offline=True, timeouts=patient()))
         ) as built:
-            return {route.path for route in built.routes}
+            return [route.path for route in built.routes]
 
-    assert asyncio.run(paths()) == PATHS.keys()
+    routes = asyncio.run(table())
+
+    def route_of(path: str) -> str | None:
+        matching = (each for each in routes if compile_path(each)[0].match(path.partition("?")[0]))
+        return next(matching, None)
+
+    assert set(map(route_of, [*PATHS, EVENTS])) == set(routes)
+
+
+def test_packages_can_only_be_read(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with contextlib.aclosing(
+            build(Settings(home=tmp_path, offline=True, timeouts=patient()))
+        ) as built:
+            for path in PATHS:
+                if path.startswith(("/simple", "/files", "/packages", "/pypi", "/upstream")):
+                    answer = await asking.ask(built.application, path, method="POST")
+                    assert (answer.status, answer.headers["allow"]) == (405, "GET, HEAD"), path
+
+    asyncio.run(main())
 
 
 def paths_to(file: Archive, root: str, index: FixtureIndex) -> list[str]:
@@ -70,9 +82,8 @@ def paths_to(file: Archive, root: str, index: FixtureIndex) -> list[str]:
         "SHA256": file.sha256,
         "FILE": file.filename,
         "HOST": index.origin.removeprefix("http://"),
-        "HEX": index.url.encode().hex(),
     }
-    found = [f"/{route}/{rest}".replace("//", "/") for route in PATHS for rest in PATHS[route]]
+    found = PATHS
     for word, value in words.items():
         found = [path.replace(word, value) for path in found]
     return found
@@ -101,7 +112,7 @@ def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
         ask(f"{running.url}/files/{BLOCKED.sha256}/{BLOCKED.filename}")
         with opened(tmp_path) as archives:
             roots = {file: str(archives.add(file.sha256).root) for file in (BLOCKED, PRIVATE)}
-        assert serving | {"upstream", "extra"} <= leaks(BLOCKED, BLOCKED.content, **owner)
+        assert serving | {"upstream"} <= leaks(BLOCKED, BLOCKED.content, **owner)
         assert serving <= leaks(PRIVATE, PRIVATE.content, **owner)
 
         assert not leaks(PRIVATE, PRIVATE.content, PRIVATE.metadata, PRIVATE.filename.encode())

@@ -23,7 +23,7 @@ def world() -> World:
     made = make()
     made.app = DelegatedRouter(
         made.store, made.records, peer=RoutingPeer(PEER, ADDRESSES), clock=lambda: made.now
-    )
+    ).answer
     return made
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from tests.simple.asking import request_for
 from tests.timeouts import patient, skip_time
 
 from dpip.ipc.relay_protocol import RelayContext
@@ -29,7 +30,7 @@ class Lookups:
         await asyncio.wait_for(asyncio.gather(*self._tasks), 60)
 
     async def _look_up(self, host: str) -> None:
-        request = ToolRequest({}, RelayContext("https"), f"https://{host}/simple/lamp/")
+        request = ToolRequest(request_for(), RelayContext("https"), f"https://{host}/simple/lamp/")
         async with self._hosts.turn_for_lookup(request):
             self.begun.append(host)
             await self.may_end.wait()

@@ -16,7 +16,7 @@ from tests.node.nodes import dpip, node
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
-from dpip.published import ipfs_content
+from dpip.published.content_routing import own_provider
 from dpip.settings import Settings
 from dpip.store.content_store import opened
 
@@ -63,7 +63,7 @@ def ask(
 def test_a_node_names_itself_as_provider_where_others_reach_it(
     tmp_path: Path, given: dict[str, Any], addresses: tuple[str, ...] | None
 ) -> None:
-    found = ipfs_content.own_provider(Settings(home=tmp_path, **given), 4747)
+    found = own_provider(Settings(home=tmp_path, **given), 4747)
     assert (None if found is None else found.addresses) == addresses
 
 

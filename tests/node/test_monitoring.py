@@ -2,59 +2,53 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
+from starlette.requests import Request
+from starlette.responses import Response
+from tests.simple import asking
+from tests.simple.asking import Answer, monitored
 
-from dpip.node.monitoring.metrics import RequestMonitor, RequestStats
+from dpip.node.monitoring.metrics import RequestStats
+from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.server.asgi import send_error
+from dpip.simple.server.responses import StreamedResponse
 
 
-def ask(stats: RequestStats, answer: Any, **headers: str) -> list[dict[str, Any]]:
-    """Return the messages that a client of an application gets."""
-    sent: list[dict[str, Any]] = []
-
-    async def application(scope: Any, receive: Any, send: Any) -> None:
-        await answer(send)
-
-    async def send(message: Any) -> None:
-        sent.append(dict(message))
-
-    lines = [(name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()]
-    scope = {"type": "http", "method": "GET", "path": "/simple/demo/", "headers": lines}
-    asyncio.run(RequestMonitor(application, stats)(scope, None, send))  # type: ignore[arg-type]
-    return sent
+def ask(stats: RequestStats, handler: Any, **headers: str) -> Answer:
+    """Return what a client of a handler gets."""
+    named = {name.replace("_", "-"): value for name, value in headers.items()}
+    return asyncio.run(asking.ask(monitored(handler, stats), "/simple/demo/", named))
 
 
-async def down(send: Any) -> None:
-    await send_error(send, UpstreamUnavailable("the index is down"))
-
-
-async def missing(send: Any) -> None:
-    await send_error(send, ProjectNotFound("no such project"))
-
-
-async def raising(send: Any) -> None:
+async def down(request: Request) -> Response:
     raise UpstreamUnavailable("the index is down")
 
 
-async def broken(send: Any) -> None:
+async def missing(request: Request) -> Response:
+    raise ProjectNotFound("no such project")
+
+
+async def broken(request: Request) -> Response:
     raise RuntimeError("a fault")
 
 
-async def broken_off(send: Any) -> None:
-    await send({"type": "http.response.start", "status": 200, "headers": []})
-    raise UpstreamUnavailable("the index went away")
+async def broken_off(request: Request) -> Response:
+    async def chunks() -> AsyncIterator[bytes]:
+        yield b"a"
+        raise UpstreamUnavailable("the index went away")
+
+    return StreamedResponse(chunks())
 
 
-@pytest.mark.parametrize("answer", [down, raising])
 def test_a_failed_request_has_a_line_in_the_log_and_its_id(
-    answer: Any, caplog: pytest.LogCaptureFixture
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     stats = RequestStats(frozenset({"simple"}))
-    start, _ = ask(stats, answer, x_request_id="from-the-proxy:7")
-    assert (b"x-request-id", b"from-the-proxy:7") in start["headers"]
+    answer = ask(stats, down, x_request_id="from-the-proxy:7")
+    assert answer.headers["x-request-id"] == "from-the-proxy:7"
     (record,) = caplog.records
     for part in ("/simple/demo/", "the index is down", "from-the-proxy:7"):
         assert part in record.getMessage()
@@ -63,42 +57,69 @@ def test_a_failed_request_has_a_line_in_the_log_and_its_id(
 
 
 def test_an_unsafe_request_id_is_replaced() -> None:
-    start, _ = ask(RequestStats(), down, x_request_id="a\nb")
-    ids = [value for name, value in start["headers"] if name == b"x-request-id"]
-    assert len(ids) == 1
-    assert ids[0].isalnum()
+    assert ask(RequestStats(), down, x_request_id="a\nb").headers["x-request-id"].isalnum()
 
 
 def test_not_found_is_counted_but_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     stats = RequestStats()
-    assert ask(stats, missing)[0]["status"] == 404
+    assert ask(stats, missing).status == 404
     assert stats.errors == {"project-not-found": 1}
     assert not caplog.records
 
 
+@pytest.mark.parametrize("is_owner", [True, False])
+@pytest.mark.parametrize("headers", [{}, {"content-type": "text/plain"}])
+def test_only_the_owner_and_the_log_get_the_urls_in_an_error(
+    is_owner: bool, headers: dict[str, str], caplog: pytest.LogCaptureFixture
+) -> None:
+    async def failing(request: Request) -> Response:
+        raise UpstreamUnavailable("https://index.example/SECRET/ is down").with_headers(headers)
+
+    answer = asyncio.run(asking.ask(RequestMonitor(failing, RequestStats(), lambda _: is_owner)))
+    assert "is down" in str(answer.reason)
+    assert ("SECRET" in str(answer.reason), b"SECRET" in answer.body) == (is_owner, is_owner)
+    assert "SECRET" in caplog.text
+
+
+def test_the_headers_of_an_error_are_for_one_request_only() -> None:
+    shared = UpstreamUnavailable("the download has failed", retry_after=3)
+
+    async def noting(request: Request) -> Response:
+        raise shared.with_headers({"dpip-note": "mine"})
+
+    async def plain(request: Request) -> Response:
+        raise shared
+
+    first, second = ask(RequestStats(), noting), ask(RequestStats(), plain)
+    assert (first.headers["dpip-note"], "dpip-note" in second.headers) == ("mine", False)
+    assert (first.status, first.headers["retry-after"], first.body) == (503, "3", second.body)
+
+
 def test_an_internal_error_is_answered_and_logged(caplog: pytest.LogCaptureFixture) -> None:
     stats = RequestStats()
-    start, body = ask(stats, broken)
-    assert start["status"] == 500
-    assert b"a fault" not in body["body"]
+    answer = ask(stats, broken)
+    assert answer.status == 500
+    assert b"a fault" not in answer.body
     assert any(record.exc_info for record in caplog.records)
     assert stats.errors == {"internal-error": 1}
 
 
 def test_an_interrupted_response_is_logged(caplog: pytest.LogCaptureFixture) -> None:
-    assert len(ask(RequestStats(), broken_off)) == 1
+    answer = ask(RequestStats(), broken_off)
+    assert (answer.status, answer.body, answer.broken) == (200, b"a", True)
     with caplog.at_level(logging.WARNING):
         assert "broke off /simple/demo/" in caplog.records[0].getMessage()
 
 
 def test_every_request_has_its_own_id(caplog: pytest.LogCaptureFixture) -> None:
-    cached = {"type": "http.response.start", "status": 200, "headers": []}
+    async def answer(request: Request) -> Response:
+        return cached
+
+    cached = Response()
     caplog.set_level(logging.DEBUG)
     stats = RequestStats(frozenset({"simple"}))
-    [(_, first)], [(_, second)] = (
-        ask(stats, lambda send: send(cached))[0]["headers"] for _ in "12"
-    )
+    first, second = (ask(stats, answer).headers["x-request-id"] for _ in "12")
     assert first != second
-    assert f"request {second.decode()}" in caplog.text
+    assert f"request {second}" in caplog.text
     assert stats.responses == {("simple", 200): 2}
     assert (stats.package_requests, stats.package_failures) == (2, 0)

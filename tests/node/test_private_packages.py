@@ -17,9 +17,12 @@ from typing import Any, cast
 
 import msgspec
 import pytest
+from starlette.requests import Request
+from starlette.responses import Response
 from tests import programs
 from tests.node.nodes import AnyNode, dpip, node
 from tests.peers.processes import fetch
+from tests.simple.asking import request_for
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.errors import UsageError
@@ -35,15 +38,6 @@ from dpip.store.content_store import opened
 pytestmark = pytest.mark.process
 
 SECRET = "dpip-secret"
-
-
-def scope(address: str | None, authorization: str = "", path: str = "/simple/x/") -> dict[str, Any]:
-    headers = [(b"authorization", authorization.encode())] if authorization else []
-    return {
-        "client": None if address is None else (address, 1),
-        "headers": headers,
-        "path": path,
-    }
 
 
 def basic(user: str, secret: str) -> str:
@@ -73,7 +67,8 @@ def test_readers_are_recognized_by_address_or_token(
 ) -> None:
     networks = ("127.0.0.0/8", "::1/128", "10.1.0.0/16")
     readers = Readers(networks, lambda secret: secret == SECRET)
-    assert readers.is_allowed(scope(address, authorization)) is reads
+    headers = {"authorization": authorization} if authorization else {}
+    assert readers.is_allowed(request_for("/simple/x/", headers, client=address)) is reads
 
 
 def test_invalid_networks_are_refused() -> None:
@@ -194,16 +189,17 @@ def test_cached_answers_about_private_files_are_dropped() -> None:
         def scan_blocks() -> None:
             pass
 
-    async def public(scope: Any, receive: Any, send: Any) -> None:
+    async def public(request: Request) -> Response:
         given.append("answer")
+        return Response()
 
-    application = BlockAccessControl(
+    control = BlockAccessControl(
         cast("PrivateFiles", Grows), Readers((), lambda _: False), lambda _: True,
         full=public, public=public, forget=lambda: given.append("forget"),
     )  # fmt: skip
 
     def ask() -> None:
-        asyncio.run(application(scope("10.0.0.1"), cast("Any", None), cast("Any", None)))
+        asyncio.run(control.answer(request_for(client="10.0.0.1")))
 
     ask()
     ask()

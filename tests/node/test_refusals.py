@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+from tests.simple.asking import request_for
+
 from dpip.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.monitoring.refusals import (
@@ -16,7 +18,7 @@ FILE = "/files/00/demo-1.0-py3-none-any.whl"
 def requests(*answers: tuple[str, DpipError | None]) -> RecentRequests:
     recent = RecentRequests()
     for at, (path, error) in enumerate(answers):
-        recent.add({"path": path, "client": ("127.0.0.1", 1)}, float(at), error)
+        recent.add(request_for(path, client="127.0.0.1"), float(at), error)
     return recent
 
 
@@ -43,9 +45,11 @@ def test_a_project_without_a_suitable_version_is_one_of_which_no_file_was_reques
 
 def test_few_requests_are_remembered_and_none_of_web_pages() -> None:
     recent = requests(*[(f"/simple/p{number}/", None) for number in range(MAX_REQUESTS + 5)])
-    recent.add({"path": "/simple/evil/", CROSS_SITE: True}, 1e9, None)
-    recent.add({"path": "/simple/" + 600 * "a" + "/"}, 1e9, None)
-    recent.add({"path": "/metrics"}, 1e9, None)
+    from_a_web_page = request_for("/simple/evil/", client="127.0.0.1")
+    from_a_web_page.scope[CROSS_SITE] = True
+    recent.add(from_a_web_page, 1e9, None)
+    recent.add(request_for("/simple/" + 600 * "a" + "/", client="127.0.0.1"), 1e9, None)
+    recent.add(request_for("/metrics", client="127.0.0.1"), 1e9, None)
     found = recent.since(0, "127.0.0.1")
     assert len(found) == MAX_REQUESTS
     assert found[0].page_of == f"p{MAX_REQUESTS + 4}"

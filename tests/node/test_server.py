@@ -17,12 +17,17 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from starlette.requests import Request
+from starlette.responses import Response
+from tests.simple.asking import monitored
 
 from dpip.errors import PortTaken, UsageError
 from dpip.node.http import server
+from dpip.node.http.asgi_adapter import application_of
 from dpip.node.http.limits import Limits
 from dpip.node.http.server import serve
-from dpip.simple.server.asgi import BadRequest, send_error, send_file
+from dpip.simple.server.requests import BadRequest, resources
+from dpip.simple.server.responses import StreamedResponse, file_chunks
 
 Handler = Callable[[Any, Any, Any], Awaitable[None]]
 HOST = b"host: x\r\n"
@@ -189,10 +194,11 @@ def test_proxy_headers_do_not_change_the_client() -> None:
 
 
 def test_an_error_is_the_reason_phrase() -> None:
-    async def refuse(scope: Any, receive: Any, send: Any) -> None:
-        await send_error(send, BadRequest("lamp is blocked:\r\nmalware"))
+    async def refuse(request: Request) -> Response:
+        raise BadRequest("lamp is blocked:\r\nmalware")
 
-    assert exchange(refuse, get()).startswith(b"HTTP/1.1 400 lamp is blocked: malware\r\n")
+    response = exchange(monitored(refuse), get())
+    assert response.startswith(b"HTTP/1.1 400 lamp is blocked: malware\r\n")
 
 
 def test_slow_and_silent_clients_are_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -452,15 +458,14 @@ def file_application(folder: Path, size: int) -> tuple[Handler, bytes]:
     path = folder / "file"
     path.write_bytes(content)
 
-    async def application(scope: Any, receive: Any, send: Any) -> None:
-        query = scope["query_string"].decode()
+    async def handler(request: Request) -> Response:
+        query = request["query_string"].decode()
         start, end = (int(n) for n in query.split("-")) if query else (0, size)
-        headers = [(b"content-length", b"%d" % (end - start))]
-        with path.open("rb") as file:
-            await send({"type": "http.response.start", "status": 200, "headers": headers})
-            await send_file(send, file, start, end - start, is_local=True)
+        file = resources(request).enter_context(path.open("rb"))
+        chunks = file_chunks(file, start, end - start, is_local=True)
+        return StreamedResponse(chunks, 200, {"content-length": str(end - start)})
 
-    return application, content
+    return application_of(handler), content
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ import pytest
 from tests.contract.make_home import fetch
 from tests.guard.records import command
 from tests.node.nodes import dpip, node, node_process
+from tests.simple.asking import monitored, request_for
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import patient
 from tests.waiting import until
@@ -22,7 +24,7 @@ from dpip.errors import DpipError
 from dpip.ipc.process import read_record
 from dpip.mirror import mirror
 from dpip.mirror.sync.sync import SyncLimits
-from dpip.node.admin.application import AdminApplication
+from dpip.node.admin.application import AdminServer
 from dpip.settings import Settings
 
 pytestmark = pytest.mark.process
@@ -123,8 +125,12 @@ def test_a_sync_ends_with_its_command() -> None:
 
     ended: list[bool] = []
     messages = [{"type": "http.request"}, {"type": "http.disconnect"}]
-    scope = {"type": "http", "method": "POST", "path": "/admin/sync", "query_string": b""}
-    asyncio.run(AdminApplication({}, {"sync": endless})(scope, receive, send))
+    application = monitored(partial(AdminServer({}, {"sync": endless}).answer, name="sync"))
+
+    async def main() -> None:
+        await application(request_for("/admin/sync", method="POST").scope, receive, send)
+
+    asyncio.run(main())
     assert ended
 
 

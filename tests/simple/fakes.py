@@ -1,14 +1,21 @@
-"""In-memory sources for the index server, and a client that calls the application directly."""
+"""In-memory sources for the index server, and an application that serves them."""
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.types import ASGIApp
+from tests.simple.asking import monitored
+
 from dpip.ipfs.disk.archive_store import local_archive
+from dpip.node.access.policy import Access, Route
+from dpip.node.routing import router
 from dpip.simple.model import Project, ProjectEntry
 from dpip.simple.render import render
 from dpip.simple.repository import (
@@ -18,7 +25,10 @@ from dpip.simple.repository import (
     StoredPage,
     WholeFile,
 )
-from dpip.simple.server.server import SimpleApplication
+from dpip.simple.server.file_responses import RequestedFile
+from dpip.simple.server.file_server import FileServer
+from dpip.simple.server.page_responses import PageResponses, redirect_to_root
+from dpip.simple.server.requests import GET
 
 
 @dataclass
@@ -100,61 +110,19 @@ async def _arrive(chunks: list[bytes], error: Exception | None) -> AsyncIterator
         raise error
 
 
-@dataclass(frozen=True)
-class Answer:
-    """Response of an application. `broken` is True if it was aborted."""
+def application(pages: FakePages, files: FakeFiles) -> ASGIApp:
+    """Serve pages and files at the paths that a node has for them, without access control."""
+    page_responses = PageResponses(pages, lambda _: None)
+    server = FileServer(pages=pages, files=files)
 
-    status: int
-    headers: dict[str, str]
-    body: bytes
-    broken: bool = False
-    pieces: int = 1
+    async def file(request: Request, key: str, filename: str) -> Response:
+        return await server.answer(request, RequestedFile.of(request, key, filename))
 
-
-async def ask(
-    application: Any,
-    path: str,
-    headers: Mapping[str, str] | None = None,
-    *,
-    method: str = "GET",
-    query: str = "",
-    client: str | None = None,
-) -> Answer:
-    """Call an ASGI application with one request and collect its answer."""
-    sent: list[dict[str, Any]] = []
-
-    async def receive() -> dict[str, Any]:
-        return {"type": "http.request", "body": b"", "more_body": False}
-
-    async def send(message: dict[str, Any]) -> None:
-        sent.append(message)
-
-    scope: dict[str, Any] = {
-        "type": "http",
-        "http_version": "1.1",
-        "method": method,
-        "path": path,
-        "raw_path": path.encode(),
-        "query_string": query.encode(),
-        "headers": [(k.lower().encode(), v.encode("latin-1")) for k, v in (headers or {}).items()],
-        "extensions": {},
-        "client": client and (client, 1),
-    }
-    broken = False
-    try:
-        await application(scope, receive, send)
-    except Exception:  # noqa: BLE001 - what a server would break the connection off for
-        broken = True
-    start, bodies = sent[0], sent[1:]
-    return Answer(
-        status=start["status"],
-        headers={key.decode(): value.decode() for key, value in start["headers"]},
-        body=b"".join(message.get("body", b"") for message in bodies),
-        broken=broken or bodies[-1].get("more_body", False) if bodies else True,
-        pieces=len(bodies),
-    )
-
-
-def application(pages: FakePages, files: FakeFiles) -> SimpleApplication:
-    """Build the application under test."""
-    return SimpleApplication(pages=pages, files=files)
+    routes = [
+        Route("/simple", GET, Access.ANYONE, lambda _: redirect_to_root),
+        Route("/simple/", GET, Access.ANYONE, lambda _: page_responses.root),
+        Route("/simple/{name:rest}", GET, Access.ANYONE, lambda _: page_responses.project),
+        Route("/files/{key}/{filename:rest}", GET, Access.ANYONE, lambda _: file),
+    ]
+    no_view: Any = None
+    return router(routes, lambda _, build: build(no_view), monitored)

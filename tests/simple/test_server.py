@@ -14,7 +14,8 @@ from typing import Any
 
 import pytest
 from msgspec import structs
-from tests.simple.fakes import Answer, FakeFiles, FakePages, application, ask
+from tests.simple.asking import Answer, ask
+from tests.simple.fakes import FakeFiles, FakePages, application
 
 from dpip.simple.model import File, Project
 from dpip.simple.render import render
@@ -412,7 +413,8 @@ def test_304_for_known_file(client: Client) -> None:
 
 @pytest.mark.parametrize("path", ["/simple/demo/", file_path(), file_path() + ".metadata"])
 def test_head_has_the_headers_of_get(client: Client, path: str) -> None:
-    get, head = client.get(path), client.get(path, method="HEAD")
+    same_id = {"X-Request-Id": "1"}
+    get, head = client.get(path, same_id), client.get(path, same_id, method="HEAD")
     assert head.headers == get.headers
     assert head.status == get.status
 

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
-from tests.simple.fakes import FakeFiles, FakePages, application, ask
+from tests.simple.asking import ask
+from tests.simple.fakes import FakeFiles, FakePages, application
 
 from dpip.simple.model import Project
 from dpip.simple.server.conditions import Unsatisfiable, parse_range

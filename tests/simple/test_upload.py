@@ -3,13 +3,13 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
-from collections.abc import AsyncIterator, MutableMapping
+from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.simple.asking import ask, monitored
 from tests.simple.test_archive_metadata import METADATA, write_wheel
 
 from dpip.simple.server.upload import (
@@ -19,11 +19,11 @@ from dpip.simple.server.upload import (
     Upload,
     UploadForm,
     UploadInvalid,
-    UploadServer,
     UploadTooLarge,
     read_form,
     token_from_header,
 )
+from dpip.simple.server.upload_server import UploadServer
 
 BOUNDARY = "b0und4ry"
 CONTENT_TYPE = f'multipart/form-data; boundary="{BOUNDARY}"'
@@ -108,26 +108,13 @@ class Kept:
 
 
 def post(app: UploadServer, body: bytes, secret: str = "s3", method: str = "POST") -> int:
-    sent: list[MutableMapping[str, Any]] = []
-    scope = {
-        "type": "http",
-        "method": method,
-        "headers": [
-            (b"authorization", f"Bearer {secret}".encode()),
-            (b"content-type", CONTENT_TYPE.encode()),
-        ],
-    }
-
-    async def receive() -> dict[str, Any]:
-        return {"type": "http.request", "body": body, "more_body": False}
-
-    async def send(message: MutableMapping[str, Any]) -> None:
-        sent.append(message)
-
-    asyncio.run(app(scope, receive, send))
+    headers = {"authorization": f"Bearer {secret}", "content-type": CONTENT_TYPE}
+    answer = asyncio.run(ask(monitored(app.answer), "/legacy/", headers, method=method, body=body))
     # Without a length, the head would be sent ahead of the body.
-    assert int(dict(sent[0]["headers"])[b"content-length"]) == len(sent[1]["body"])
-    return int(sent[0]["status"])
+    assert int(answer.headers["content-length"]) == len(answer.body)
+    assert answer.headers["content-type"] == "text/plain; charset=utf-8"
+    assert ("www-authenticate" in answer.headers) == (answer.status == 403)
+    return answer.status
 
 
 @pytest.fixture

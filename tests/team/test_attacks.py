@@ -8,12 +8,14 @@ from dataclasses import replace
 from typing import Any
 
 import msgspec
+from starlette.requests import Request
+from starlette.responses import Response
 from tests.team.office import BAD, GOOD, Member, Office, dpip, in_office
 
 from dpip.guard.rules import Action
 from dpip.guard.team_rules import TeamRules, encode_rules
-from dpip.node.http.mounts import send_text
-from dpip.simple.server.routes import read_body
+from dpip.node.http.asgi_adapter import application_of
+from dpip.simple.server.requests import read_body
 from dpip.team import protocol
 from koinode.signing import PrivateKey
 
@@ -36,11 +38,11 @@ async def assert_still_blocked(member: Member, problem: str) -> None:
 def answer_with(office: Office, respond: Any) -> None:
     """Let a function of the request's body answer at the address."""
 
-    async def application(scope: Any, receive: Any, send: Any) -> None:
-        body = await respond(await read_body(scope, receive, 2**20))
-        await send_text(send, 200, body, b"application/vnd.msgpack")
+    async def answer(request: Request) -> Response:
+        body = await respond(await read_body(request, 2**20))
+        return Response(body, media_type="application/vnd.msgpack")
 
-    office.front = application
+    office.front = application_of(answer)
 
 
 @in_office()
@@ -120,7 +122,7 @@ async def test_a_node_with_another_key_gets_neither_the_token_nor_names(office: 
 async def test_wrong_bytes_from_the_address_of_the_team_are_not_served(office: Office) -> None:
     async def tampering(scope: Any, receive: Any, send: Any) -> None:
         if scope["path"].startswith("/files/"):
-            await send_text(send, 200, bytes(len(GOOD.content)), b"application/octet-stream")
+            await Response(bytes(len(GOOD.content)))(scope, receive, send)
         else:
             await office.server.application(scope, receive, send)
 
@@ -160,7 +162,7 @@ async def test_an_answer_has_a_size_limit(office: Office) -> None:
     assert await alice.problem() is None
 
     async def oversized(scope: Any, receive: Any, send: Any) -> None:
-        await read_body(scope, receive, 2**20)
+        await read_body(Request(scope, receive), 2**20)
         await send({"type": "http.response.start", "status": 200, "headers": []})
         for _ in range(200):
             await send({"type": "http.response.body", "body": bytes(2**16), "more_body": True})

@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 from filelock import FileLock
+from starlette.responses import HTMLResponse
 from tests.node.nodes import dpip
 from tests.parity.indexes import COMPANY_WHEELS
 from tests.parity.servers import Server, Servers
@@ -31,7 +32,6 @@ from dpip.client.private_import import ImportTarget, PackageImporter, ProjectRes
 from dpip.errors import UsageError
 from dpip.home import Home
 from dpip.node.lifecycle import Node
-from dpip.simple.server.asgi import send_whole
 from dpip.store.content_store import PARTIAL_AGE, delete_partial_downloads
 from dpip.store.private_packages import ImportedFile
 
@@ -266,9 +266,9 @@ async def test_projects_are_chosen_by_name_or_prefix(office: Office) -> None:
 
 @in_office()
 async def test_a_wrong_source_is_explained(office: Office) -> None:
-    async def web_site(scope: Any, _receive: Any, send: Any) -> None:
+    async def web_site(scope: Any, receive: Any, send: Any) -> None:
         body = b"<a href='/about/'>about</a>" if "links" in scope["path"] else b"<p>Welcome"
-        await send_whole(send, 200, [(b"content-type", b"text/html")], body)
+        await HTMLResponse(body)(scope, receive, send)
 
     old, site, empty = old_index(office), await office.listen(web_site), office.folder / "empty"
     empty.mkdir()

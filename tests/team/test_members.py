@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from starlette.responses import RedirectResponse
 from tests.guard.records import aged, command, record
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.team.office import BAD, GOOD, Office, dpip, in_office
@@ -18,7 +19,6 @@ from dpip.guard.rules import Action, Subject
 from dpip.node.compose import build
 from dpip.settings import Settings
 from dpip.simple.routing import TEAM, Routes, add_team_routes
-from dpip.simple.server.asgi import send_whole
 from dpip.simple.server.upload import UploadForbidden
 from dpip.store.private_packages import ImportedFile
 from dpip.store.teams import Teams
@@ -59,10 +59,10 @@ async def test_a_route_does_not_follow_a_redirect_to_the_public_index(office: Of
     company.add("acme-tool", TOOL)
     office.index.add("acme-lib", wheel("acme-lib", "99.0"))
 
-    async def old_server(scope: Any, _receive: Any, send: Any) -> None:
+    async def old_server(scope: Any, receive: Any, send: Any) -> None:
         public = office.index.origin.replace("127.0.0.1", "localhost")
         target = (company.origin if "acme-tool" in scope["path"] else public) + scope["path"]
-        await send_whole(send, 303, [(b"location", target.encode()), (b"content-length", b"0")])
+        await RedirectResponse(target, 303)(scope, receive, send)
 
     office.route("acme-*", f"{await office.listen(old_server)}/simple/")
     alice = await office.member()

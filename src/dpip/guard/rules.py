@@ -47,6 +47,13 @@ class PackageBlocked(DpipError):
     """The file is blocked as malicious (HTTP 403; 410 at the IPFS gateway)."""
 
     slug = "blocked"
+    http_status = 403
+
+
+class ContentBlocked(PackageBlocked):
+    """The same, with the status that IPFS gateways have for content that they refuse to serve."""
+
+    http_status = 410
 
 
 class NoticeKind(enum.StrEnum):

@@ -19,20 +19,26 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 from cachetools import LRUCache
+from starlette.responses import StreamingResponse
 
+from dpip.errors import DpipError
 from dpip.guard.policy import CHECK_AGE, MAX_REMEMBERED, listed_files
-from dpip.guard.rules import NoticeKind, PackageBlocked, Subject, short_line, version_of
+from dpip.guard.rules import ContentBlocked, NoticeKind, Subject, short_line, version_of
 from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
+from dpip.ipfs.gateway.request import requested_path
 from dpip.ipfs.unixfs.dag import children, get
 from dpip.simple.render import with_content
 from dpip.simple.routing import SupportsValidator
-from dpip.simple.server.asgi import send_error
-from dpip.simple.server.file_responses import METADATA_SUFFIX, NEEDS_HASH, requested_file
+from dpip.simple.server.requests import client_address
+from dpip.simple.server.responses import begun, checked_throughout, holding_back_last
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+    from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+
+    from starlette.requests import Request
+    from starlette.responses import Response
 
     from dpip.guard.policy import Guard
     from dpip.guard.rules import ListedFile, Notice, ProjectRules
@@ -40,9 +46,9 @@ if TYPE_CHECKING:
     from dpip.ipfs.disk.archives import Archives
     from dpip.simple.model import ProjectEntry
     from dpip.simple.repository import PageSource, StoredPage
-    from dpip.simple.server.asgi import Message, Receive, Scope, Send
+    from dpip.simple.server.file_responses import FileHandler, RequestedFile
+    from dpip.simple.server.responses import Handler
 
-    Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 log = logging.getLogger(__name__)
 MAX_VIEWS = 32 * 2**20
@@ -194,63 +200,49 @@ def _summarize(
 
 
 class GuardedFiles:
-    """Guards an application whose paths are `/<any word>/<key>/<filename>`."""
+    """Refuses blocked files, and hands requests for the others to `serve`."""
 
-    def __init__(self, serve: Application, guard: Guard) -> None:
+    def __init__(self, serve: FileHandler, guard: Guard) -> None:
         self._serve = serve
         self._guard = guard
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request, and record who got the file."""
-        key, name = requested_file(scope)
-        guard, filename = self._guard, name.removesuffix(METADATA_SUFFIX)
+    async def answer(self, request: Request, file: RequestedFile) -> Response:
+        """Return a file, and record who got it. Raises PackageBlocked."""
+        guard, key, filename = self._guard, file.key, file.archive_name
         version = guard.policy.version
         guard.activity.files += 1
-        try:
-            warning = await guard.check(key, filename) or await guard.cooldown_of(filename)
-        except PackageBlocked as error:
-            await send_error(send, error, status=403)
-            return
+        warning = await guard.check(key, filename) or await guard.cooldown_of(filename)
 
-        async def sending(message: Message) -> None:
+        async def check_new_rules() -> None:
+            # A block also ends the downloads that have begun.
             if guard.policy.version != version:
-                # A block also ends the downloads that have begun.
                 await guard.check(key, filename)
-            if message.get("status") in {200, 206} and name == filename:
-                if scope["method"] == "GET":
-                    self._record(str((scope.get("client") or ("",))[0]), key, warning)
-                if warning is not None:
-                    text = b'299 dpip "%b"' % warning.message.encode("ascii", "replace")
-                    message = {**message, "headers": [*message["headers"], (b"warning", text)]}
-            await send(message)
 
-        if guard.depends_on_download(key):
-            await self._serve_unhashed(scope, receive, sending, partial(guard.check, key, filename))
-        else:
-            await self._serve(scope, receive, sending)
+        serve = self._serve_unhashed if guard.depends_on_download(key) else self._serve
+        response = await checked_throughout(serve(request, file), check_new_rules)
+        if response.status_code in {200, 206} and not file.is_metadata:
+            if request.method == "GET":
+                self._record(client_address(request), key, warning)
+            if warning is not None:
+                text = warning.message.encode("ascii", "replace").decode()
+                response.headers.append("warning", f'299 dpip "{text}"')
+        return response
 
-    async def _serve_unhashed(
-        self, scope: Scope, receive: Receive, send: Send, check: Callable[[], Awaitable[object]]
-    ) -> None:
-        """Serve a file, but `check` it before its last bytes, when its hash is known."""
-        start: list[Message] = []
-
-        async def sending(message: Message) -> None:
-            if "status" in message:
-                start.append(message)
-                return
-            if not message.get("more_body"):
-                await check()
-            if start:
-                await send(start.pop())
-            await send(message)
-
+    async def _serve_unhashed(self, request: Request, file: RequestedFile) -> Response:
+        """Serve a file, but check it before its last bytes, when its hash is known."""
+        check = partial(self._guard.check, file.key, file.archive_name)
         try:
-            await self._serve({**scope, NEEDS_HASH: True}, receive, sending)
-        except PackageBlocked as error:
-            if not start:
-                raise
-            await send_error(send, error, status=403)
+            response = await self._serve(request, replace(file, needs_hash=True))
+        except DpipError:
+            await check()
+            raise
+        if isinstance(response, StreamingResponse):
+            # A small file is one chunk, so its block is still answered with a status and a reason.
+            chunks = holding_back_last(response.body_iterator, check)
+            response.body_iterator = await begun(request, chunks)
+        else:
+            await check()
+        return response
 
     def _record(self, client: str, key: str, warning: Notice | None) -> None:
         guard = self._guard
@@ -296,20 +288,19 @@ class BlockedContent:
                 for child in children(cid, data):
                     self._parts.pop(child.multihash, None)
 
-    def wrap(self, serve: Application, forget: Callable[[], None]) -> Application:
-        """Guard an application that reads a GuardedBlockstore. `forget` clears its caches."""
+    def wrap(self, serve: Handler, forget: Callable[[], None]) -> Handler:
+        """Guard a handler that reads a GuardedBlockstore. `forget` clears its caches."""
         self._caches.append(forget)
 
-        async def application(scope: Scope, receive: Receive, send: Send) -> None:
+        async def guarded(request: Request) -> Response:
             await self._refresh()
-            if self._roots and scope["path"].startswith("/ipfs/"):
+            if self._roots and (path := requested_path(request)).startswith("/ipfs/"):
                 with contextlib.suppress(InvalidCid):
-                    if reason := self.reason(CID.parse(scope["path"].split("/")[2])):
-                        await send_error(send, PackageBlocked(reason), status=410)
-                        return
-            await serve(scope, receive, send)
+                    if reason := self.reason(CID.parse(path.split("/")[2])):
+                        raise ContentBlocked(reason)
+            return await serve(request)
 
-        return application
+        return guarded
 
     async def _refresh(self) -> None:
         await self._guard.policy.wait_for_feeds()

@@ -7,6 +7,7 @@ the blocks in its store. Empty results have status 200, which Kubo expects.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import json
 import time
@@ -14,30 +15,31 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qs
 
+from starlette.requests import ClientDisconnect
+from starlette.responses import PlainTextResponse, Response
+
 from .cid import CID, inline
 from .errors import InvalidCid, InvalidRecord, NotFound
 from .names import ipns
 from .names.keys import parse_name
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, MutableMapping, Sequence
+    from collections.abc import Callable, Sequence
+
+    from starlette.requests import Request
 
     from .blockstore import Blockstore
     from .names.records import RecordStore
 
-    Message = MutableMapping[str, Any]
-    Receive = Callable[[], Awaitable[Message]]
-    Send = Callable[[Message], Awaitable[None]]
-
 RECORD = "application/vnd.ipfs.ipns-record"
 NDJSON = "application/x-ndjson"
 GATEWAY_PROTOCOL = "transport-ipfs-gateway-http"
-_CORS = [
-    (b"access-control-allow-origin", b"*"),
-    (b"access-control-allow-methods", b"GET, PUT, OPTIONS"),
-    (b"access-control-allow-headers", b"Accept, Content-Type"),
-    (b"vary", b"Accept"),
-]
+_CORS = {
+    "access-control-allow-origin": "*",
+    "access-control-allow-methods": "GET, PUT, OPTIONS",
+    "access-control-allow-headers": "Accept, Content-Type",
+    "vary": "Accept",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,20 +63,12 @@ class RoutingPeer:
         }
 
 
-@dataclass(frozen=True, slots=True)
-class _Reply:
-    status: int
-    content_type: str
-    body: bytes
-    headers: tuple[tuple[bytes, bytes], ...] = ()
-
-
-def _problem(status: int, message: str) -> _Reply:
-    return _Reply(status, "text/plain; charset=utf-8", message.encode() + b"\n")
+def _problem(status: int, message: str) -> Response:
+    return PlainTextResponse(message + "\n", status)
 
 
 class DelegatedRouter:
-    """ASGI application for `/routing/v1/`.
+    """Answers requests below `/routing/v1/`.
 
     `peer` is the address of this node and may be set later. `keep` stores IPNS records that clients
     send; the default is `RecordStore.put`. `clock` returns nanoseconds since 1970.
@@ -95,24 +89,16 @@ class DelegatedRouter:
         self.peer = peer
         self._clock = clock
 
-    async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
-        """Handle one HTTP request."""
-        if scope["type"] != "http":
-            return
-        reply = await self._reply(scope, receive)
-        headers = [
-            (b"content-type", reply.content_type.encode()),
-            (b"content-length", b"%d" % len(reply.body)),
-            *reply.headers,
-            *_CORS,
-        ]
-        await send({"type": "http.response.start", "status": reply.status, "headers": headers})
-        await send({"type": "http.response.body", "body": reply.body})
+    async def answer(self, request: Request) -> Response:
+        """Answer one request."""
+        response = await self._reply(request)
+        response.headers.update(_CORS)
+        return response
 
-    async def _reply(self, scope: Message, receive: Receive) -> _Reply:
-        method, path = scope["method"], scope["path"].rstrip("/")
+    async def _reply(self, request: Request) -> Response:
+        method, path = request.method, request["path"].rstrip("/")
         if method == "OPTIONS":
-            return _Reply(200, "text/plain", b"")
+            return Response(headers={"content-type": "text/plain"})
         kind, _, subject = path.removeprefix("/routing/v1/").partition("/")
         if not path.startswith("/routing/v1/") or kind not in {"providers", "peers", "ipns"}:
             return _problem(400, f"unknown path: {path[:200]!r}")
@@ -120,25 +106,25 @@ class DelegatedRouter:
             return _problem(501, f"{method} {path[:200]!r} is not implemented")
         try:
             if kind == "ipns":
-                return await self._ipns(scope, receive, parse_name(subject))
+                return await self._ipns(request, parse_name(subject))
             if method == "PUT":
                 return _problem(501, "this node does not store provider records")
-            return await asyncio.to_thread(self._peers, scope, kind, subject)
+            return await asyncio.to_thread(self._peers, request, kind, subject)
         except InvalidCid as error:
             return _problem(400 if kind == "ipns" else 422, str(error))
 
-    def _peers(self, scope: Message, kind: str, subject: str) -> _Reply:
+    def _peers(self, request: Request, kind: str, subject: str) -> Response:
         """Return this node if it matches the request and the filters, otherwise an empty list."""
         found: list[dict[str, Any]] = []
         if self.peer is not None and self._matches(kind, subject, self.peer):
-            found = _filtered(self.peer, _query(scope))
+            found = _filtered(self.peer, _query(request))
         age = 300 if found else 15
-        headers = ((b"cache-control", b"public, max-age=%d" % age),)
-        if NDJSON in _header(scope, b"accept"):
+        headers = {"cache-control": f"public, max-age={age}"}
+        if NDJSON in _header(request, "accept"):
             lines = "".join(json.dumps(record) + "\n" for record in found)
-            return _Reply(200, NDJSON, lines.encode(), headers)
+            return Response(lines, 200, headers, NDJSON)
         name = "Providers" if kind == "providers" else "Peers"
-        return _Reply(200, "application/json", json.dumps({name: found}).encode(), headers)
+        return Response(json.dumps({name: found}), 200, headers, "application/json")
 
     def _matches(self, kind: str, subject: str, peer: RoutingPeer) -> bool:
         if kind == "peers":
@@ -146,20 +132,20 @@ class DelegatedRouter:
         cid = CID.parse(subject)
         return inline(cid) is not None or self._store.has(cid)
 
-    async def _ipns(self, scope: Message, receive: Receive, name: CID) -> _Reply:
-        if scope["method"] != "PUT":
-            return await asyncio.to_thread(self._get_record, scope, name)
-        if _header(scope, b"content-type").partition(";")[0].strip() != RECORD:
+    async def _ipns(self, request: Request, name: CID) -> Response:
+        if request.method != "PUT":
+            return await asyncio.to_thread(self._get_record, request, name)
+        if _header(request, "content-type").partition(";")[0].strip() != RECORD:
             return _problem(406, f"unsupported Content-Type, use {RECORD}")
-        body = await _body(receive, ipns.MAX_RECORD)
+        body = await _body(request, ipns.MAX_RECORD)
         try:
             await asyncio.to_thread(self._keep, name, body, self._clock())
         except InvalidRecord as error:
             return _problem(400, str(error))
-        return _Reply(200, "text/plain", b"")
+        return Response(headers={"content-type": "text/plain"})
 
-    def _get_record(self, scope: Message, name: CID) -> _Reply:
-        accept = _header(scope, b"accept")
+    def _get_record(self, request: Request, name: CID) -> Response:
+        accept = _header(request, "accept")
         if accept and RECORD not in accept and "*/*" not in accept:
             return _problem(406, f"unsupported Accept header, use {RECORD}")
         now = self._clock()
@@ -167,14 +153,14 @@ class DelegatedRouter:
             record = ipns.verify(self._records.get(name).raw, name, now)
         except (NotFound, InvalidRecord) as error:
             problem = _problem(404, str(error))
-            minute = ((b"cache-control", b"public, max-age=60"),)
-            return _Reply(problem.status, problem.content_type, problem.body, minute)
+            problem.headers["cache-control"] = "public, max-age=60"
+            return problem
         age = min(record.ttl or 60 * ipns.SECOND, record.expires - now) // ipns.SECOND
-        headers = (
-            (b"cache-control", b"public, max-age=%d" % age),
-            (b"etag", b'"%b"' % hashlib.blake2b(record.raw, digest_size=8).hexdigest().encode()),
-        )
-        return _Reply(200, RECORD, record.raw, headers)
+        headers = {
+            "cache-control": f"public, max-age={age}",
+            "etag": f'"{hashlib.blake2b(record.raw, digest_size=8).hexdigest()}"',
+        }
+        return Response(record.raw, 200, headers, RECORD)
 
 
 def _filtered(peer: RoutingPeer, query: dict[str, list[str]]) -> list[dict[str, Any]]:
@@ -201,21 +187,21 @@ def _options(query: dict[str, list[str]], name: str) -> set[str]:
     return {part.strip().lower() for part in query.get(name, [""])[0].split(",")} - {""}
 
 
-def _query(scope: Message) -> dict[str, list[str]]:
-    return parse_qs(scope["query_string"].decode("latin-1"))
+def _query(request: Request) -> dict[str, list[str]]:
+    return parse_qs(request["query_string"].decode("latin-1"))
 
 
-def _header(scope: Message, name: bytes) -> str:
-    values = [value.decode("latin-1") for key, value in scope["headers"] if key == name]
-    return ", ".join(values)
+def _header(request: Request, name: str) -> str:
+    return ", ".join(request.headers.getlist(name))
 
 
-async def _body(receive: Receive, limit: int) -> bytes:
+async def _body(request: Request, limit: int) -> bytes:
     """Read a request's body, but at most one byte more than `limit`."""
     body = b""
-    while len(body) <= limit:
-        message = await receive()
-        body += message.get("body", b"")
-        if not message.get("more_body"):
-            break
+    # What is cut off is no valid record, and is refused as such.
+    with contextlib.suppress(ClientDisconnect):
+        async for piece in request.stream():
+            body += piece
+            if len(body) > limit:
+                break
     return body[: limit + 1]

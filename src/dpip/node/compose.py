@@ -18,39 +18,37 @@ from dpip.index.files.sources import BucketSource, OriginSource
 from dpip.index.files.traffic import Traffic
 from dpip.invitation import Invitation
 from dpip.ipc.owner import Owner
-from dpip.ipfs.gateway.server import GatewayApplication
+from dpip.ipfs.gateway.server import GatewayServer
 from dpip.ipfs.names.dnslink import DnsLinks
 from dpip.node.access.access_control import AccessControl
-from dpip.node.access.error_answers import hiding_urls
 from dpip.node.access.peer_access import PeerAccess
 from dpip.node.access.policy import Access, Policy, Route, View
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.sessions import NodeProof, OpenPage, is_owner
 from dpip.node.access.visitors import identify
-from dpip.node.admin.application import AdminApplication
+from dpip.node.admin.application import AdminServer
 from dpip.node.admin.mirror_sync import NodeSync
 from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_changes, team_questions
 from dpip.node.admin.settings import Launch, LiveSettings
 from dpip.node.endpoints.as_upstream import UpstreamHosts
-from dpip.node.endpoints.extra_indexes import ExtraIndexes
-from dpip.node.endpoints.packages import PackageApplications
+from dpip.node.endpoints.packages import PackageHandlers
 from dpip.node.endpoints.relay import Relay
-from dpip.node.endpoints.stored_files import counting_hits
-from dpip.node.endpoints.team import TeamApplication
+from dpip.node.endpoints.team import TeamServer
 from dpip.node.guarding import Guarding
-from dpip.node.http.mounts import mount
 from dpip.node.index import Index
 from dpip.node.indexes import CachedIndexes
 from dpip.node.lifecycle import TRAFFIC_MARK, Node
 from dpip.node.maintenance.schedule import StoreMaintenance
-from dpip.node.monitoring.metrics import Metrics, RequestMonitor, RequestStats
+from dpip.node.monitoring.metrics import Metrics, RequestStats
+from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import Readiness, Status
 from dpip.node.network_settings import peer_config
 from dpip.node.page_writes import PageWrites
 from dpip.node.peer_port import LIVE_SETTINGS, PeerPort
+from dpip.node.routing import AND_BELOW, router
 from dpip.node.supervisor import Supervisor
-from dpip.node.web.lazy import WEB_PATHS, LazyWebApplication
+from dpip.node.web.lazy import WEB_PATHS, LazyWebPages
 from dpip.node.web.site import WebSite
 from dpip.peers.discovery.koi import PeerGraph
 from dpip.peers.koi_node import KoiConnection, KoiNode
@@ -60,25 +58,34 @@ from dpip.peers.news.trust import Trust
 from dpip.peers.transfer.deltas import Recipes
 from dpip.peers.transfer.exchange import PeerExchange
 from dpip.peers.transfer.server import PeerServer
-from dpip.published import ipfs_content
+from dpip.published import content_routing, ipfs_content
 from dpip.published.kubo import KuboConnection
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.simple.server.legacy_json import LegacyJsonApplication, PackagesApplication
+from dpip.simple.server.legacy_json import JsonResponses
+from dpip.simple.server.page_responses import redirect_to_root
+from dpip.simple.server.requests import GET, POST
 from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import rebuild_archive
 from dpip.store.owner_files import Audience
 from dpip.store.stores import Stores, save_index_url
 from dpip.store.teams import Teams
+from dpip.team import protocol as team_protocol
 from dpip.team.client import TeamClient
 from dpip.team.membership import Membership
 from dpip.team.sources import TeamIndex, TeamSource
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from starlette.types import ASGIApp
+
     from dpip.ipfs.cid import CID
+    from dpip.node.access.policy import Endpoint
     from dpip.node.admin.application import Operations
-    from dpip.node.http.mounts import Application
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
+    from dpip.simple.server.file_responses import ServeFile
+    from dpip.simple.server.responses import Handler
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +102,7 @@ class _CoreParts:
     koi_node: KoiNode
     peers: PeerNetwork
     traffic: Traffic
-    routing: ipfs_content.ContentRouting
+    routing: content_routing.ContentRouting
     kubo: KuboConnection | None
     hosts: UpstreamHosts
     state: StateOperations
@@ -124,16 +131,15 @@ class _DownloadParts:
 class _PackageParts:
     """The parts that answer package tools."""
 
-    applications: PackageApplications
-    serve_files: Application
-    indexes: CachedIndexes
+    handlers: PackageHandlers
+    serve_file: ServeFile
     relay: Relay
 
-    def upstream(self, view: View) -> Application:
+    def upstream(self, view: View) -> Endpoint:
         # The owner, whose requests are relayed, is a reader.
         if view.is_reader:
-            return self.relay
-        return self.applications.as_upstream(self.serve_files, view)
+            return self.relay.answer
+        return self.handlers.as_upstream(self.serve_file, view).answer
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +151,7 @@ class _MonitoringParts:
     readiness: Readiness
     status: Status
     metrics: Metrics
-    web: LazyWebApplication
+    web: LazyWebPages
     maintenance: StoreMaintenance
 
 
@@ -171,14 +177,13 @@ def build(
     packages = _build_packages(core, downloads, policy)
     monitoring = _build_monitoring(core, downloads, supervisor or Supervisor())
     admin = _build_admin(core, downloads, monitoring, launch or Launch())
-    routes = _routes(core, downloads, packages, monitoring, policy=policy, admin=admin)
-    mounts = {route.path: policy.protect(route.access, route.build) for route in routes}
-    monitoring.stats.routes = frozenset(mounts)
-    checked = AccessControl(policy.with_valid_logins(mount(mounts)), settings)
+    gateway = cache(partial(_gateway, core, policy))
+    routes = _routes(core, downloads, packages, monitoring, gateway=gateway, admin=admin)
+    monitoring.stats.routes = frozenset(route.first_segment for route in routes)
     return Node(
         settings=settings,
         routes=routes,
-        application=hiding_urls(RequestMonitor(checked, monitoring.stats), policy.is_owner),
+        application=_application(settings, routes, policy, monitoring.stats, gateway),
         stored=core.stored,
         index=core.index,
         relay=packages.relay,
@@ -207,40 +212,75 @@ def _routes(
     packages: _PackageParts,
     monitoring: _MonitoringParts,
     *,
-    policy: Policy,
-    admin: Application,
+    gateway: Callable[[View], Handler],
+    admin: AdminServer,
 ) -> tuple[Route, ...]:
     """Return the table of routes: every path that a node answers, with its access rule."""
-    built, routing = packages.applications, core.routing
-    gateway = cache(partial(_gateway, core, policy))
+    built, status, web = packages.handlers, monitoring.status, monitoring.web
+
+    def json_api(view: View) -> Endpoint:
+        return JsonResponses(view.pages).answer
+
+    def content_router(view: View) -> Handler:
+        return core.routing.router(for_reader=view.is_reader).answer
+
+    def of_upload(view: View) -> Endpoint:
+        return built.attestations(view).of_upload
+
+    def of_download(view: View) -> Endpoint:
+        return built.attestations(view).of_download
+
     return (
         # Packages
-        Route("simple", Access.PROJECTS, built.pages),
-        Route("files", Access.FILES, built.archives),
-        Route("packages", Access.PROJECTS, lambda _: PackagesApplication(packages.serve_files)),
-        Route("pypi", Access.PROJECTS, lambda view: LegacyJsonApplication(view.pages)),
-        Route("upstream", Access.PROJECTS, packages.upstream),
-        Route("extra", Access.OWNER, lambda _: ExtraIndexes(core.index, packages.indexes)),
-        Route("integrity", Access.FILE_FACTS, built.attestations),
-        Route("resolve", Access.PROJECTS, built.closures),
-        Route("legacy", Access.OWN_LOGIN, built.uploads),
+        Route("/simple/", GET, Access.PROJECTS, lambda view: built.pages(view).root),
+        Route("/simple/{name:rest}", GET, Access.PROJECTS, lambda view: built.pages(view).project),
+        Route("/files/{key}/{filename:rest}", GET, Access.FILES, built.archives),
+        Route("/upstream/{location:rest}", GET, Access.PROJECTS, packages.upstream),
+        Route("/simple", GET, Access.PROJECTS, lambda _: redirect_to_root),
+        Route("/packages/{key}/{filename:rest}", GET, Access.FILES, built.archives),
+        Route("/pypi/{name}/json", GET, Access.PROJECTS, json_api),
+        Route("/pypi/{name}/{version}/json", GET, Access.PROJECTS, json_api),
+        Route("/integrity/{filename}", GET, Access.PROJECTS, of_upload),
+        Route("/integrity/{key}/{filename:rest}", GET, Access.FILE_FACTS, of_download),
+        Route(f"/legacy{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: built.uploads().answer),
         # IPFS
-        Route("ipfs", Access.BLOCKS, gateway),
-        Route("ipns", Access.BLOCKS, gateway),
-        Route("routing", Access.BLOCKS, lambda view: routing.router(for_reader=view.is_reader)),
+        Route(f"/ipfs{AND_BELOW}", None, Access.BLOCKS, gateway),
+        Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, gateway),
+        Route(f"/routing{AND_BELOW}", None, Access.BLOCKS, content_router),
         # Peers
-        Route("koi-net", Access.OWN_LOGIN, lambda _: core.koi_node),
-        Route("peer", Access.OWN_LOGIN, lambda _: downloads.peer_server),
-        Route("team", Access.OWN_LOGIN, lambda _: _team_application(core)),
+        Route(f"/koi-net{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: core.koi_node.answer),
+        Route(f"/peer{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: downloads.peer_server.answer),
+        Route(team_protocol.PATH, POST, Access.OWN_LOGIN, lambda _: _team_server(core).answer),
         # The owner and operators
-        Route("admin", Access.ADMIN, lambda _: admin),
-        Route("proof", Access.ANYONE, lambda _: NodeProof(core.owner)),
-        Route("healthz", Access.ANYONE, lambda _: monitoring.status.health),
-        Route("readyz", Access.ANYONE, lambda _: monitoring.status.ready),
-        Route("metrics", Access.ANYONE, lambda _: monitoring.metrics),
-        Route("open", Access.OWN_LOGIN, lambda _: OpenPage(core.owner)),
-        *(Route(path, Access.OWN_LOGIN, lambda _: monitoring.web) for path in WEB_PATHS),
+        Route("/admin/{name}", None, Access.ADMIN, lambda _: admin.answer),
+        Route(f"/proof{AND_BELOW}", None, Access.ANYONE, lambda _: NodeProof(core.owner).answer),
+        Route(f"/healthz{AND_BELOW}", None, Access.ANYONE, lambda _: status.health),
+        Route(f"/readyz{AND_BELOW}", None, Access.ANYONE, lambda _: status.ready),
+        Route(f"/metrics{AND_BELOW}", None, Access.ANYONE, lambda _: monitoring.metrics.answer),
+        Route(f"/open{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: OpenPage(core.owner).answer),
+        *(
+            Route(f"/{path}{AND_BELOW}", GET, Access.OWN_LOGIN, lambda _: web.answer)
+            for path in WEB_PATHS
+        ),
     )
+
+
+def _application(
+    settings: Settings,
+    routes: tuple[Route, ...],
+    policy: Policy,
+    stats: RequestStats,
+    gateway: Callable[[View], Handler],
+) -> ASGIApp:
+    """Return the routes as one application, with what holds for all requests around each."""
+    on_subdomains = policy.with_valid_logins(policy.protect(Access.BLOCKS, gateway))
+    access_control = AccessControl(settings, on_subdomains)
+
+    def serve(handler: Handler) -> ASGIApp:
+        checked = partial(access_control.answer, policy.with_valid_logins(handler))
+        return RequestMonitor(checked, stats, policy.is_owner)
+
+    return router(routes, policy.protect, serve)
 
 
 def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
@@ -291,7 +331,7 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         koi_node=koi_node,
         peers=PeerNetwork(graph, settings.timeouts),
         traffic=Traffic.decode(stored.catalog.get_mark(TRAFFIC_MARK) or ""),
-        routing=ipfs_content.routing(
+        routing=content_routing.routing(
             settings, access.reader_blocks, access.public_blocks, network.heads.is_followed
         ),
         kubo=kubo,
@@ -314,9 +354,9 @@ def _machine(settings: Settings) -> str:
     return f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"
 
 
-def _team_application(core: _CoreParts) -> Application:
+def _team_server(core: _CoreParts) -> TeamServer:
     """Build what answers the members of this node's team."""
-    return TeamApplication(core.settings, core.stored, core.index, core.guarding, core.koi_node.key)
+    return TeamServer(core.settings, core.stored, core.index, core.guarding, core.koi_node.key)
 
 
 def _build_downloads(core: _CoreParts) -> _DownloadParts:
@@ -375,7 +415,7 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
 def _build_packages(core: _CoreParts, downloads: _DownloadParts, policy: Policy) -> _PackageParts:
     """Build what answers package tools: the node's own index, and the relay to all others."""
     settings, index, guarding = core.settings, core.index, core.guarding
-    applications = PackageApplications(
+    handlers = PackageHandlers(
         settings,
         core.stored,
         index,
@@ -386,7 +426,7 @@ def _build_packages(core: _CoreParts, downloads: _DownloadParts, policy: Policy)
         core.traffic,
         policy.is_owner,
     )
-    serve_files = policy.protect(Access.FILES, applications.archives)
+    serve_file = policy.protect(Access.FILES, handlers.archives)
     indexes = CachedIndexes(
         index, guarding.guards, guarding.pages, downloads.files, offline=settings.offline
     )
@@ -397,11 +437,11 @@ def _build_packages(core: _CoreParts, downloads: _DownloadParts, policy: Policy)
         guarding.guards,
         core.hosts,
         writes=core.page_writes,
-        own=applications.as_upstream(serve_files, policy.readers),
+        own=handlers.as_upstream(serve_file, policy.readers),
         is_owner=policy.is_owner,
-        counted=partial(counting_hits, traffic=core.traffic),
+        traffic=core.traffic,
     )
-    return _PackageParts(applications, serve_files, indexes, relay)
+    return _PackageParts(handlers, serve_file, relay)
 
 
 def _build_monitoring(
@@ -449,13 +489,13 @@ def _build_monitoring(
         membership=core.membership,
         stop=core.stop,
     )
-    web = LazyWebApplication(site)
+    web = LazyWebPages(site)
     return _MonitoringParts(supervisor, stats, readiness, status, metrics, web, maintenance)
 
 
 def _build_admin(
     core: _CoreParts, downloads: _DownloadParts, monitoring: _MonitoringParts, launch: Launch
-) -> Application:
+) -> AdminServer:
     """Build the admin API, for the owner's commands."""
     guarding = core.guarding
     refusals = Refusals(
@@ -503,10 +543,10 @@ def _build_admin(
         **core.state.changes,
         **peer_changes(core.koi_node),
     }
-    return AdminApplication(questions, changes)
+    return AdminServer(questions, changes)
 
 
-def _gateway(core: _CoreParts, policy: Policy, view: View) -> Application:
+def _gateway(core: _CoreParts, policy: Policy, view: View) -> Handler:
     """Build the IPFS gateway."""
     settings = core.settings
 
@@ -514,11 +554,11 @@ def _gateway(core: _CoreParts, policy: Policy, view: View) -> Application:
         archive = core.stored.contents.published_as(root)
         return None if archive is None else f"/files/{archive.sha256}/{archive.filename}"
 
-    gateway = GatewayApplication(
+    gateway = GatewayServer(
         view.blocks,
         ipfs_content.records(settings),
         dns=None if settings.offline else DnsLinks(settings.dnslink_servers),
         other_url=file_url,
     )
     policy.on_hidden_blocks(gateway.forget)
-    return gateway
+    return gateway.answer

@@ -26,12 +26,14 @@ from dpip.http.urls import origin
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.simple.client.upstream import ACCEPT, Upstream
 from dpip.simple.repository import NoResponse, NotStored, UpstreamUnavailable
-from dpip.simple.server.asgi import header
 from dpip.simple.server.file_responses import METADATA_SUFFIX
 from dpip.simple.server.page_responses import REFRESH
+from dpip.simple.server.requests import header
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
+
+    from starlette.requests import Request
 
     from dpip.http.connection_settings import ConnectionSettings
     from dpip.index.upstream import ConfiguredUpstream
@@ -39,7 +41,6 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.simple.client.upstream import FileStream, Range, Validators
     from dpip.simple.response import PageResponse
-    from dpip.simple.server.asgi import Scope
     from dpip.timeouts import Timeouts
 
 RECENTLY = 5.0
@@ -58,15 +59,16 @@ Client = TypeVar("Client", bound=Upstream)
 class ToolRequest:
     """The request of a tool, as it was going to its host."""
 
-    scope: Scope
+    http: Request
+    """The request as the proxy has sent it to the node."""
     context: RelayContext
     page_url: str = ""
     """Set if the node itself needs a page, to find the file of this request."""
 
     @cached_property
     def _target(self) -> str:
-        path = self.scope.get("raw_path") or quote(self.scope["path"]).encode()
-        query = self.scope["query_string"]
+        path = self.http.get("raw_path") or quote(self.http["path"]).encode()
+        query = self.http["query_string"]
         target = path.split(b"/", 2)[2] + (b"?" + query if query else b"")
         return f"{self.context.scheme}://{target.decode('latin-1')}"
 
@@ -78,7 +80,7 @@ class ToolRequest:
     @property
     def location(self) -> str:
         """The host and the unquoted path."""
-        return str(self.scope["path"].split("/", 2)[2])
+        return str(self.http["path"].split("/", 2)[2])
 
     @property
     def filename(self) -> str:
@@ -93,7 +95,7 @@ class ToolRequest:
     @property
     def accept(self) -> str:
         """The Accept header."""
-        return ACCEPT if self.page_url else header(self.scope, b"accept") or "*/*"
+        return ACCEPT if self.page_url else header(self.http, b"accept") or "*/*"
 
     @property
     def accepts_json(self) -> bool:
@@ -108,7 +110,7 @@ class ToolRequest:
     @property
     def wants_refresh(self) -> bool:
         """Whether the tool forbids caches to answer without asking the host."""
-        directives = (header(self.scope, b"cache-control") or "").lower().split(",")
+        directives = (header(self.http, b"cache-control") or "").lower().split(",")
         return bool(self.page_url) or not REFRESH.isdisjoint(map(str.strip, directives))
 
     @property
@@ -122,7 +124,7 @@ class ToolRequest:
         return self._for_host(b"cookie")
 
     def _for_host(self, name: bytes) -> str | None:
-        return header(self.scope, name) if origin(self.url) == origin(self._target) else None
+        return header(self.http, name) if origin(self.url) == origin(self._target) else None
 
     def has_password_in(self, response: PageResponse) -> bool:
         """Return whether a response to a login has links with credentials in them."""
@@ -279,7 +281,7 @@ class Hosts:
         await asyncio.gather(*self._closing, *(host.pool.aclose() for host in self._hosts.values()))
 
     def _client(self, request: ToolRequest, kind: type[Client], headers: dict[str, str]) -> Client:
-        if agent := header(request.scope, b"user-agent"):
+        if agent := header(request.http, b"user-agent"):
             headers["User-Agent"] = agent
         transport = AsyncTransport(
             request.url,

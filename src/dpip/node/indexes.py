@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.guard.serving import GuardedFiles, GuardedPages
-from dpip.simple.server.server import SimpleApplication
+from dpip.simple.server.file_server import FileServer
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
@@ -20,9 +20,8 @@ if TYPE_CHECKING:
     from dpip.guard.catalogs import Guards
     from dpip.guard.policy import Guard
     from dpip.index.files.files import Files
-    from dpip.node.http.mounts import Application
     from dpip.node.index import Index
-    from dpip.simple.server.asgi import Receive, Scope, Send
+    from dpip.simple.server.file_responses import FileHandler
     from dpip.store.catalog.catalog import Catalog
 
 
@@ -37,24 +36,19 @@ class CachedIndex:
     forget: Callable[[str], None]
     offline: bool
 
-    def application(self, files: Files | None = None) -> Application:
-        """Return an application for `/simple/` and `/files/`, without access control.
+    def file_handler(self, files: Files | None = None) -> FileHandler:
+        """Return what serves the files that are not blocked, without access control.
 
         `files` are those for the request of a tool, which has the link and the login itself.
         """
-        simple = SimpleApplication(
+        server = FileServer(
             pages=self.pages,
             files=files or self.files,
             offline=self.offline,
             stored_metadata=self.catalog.metadata,
             renews_links=files is None,
         )
-        guarded = GuardedFiles(simple, self.guard)
-
-        async def application(scope: Scope, receive: Receive, send: Send) -> None:
-            await (guarded if scope["path"].startswith("/files/") else simple)(scope, receive, send)
-
-        return application
+        return GuardedFiles(server.answer, self.guard).answer
 
 
 class CachedIndexes:

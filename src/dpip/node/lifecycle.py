@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from dpip.node.http import server
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL, StoreMaintenance
 from dpip.node.monitoring.status import CHECK_INTERVAL
-from dpip.published import ipfs_content
+from dpip.published.content_routing import own_provider
 from dpip.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.published.keep_tasks import KEEP_INTERVAL, Keeping
 from dpip.published.kubo import SYNC_INTERVAL
@@ -22,21 +22,22 @@ from dpip.store.content_store import ipfs_errors
 from dpip.store.rebuild import compute_missing_cids
 
 if TYPE_CHECKING:
+    from starlette.types import ASGIApp
+
     from dpip.index.files.downloads import Downloader
     from dpip.index.files.traffic import Traffic
     from dpip.node.access.policy import Route
     from dpip.node.endpoints.relay import Relay
     from dpip.node.guarding import Guarding
-    from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
     from dpip.node.peer_port import PeerPort
     from dpip.node.supervisor import Supervisor
-    from dpip.node.web.lazy import LazyWebApplication
+    from dpip.node.web.lazy import LazyWebPages
     from dpip.peers.koi_node import KoiNode
     from dpip.peers.network import PeerNetwork
     from dpip.peers.transfer.deltas import Recipes
-    from dpip.published.ipfs_content import ContentRouting
+    from dpip.published.content_routing import ContentRouting
     from dpip.published.kubo import KuboConnection
     from dpip.settings import Settings
     from dpip.store.stores import Stores
@@ -65,7 +66,7 @@ class Node:
 
     settings: Settings
     routes: tuple[Route, ...]
-    application: Application
+    application: ASGIApp
     stored: Stores
     index: Index
     relay: Relay
@@ -82,7 +83,7 @@ class Node:
     supervisor: Supervisor
     readiness: Readiness
     maintenance: StoreMaintenance
-    web: LazyWebApplication
+    web: LazyWebPages
     stop: asyncio.Event
     """Once it is set, the HTTPS server, event streams and the open questions of members end."""
     kubo: KuboConnection | None = None
@@ -92,7 +93,7 @@ class Node:
 
     def set_port(self, port: int) -> None:
         """Set the port at which peers and IPFS clients reach this node."""
-        found = ipfs_content.own_provider(self.settings, port)
+        found = own_provider(self.settings, port)
         if found is None:
             log.warning("peers cannot find the address of this node: set public_url")
         self.routing.set_provider(found)

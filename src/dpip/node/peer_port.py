@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip.errors import PortTaken
+from dpip.node.http.asgi_adapter import application_of
 from dpip.node.http.limits import Limits
 from dpip.node.http.server import serve
 from dpip.settings import cluster_address
@@ -20,9 +21,11 @@ from dpip.settings import cluster_address
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from dpip.node.http.mounts import Application
+    from starlette.types import ASGIApp
+
     from dpip.peers.network import PeerNetwork
     from dpip.settings import Settings
+    from dpip.simple.server.responses import Handler
 
 log = logging.getLogger(__name__)
 MAX_CONNECTIONS = 2048
@@ -30,12 +33,12 @@ LIVE_SETTINGS = ("lan", "cluster", "peer_port", "cluster_secret")
 
 
 class PeerPort:
-    """Runs the search of `network`, and `application` on the peer port."""
+    """Runs the search of `network`, and `handler` on the peer port."""
 
-    def __init__(self, settings: Settings, network: PeerNetwork, application: Application) -> None:
+    def __init__(self, settings: Settings, network: PeerNetwork, handler: Handler) -> None:
         self._settings = settings
         self._network = network
-        self._application = application
+        self._application = application_of(handler)
         self._changed = asyncio.Event()
 
     def apply(self, settings: Settings) -> None:
@@ -63,7 +66,7 @@ class PeerPort:
 
 
 @contextlib.asynccontextmanager
-async def _listening(application: Application, settings: Settings) -> AsyncIterator[int]:
+async def _listening(application: ASGIApp, settings: Settings) -> AsyncIterator[int]:
     """Serve on the peer port, or on a free one if that is taken; yield the port, 0 for none."""
     if not (settings.lan or settings.cluster):
         yield 0

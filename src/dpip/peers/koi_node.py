@@ -6,7 +6,9 @@ import asyncio
 import contextlib
 import logging
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, cast
+
+from starlette.responses import Response
 
 from dpip.errors import DpipError
 from dpip.peers.commands import PeerCommands, contact_url
@@ -17,7 +19,6 @@ from dpip.peers.news.quota import UnlistedNodeQuota
 from dpip.peers.news.rids import KINDS, IpnsName, PypiVerdict
 from dpip.peers.news.trust import TrustPolicy, TrustTerms, load_terms, save_terms
 from dpip.peers.recovery import recover_identity, recover_news, recover_state
-from dpip.simple.server.asgi import send_error
 from dpip.system.files import make_private
 from koinode import Cache, KoiError, KoiNetEdge, KoiNetNode, NodeInterface
 from koinode.network.contact import Contact, introduce
@@ -30,11 +31,13 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
     from pathlib import Path
 
+    from starlette.requests import Request
+    from starlette.types import Receive, Scope, Send
+
     from dpip.index.pages.pages import Pages
     from dpip.peers.news.database import PeerDatabase
     from dpip.peers.news.index_heads import IndexHeads
     from dpip.peers.news.trust import BlockedNodes, Trust
-    from dpip.simple.server.asgi import Receive, Scope, Send
     from dpip.store.catalog.catalog import Catalog
     from dpip.timeouts import Timeouts
     from koinode import KnowledgeHandler
@@ -100,8 +103,19 @@ class KoiConnection:
         return self.node
 
 
+class _KoiResponse(Response):
+    """Leaves a request to koinode, which is an ASGI application with its own status and headers."""
+
+    def __init__(self, application: App) -> None:
+        super().__init__()
+        self._application = application
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await self._application(scope, receive, send)
+
+
 class KoiNode:
-    """The KOI-net node: an ASGI application and background tasks."""
+    """The KOI-net node: its answers to other nodes, and background tasks."""
 
     def __init__(
         self,
@@ -157,13 +171,12 @@ class KoiNode:
             return {}
         return {f"peers: {name}": text for name, text in self.node.problems.items()}
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle a request below `/koi-net`."""
+    async def answer(self, _request: Request) -> Response:
+        """Answer a request below `/koi-net`. Raises NodeStarting."""
         if self._app is None:
-            await send_error(send, NodeStarting("the node is starting"))
-            return
+            raise NodeStarting("the node is starting")
         self._contacted.set()
-        await self._app({**scope, "root_path": ""}, receive, cast("Any", send))
+        return _KoiResponse(self._app)
 
     @contextlib.asynccontextmanager
     async def join(self, url: str) -> AsyncIterator[Mapping[str, Work]]:

@@ -199,6 +199,7 @@ class DistributionInvalid(DpipError):
     """The file is not a distribution, or its metadata belongs to another project or version."""
 
     slug = "distribution-invalid"
+    http_status = 400
     side = "theirs"
 
 

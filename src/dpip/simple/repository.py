@@ -21,6 +21,7 @@ class ProjectNotFound(DpipError):
     """No index has a project with this name."""
 
     slug = "project-not-found"
+    http_status = 404
     side = "theirs"
 
 
@@ -28,6 +29,7 @@ class LoginRequired(DpipError):
     """The node's upstream needs a login, so its packages are for readers only (HTTP 401)."""
 
     slug = "login-required"
+    http_status = 401
     default_hint = (
         "log in as `__token__` with a token of that node, or have its owner set share_upstream"
     )
@@ -47,6 +49,7 @@ class FileNotFound(DpipError):
     """The project has no such file."""
 
     slug = "file-not-found"
+    http_status = 404
     side = "theirs"
 
 
@@ -65,6 +68,7 @@ class UpstreamUnavailable(DpipError):
     """The upstream index is not reachable or reports an error, and nothing is stored."""
 
     slug = "upstream-unavailable"
+    http_status = 504
     side = "theirs"
     default_hint = "check the network and run `dpip doctor`; stored packages can still be installed"
 
@@ -90,11 +94,16 @@ class AccessDenied(UpstreamUnavailable):
 class NodeRefused(UpstreamUnavailable):
     """The source does not accept this node, whatever login a client has. Retries do not help."""
 
+    # Not 403: for a page, uv would hide the reason and tell the user to check their login.
+    http_status = 424
+
 
 class NotStored(UpstreamUnavailable):
     """The file is not stored, and the node is offline or upstream does not respond."""
 
     slug = "not-stored"
+    # uv and poetry would retry any 5xx for many seconds.
+    http_status = 404
     default_hint = "start the node without --offline and try again"
 
 
@@ -102,6 +111,7 @@ class UpstreamInvalid(DpipError):
     """The upstream index sent a malformed, truncated or too large response, or a wrong file."""
 
     slug = "upstream-invalid"
+    http_status = 502
     side = "theirs"
 
 
@@ -109,6 +119,7 @@ class ForbiddenAddress(UpstreamInvalid):
     """A public index refers to a private network address."""
 
     slug = "forbidden-address"
+    http_status = 403
     default_hint = (
         "nodes follow such URLs only from private indexes, because other clients may use the node"
     )

@@ -8,13 +8,14 @@ import io
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from starlette.requests import Request
 from tests.ipfs.in_memory import MemoryRecords
 
 from dpip.ipfs import car
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_CBOR, DAG_PB
 from dpip.ipfs.codecs import dagcbor, dagpb
-from dpip.ipfs.gateway.server import GatewayApplication
+from dpip.ipfs.gateway.server import GatewayServer
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
 from dpip.ipfs.unixfs import nodes
@@ -35,7 +36,7 @@ ABSENT = str(CID.of(b"absent"))
 
 @dataclass
 class World:
-    """Files, directories, a symlink, DAG-CBOR, and a name; `app` is any ASGI application."""
+    """Files, directories, a symlink, DAG-CBOR, and a name; `app` is any handler of requests."""
 
     store: MemoryBlockstore = field(default_factory=MemoryBlockstore)
     records: MemoryRecords = field(default_factory=MemoryRecords)
@@ -92,7 +93,8 @@ class World:
         async def receive() -> dict[str, Any]:
             return {"type": "http.request", "body": body, "more_body": False}
 
-        await self.app(scope, receive, reply.take)
+        response = await self.app(Request(scope, receive))
+        await response(scope, receive, reply.take)
         return reply
 
 
@@ -134,5 +136,5 @@ def world() -> World:
         "symlink": str(symlink[0]), "data": str(data[0]), "holed": str(holed[0]),
         "root": str(root[0]), "name": NAME, "absent": ABSENT,
     }  # fmt: skip
-    made.app = GatewayApplication(made.store, made.records, clock=lambda: made.now)
+    made.app = GatewayServer(made.store, made.records, clock=lambda: made.now).answer
     return made

@@ -10,18 +10,20 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+from starlette.requests import Request
+from starlette.responses import Response
 from tests.peers.transfer.lab import CountingIndex
 from tests.simple.fixture_index import Archive, wheel
 from tests.timeouts import patient
 from tests.waiting import until_async
 
 from dpip.node.compose import build
+from dpip.node.http.asgi_adapter import application_of
 from dpip.node.http.server import serve
 from dpip.node.lifecycle import Node
 from dpip.peers.client import HELLO, ContentKey
 from dpip.peers.protocol import ContentKind, proof
 from dpip.settings import Settings
-from dpip.simple.server.asgi import Scope, Send, header, send_whole
 
 DEMO = wheel("demo", "1.0", size=2 * 10**6)
 SIZE = len(DEMO.content)
@@ -38,20 +40,19 @@ class FakePeer:
     stage: str = "complete"
     content: bytes = b""
     piece: int = 2**23
-    seen: list[Scope] = field(default_factory=list)
+    seen: list[Request] = field(default_factory=list)
     port: int = 0
 
-    async def __call__(self, scope: Scope, _receive: object, send: Send) -> None:
-        offset = int(header(scope, b"dpip-offset") or 0)
+    async def answer(self, request: Request) -> Response:
+        offset = int(request.headers.get("dpip-offset", 0))
         body = self.content[offset : offset + self.piece]
-        if scope["path"] == HELLO:
+        if request["path"] == HELLO:
             body = b'{"id": "%016d", "port": %d}' % (self.port, self.port)
         else:
-            self.seen.append(scope)
-        headers = [(b"dpip-holding", f"{self.stage} {len(self.content)}".encode())]
-        headers.append((b"content-length", b"%d" % len(body)))
-        is_found = self.stage or scope["path"] == HELLO
-        await send_whole(send, 200 if is_found else 404, headers, body)
+            self.seen.append(request)
+        headers = {"dpip-holding": f"{self.stage} {len(self.content)}"}
+        is_found = self.stage or request["path"] == HELLO
+        return Response(body, 200 if is_found else 404, headers)
 
 
 class LocalNetwork(contextlib.AsyncExitStack):
@@ -77,7 +78,7 @@ class LocalNetwork(contextlib.AsyncExitStack):
         return self.urls[-1]
 
     async def fake(self, peer: FakePeer) -> FakePeer:
-        peer.port = int((await self.listen(peer)).rpartition(":")[2])
+        peer.port = int((await self.listen(application_of(peer.answer))).rpartition(":")[2])
         return peer
 
     async def start(self, **settings: Any) -> str:

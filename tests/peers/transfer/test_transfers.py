@@ -8,6 +8,8 @@ import functools
 import time
 
 import pytest
+from starlette.requests import Request
+from starlette.responses import Response
 from tests.peers.transfer.local import (
     DEMO,
     FILE,
@@ -34,7 +36,6 @@ from dpip.published.publish import ProjectChange, Publisher
 from dpip.published.tree import PublishedFile, put_file
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
-from dpip.simple.server.asgi import Scope, Send, header
 
 HEDGING = patient(peer_progress=0.15)
 """For a node that soon notices a slow peer."""
@@ -99,17 +100,17 @@ def test_a_hostile_peer_changes_nothing(run: Run, kind: str, target: str) -> Non
 class Evasive(FakePeer):
     """Claims to download everything, but has nothing when it is asked for bytes."""
 
-    async def __call__(self, scope: Scope, receive: object, send: Send) -> None:
-        self.stage = "" if header(scope, b"dpip-offset") else "fetching"
-        await super().__call__(scope, receive, send)
+    async def answer(self, request: Request) -> Response:
+        self.stage = "" if request.headers.get("dpip-offset") else "fetching"
+        return await super().answer(request)
 
 
 class BlameShifter(FakePeer):
     """Pretends that it only passes the first bytes on."""
 
-    async def __call__(self, scope: Scope, receive: object, send: Send) -> None:
-        self.stage = "fetching" if header(scope, b"dpip-offset") == "0" else "complete"
-        await super().__call__(scope, receive, send)
+    async def answer(self, request: Request) -> Response:
+        self.stage = "fetching" if request.headers.get("dpip-offset") == "0" else "complete"
+        return await super().answer(request)
 
 
 @pytest.mark.parametrize("kind", [Evasive, BlameShifter])
@@ -327,9 +328,9 @@ def test_a_stalling_peer_cannot_hide_a_release(run: Run) -> None:
 class FalseClaimant(FakePeer):
     """Lists the files in `content` as stored, and sends none."""
 
-    async def __call__(self, scope: Scope, receive: object, send: Send) -> None:
-        self.stage = "complete" if scope["path"] == HELLO or "/stored/" in scope["path"] else ""
-        await super().__call__(scope, receive, send)
+    async def answer(self, request: Request) -> Response:
+        self.stage = "complete" if request["path"] == HELLO or "/stored/" in request["path"] else ""
+        return await super().answer(request)
 
 
 def test_a_peer_on_a_lan_cannot_force_a_downgrade(run: Run) -> None:
@@ -426,9 +427,9 @@ def test_a_long_transfer_is_compared_with_upstream(
 
 def test_a_slow_peer_is_replaced_without_asking_upstream(run: Run) -> None:
     class Late(FakePeer):
-        async def __call__(self, scope: Scope, receive: object, send: Send) -> None:
-            self.stage = "complete" if scope["path"] == HELLO or len(slow.seen) > 1 else ""
-            await super().__call__(scope, receive, send)
+        async def answer(self, request: Request) -> Response:
+            self.stage = "complete" if request["path"] == HELLO or len(slow.seen) > 1 else ""
+            return await super().answer(request)
 
     async def scenario(local: LocalNetwork) -> None:
         local.index.switches.etag = False

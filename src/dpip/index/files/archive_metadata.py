@@ -33,6 +33,7 @@ class NotAWheel(UpstreamInvalid, FileNotFound):
     """
 
     slug = "not-a-wheel"
+    http_status = FileNotFound.http_status
 
 
 async def read_remote_metadata(filename: str, size: int, read: Read) -> bytes:

@@ -10,7 +10,7 @@ from ..errors import InvalidPath
 from .subdomains import Subdomain
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from starlette.requests import Request
 
 GO_SAFE = "$&+=:@"
 """Characters that are not percent-encoded in a path segment, besides letters and digits."""
@@ -18,7 +18,10 @@ GO_SAFE = "$&+=:@"
 
 @dataclass(frozen=True, slots=True)
 class GatewayRequest:
-    """A parsed HTTP request. `path` is decoded, `raw_path` is not."""
+    """A parsed HTTP request. `path` is decoded, `raw_path` is not.
+
+    On a subdomain, both begin with the root that the host names.
+    """
 
     method: str
     path: str
@@ -29,27 +32,22 @@ class GatewayRequest:
     scheme: str = "http"
 
     @classmethod
-    def parse(
-        cls,
-        method: str,
-        raw_path: bytes,
-        query: bytes,
-        headers: Iterable[tuple[bytes, bytes]],
-        scheme: str = "http",
-    ) -> GatewayRequest:
-        """Parse the values of an ASGI scope. Header names must be in lower case."""
-        text, raw_query = raw_path.decode("latin-1"), query.decode("latin-1")
+    def parse(cls, request: Request) -> GatewayRequest:
+        """Parse a request."""
+        text = _prefix(request) + request["raw_path"].decode("latin-1")
+        raw_query = request["query_string"].decode("latin-1")
         pairs = urllib.parse.parse_qsl(raw_query, keep_blank_values=True)
         merged: dict[str, str] = {}
-        for raw_name, raw_value in headers:
+        for raw_name, raw_value in request["headers"]:
             name, value = raw_name.decode("latin-1"), raw_value.decode("latin-1")
             merged[name] = f"{merged[name]}, {value}" if name in merged else value
         path = urllib.parse.unquote(text, errors="surrogateescape")
-        return cls(method, path, text, raw_query, dict(reversed(pairs)), merged, scheme)
+        scheme = request.get("scheme", "http")
+        return cls(request.method, path, text, raw_query, dict(reversed(pairs)), merged, scheme)
 
     @property
     def subdomain(self) -> Subdomain | None:
-        """The subdomain in the Host header. The server has then put its prefix before `path`."""
+        """The subdomain in the Host header."""
         return Subdomain.parse(self.header("host"))
 
     def header(self, name: str) -> str:
@@ -93,6 +91,16 @@ class ContentPath:
 
     def __str__(self) -> str:
         return "/".join(("", self.namespace, self.root, *self.segments))
+
+
+def requested_path(request: Request) -> str:
+    """Return the path that a request is for: `/ipfs/<cid>/a` for `<cid>.ipfs.localhost/a`."""
+    return _prefix(request) + str(request["path"])
+
+
+def _prefix(request: Request) -> str:
+    subdomain = Subdomain.parse(request.headers.get("host", ""))
+    return "" if subdomain is None else subdomain.prefix
 
 
 def quote_path(path: str, safe: str = "/" + GO_SAFE) -> str:

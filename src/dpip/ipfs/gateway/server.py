@@ -1,15 +1,17 @@
-"""ASGI application of the gateway, with a cache of small responses."""
+"""HTTP for the gateway, with a cache of small responses."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import time
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from cachetools import LRUCache
+from starlette.responses import Response, StreamingResponse
 
 from ..errors import IpfsError
 from .answer import SHARED_HEADERS, GatewayResponse
@@ -18,17 +20,15 @@ from .dispatch import answer
 from .request import GatewayRequest
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator, MutableMapping
+    from collections.abc import AsyncGenerator, Callable, Iterator
+
+    from starlette.requests import Request
+    from starlette.types import Receive, Scope, Send
 
     from ..blockstore import Blockstore
     from ..cid import CID
     from ..names.dnslink import DnsLinks
     from ..names.records import RecordStore
-
-    Message = MutableMapping[str, Any]
-    Receive = Callable[[], Awaitable[Message]]
-    Send = Callable[[Message], Awaitable[None]]
-
 
 log = logging.getLogger(__name__)
 
@@ -42,13 +42,12 @@ _VARYING = frozenset({
 })  # fmt: skip
 """Request headers that influence the response."""
 _SHARED = [(name.encode(), value.encode()) for name, value in SHARED_HEADERS.items()]
-_METHODS = (b"allow", b"GET, HEAD, OPTIONS")
 
 
 CACHE_SIZE = 32 * 2**20
 
 
-class GatewayApplication:
+class GatewayServer:
     """Serves `/ipfs/` and `/ipns/` from a block store. Never fetches missing blocks.
 
     Small responses are cached in `CACHE_SIZE` bytes of memory. `clock` returns nanoseconds since
@@ -71,40 +70,25 @@ class GatewayApplication:
         """Clear the cache of responses, for example after blocks were deleted."""
         self._cache.clear()
 
-    async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:  # noqa: ARG002
-        """Handle one HTTP request."""
-        if scope["type"] != "http":
-            return
-        varying = tuple([pair for pair in scope["headers"] if pair[0] in _VARYING])
-        key = (scope["method"], scope["raw_path"], scope["query_string"], varying)
+    async def answer(self, request: Request) -> Response:
+        """Answer one request. Errors of content are responses, as the specification has them."""
+        if request.method not in {"GET", "HEAD"}:
+            status = 200 if request.method == "OPTIONS" else 405
+            return Response(None, status, {"allow": "GET, HEAD, OPTIONS", **SHARED_HEADERS})
+        varying = tuple([pair for pair in request["headers"] if pair[0] in _VARYING])
+        key = (request.method, request["raw_path"], request["query_string"], varying)
         cached = self._cache.get(key)
         if cached is not None and (not cached.expires or cached.expires > self._source.clock()):
-            await send(cached.start)
-            await send(cached.body)
-            return
-        await self._answer(scope, send, key)
-
-    async def _answer(self, scope: Message, send: Send, key: tuple[Any, ...]) -> None:
-        if scope["method"] not in {"GET", "HEAD"}:
-            await _refuse_method(scope, send)
-            return
-        request = GatewayRequest.parse(
-            scope["method"],
-            scope["raw_path"],
-            scope["query_string"],
-            scope["headers"],
-            scope.get("scheme", "http"),
-        )
-        found = await asyncio.to_thread(answer, self._source, request)
-        if isinstance(found.body, bytes) and len(found.body) <= MAX_CACHED_BODY:
-            prepared = _prepare(request, found, self._source.clock())
-            is_lasting = found.is_final and found.status < 400 and found.status != 307
-            if is_lasting and len(repr(key)) <= MAX_CACHED_KEY:
-                self._cache[key] = prepared
-            await send(prepared.start)
-            await send(prepared.body)
-            return
-        await _send_long(scope, send, found)
+            return cached.response()
+        parsed = GatewayRequest.parse(request)
+        found = await asyncio.to_thread(answer, self._source, parsed)
+        if not isinstance(found.body, bytes) or len(found.body) > MAX_CACHED_BODY:
+            return _long_response(parsed, found)
+        prepared = _prepare(parsed, found, self._source.clock())
+        is_lasting = found.is_final and found.status < 400 and found.status != 307
+        if is_lasting and len(repr(key)) <= MAX_CACHED_KEY:
+            self._cache[key] = prepared
+        return prepared.response()
 
 
 def _prepare(request: GatewayRequest, found: GatewayResponse, now: int) -> CachedResponse:
@@ -112,57 +96,56 @@ def _prepare(request: GatewayRequest, found: GatewayResponse, now: int) -> Cache
     head = request.method == "HEAD" or found.status == 304
     length = len(body) if found.length is None else found.length
     unknown = found.status == 304 or (head and not length and found.length is None)
-    start = _start(found, None if unknown else length)
+    headers = _headers(found, None if unknown else length)
     expires = 0 if request.path.startswith("/ipfs/") else now + IPNS_CACHE_TIME
-    return CachedResponse(
-        start, {"type": "http.response.body", "body": b"" if head else body}, expires
-    )
+    return CachedResponse(int(found.status), headers, b"" if head else body, expires)
 
 
-def _start(found: GatewayResponse, length: int | None) -> dict[str, Any]:
+def _headers(found: GatewayResponse, length: int | None) -> list[tuple[bytes, bytes]]:
+    """Encode the headers. Starlette would refuse file names that are not Latin-1."""
     headers = [(k.encode(), v.encode("utf-8", "surrogateescape")) for k, v in found.headers.items()]
     if length is not None:
         headers.append((b"content-length", b"%d" % length))
-    return {
-        "type": "http.response.start",
-        "status": int(found.status),
-        "headers": [*headers, *_SHARED],
-    }
+    return [*headers, *_SHARED]
 
 
-async def _refuse_method(scope: Message, send: Send) -> None:
-    status = 200 if scope["method"] == "OPTIONS" else 405
-    headers = [_METHODS, (b"content-length", b"0"), *_SHARED]
-    await send({"type": "http.response.start", "status": status, "headers": headers})
-    await send({"type": "http.response.body", "body": b""})
+def _long_response(request: GatewayRequest, found: GatewayResponse) -> Response:
+    """Return a response whose body is large or a stream."""
+    body, status = found.body, int(found.status)
+    if request.method == "HEAD":
+        response = Response(None, status)
+    elif isinstance(body, bytes):
+        response = Response(body, status)
+    else:
+        response = _ContentStream(_made_ahead(body), status)
+    response.raw_headers = _headers(found, len(body) if isinstance(body, bytes) else found.length)
+    return response
 
 
-async def _send_long(scope: Message, send: Send, found: GatewayResponse) -> None:
-    """Send a body that is large or a stream. If an error occurs, the connection is closed."""
-    body = found.body
-    await send(_start(found, len(body) if isinstance(body, bytes) else found.length))
-    if scope["method"] == "HEAD":
-        await send({"type": "http.response.body", "body": b""})
-        return
-    try:
-        await _send_pieces(send, iter((body,)) if isinstance(body, bytes) else body)
-    except IpfsError as error:
-        # Without the end of the body, the server closes the connection. This is the only way to
-        # tell the client that the response is incomplete.
-        log.warning("%s: response aborted: %s", scope["path"], error)
+class _ContentStream(StreamingResponse):
+    """A body that breaks off where a block is missing or invalid."""
+
+    async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:
+        pieces = cast("AsyncGenerator[bytes]", self.body_iterator)
+        try:
+            async with contextlib.aclosing(pieces):
+                await self.stream_response(send)
+        except IpfsError as error:
+            # Without the end of the body, the server closes the connection. This is the only way to
+            # tell the client that the response is incomplete.
+            log.warning("%s: response aborted: %s", scope["path"], error)
 
 
-async def _send_pieces(send: Send, pieces: Iterator[bytes]) -> None:
-    """Send the pieces of a body; the next one is created while one is being sent."""
+async def _made_ahead(pieces: Iterator[bytes]) -> AsyncGenerator[bytes]:
+    """Yield the pieces of a body; the next one is created while one is being sent."""
     coming = asyncio.create_task(asyncio.to_thread(next, pieces, None))
     try:
         while (piece := await coming) is not None:
             coming = asyncio.create_task(asyncio.to_thread(next, pieces, None))
-            await send({"type": "http.response.body", "body": piece, "more_body": True})
+            yield piece
     except BaseException:
         await asyncio.gather(coming, return_exceptions=True)
         raise
-    await send({"type": "http.response.body", "body": b""})
 
 
 # Cache of responses. `/ipfs/` never changes, so its responses do not expire. Those of `/ipns/`
@@ -177,13 +160,20 @@ IPNS_CACHE_TIME = 10**9
 
 @dataclass(frozen=True, slots=True)
 class CachedResponse:
-    """The two ASGI messages of a response, and when it expires (0: never)."""
+    """A small response, and when it expires (0: never)."""
 
-    start: dict[str, Any]
-    body: dict[str, Any]
+    status: int
+    headers: list[tuple[bytes, bytes]]
+    body: bytes
     expires: int = 0
+
+    def response(self) -> Response:
+        """Return a response of its own for one request, whose headers the caller may change."""
+        response = Response(self.body, self.status)
+        response.raw_headers = list(self.headers)
+        return response
 
     @property
     def cost(self) -> int:
         """Approximate memory use in bytes."""
-        return len(self.body["body"]) + 2048
+        return len(self.body) + 2048

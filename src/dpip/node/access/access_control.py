@@ -1,4 +1,4 @@
-"""Access control: every request passes here before any application sees it.
+"""Access control: every request passes here before any handler sees it.
 
 A node listens on loopback, where web pages, proxies and other users of the machine can reach it,
 too. Three checks, in this order:
@@ -9,7 +9,7 @@ too. Three checks, in this order:
    read what is public, and change nothing.
 3. Caller. Private packages are for readers: clients with an address in `private_readers`, a token
    or the owner's session. For all others such packages do not exist.
-   Applications ask `Readers` about it. A login that is not valid is refused (`policy.py`).
+   Handlers ask `Readers` about it. A login that is not valid is refused (`policy.py`).
 
 Hosts of the subdomain gateway, `<cid>.ipfs.localhost`, run anybody's scripts. Their requests reach
 only the content that the host names, and always count as those of another site.
@@ -26,15 +26,17 @@ from urllib.parse import urlsplit
 from dpip.errors import DpipError
 from dpip.http.addresses import is_inside, parse_address, parse_networks
 from dpip.ipfs.gateway.subdomains import Subdomain
-from dpip.simple.server.asgi import PUBLIC_URL, base_path, header, send_error
+from dpip.simple.server.requests import PUBLIC_URL, base_path, header
 from dpip.simple.server.upload import token_from_header
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from dpip.node.http.mounts import Application
+    from starlette.requests import Request
+    from starlette.responses import Response
+
     from dpip.settings import Settings
-    from dpip.simple.server.asgi import Message, Receive, Scope, Send
+    from dpip.simple.server.responses import Handler
 
 CROSS_SITE = "dpip.cross_site"
 """Key in a request's scope: whether the request comes from another web site."""
@@ -49,6 +51,7 @@ class HostNotAllowed(DpipError):
     """The request names a host that is not this node (HTTP 421)."""
 
     slug = "host-not-allowed"
+    http_status = 421
     default_hint = "list the names of this node in the setting allowed_hosts"
 
 
@@ -56,13 +59,17 @@ class CrossSiteRequest(DpipError):
     """Another web site tried to change or start something (HTTP 403)."""
 
     slug = "cross-site-request"
+    http_status = 403
 
 
 class AccessControl:
-    """Checks host and origin of every request, then hands it to `application`."""
+    """Checks host and origin of every request, then hands it to the handler of its path.
 
-    def __init__(self, application: Application, settings: Settings) -> None:
-        self._application = application
+    `gateway` answers for the hosts of the subdomain gateway, whatever the path is.
+    """
+
+    def __init__(self, settings: Settings, gateway: Handler) -> None:
+        self._gateway = gateway
         self._proxies = parse_networks(settings.trusted_proxies, "trusted_proxies")
         public = urlsplit(settings.public_url)
         self._public_url = settings.public_url.rstrip("/")
@@ -71,50 +78,40 @@ class AccessControl:
         named = {name for name in named if Subdomain.parse(name) is None}
         self._hosts = {"localhost", *(name.strip("[]").lower() for name in named if name)}
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request, or refuse it."""
+    async def answer(self, handler: Handler, request: Request) -> Response:
+        """Have a request answered. Raises HostNotAllowed and CrossSiteRequest."""
         if self._proxies:
-            self._name_client(scope)
-        host = header(scope, b"host")
-        if host is not None and not self._is_ours(host, scope):
-            await self._other_host(host, scope, receive, send)
-            return
-        cross_site = self._is_cross_site(scope, host or "")
-        if cross_site and scope["method"] not in _SAFE_METHODS:
-            refused = CrossSiteRequest("another web site may not change anything here")
-            await send_error(send, refused, status=403)
-            return
-        scope[CROSS_SITE] = cross_site
-        if self._public_url and self._is_at_public_url(scope, host or ""):
-            scope[PUBLIC_URL] = self._public_url
-            send = _redirecting_below(base_path(scope), send)
-        await self._application(scope, receive, send)
+            self._name_client(request)
+        host = header(request, b"host")
+        if host is not None and not self._is_ours(host, request):
+            if Subdomain.parse(host) is None:
+                raise HostNotAllowed(f"this node is not {host[:200]!r}")
+            request.scope[CROSS_SITE] = True
+            return await self._gateway(request)
+        cross_site = self._is_cross_site(request, host or "")
+        if cross_site and request.method not in _SAFE_METHODS:
+            raise CrossSiteRequest("another web site may not change anything here")
+        request.scope[CROSS_SITE] = cross_site
+        if not (self._public_url and self._is_at_public_url(request, host or "")):
+            return await handler(request)
+        request.scope[PUBLIC_URL] = self._public_url
+        return _redirecting_below(base_path(request), await handler(request))
 
-    def _is_at_public_url(self, scope: Scope, host: str) -> bool:
+    def _is_at_public_url(self, request: Request, host: str) -> bool:
         # A proxy that is not told otherwise names the node's own address as the host.
-        return host.lower() == self._public_origin or _is_proxied(scope)
+        return host.lower() == self._public_origin or _is_proxied(request)
 
-    def _name_client(self, scope: Scope) -> None:
+    def _name_client(self, request: Request) -> None:
         """Put the client in the place of trusted proxies, for records. It is no reader by that."""
-        client, forwarded = scope.get("client"), header(scope, b"x-forwarded-for") or ""
+        client, forwarded = request.get("client"), header(request, b"x-forwarded-for") or ""
         # Each proxy appends its client; what comes before that is the client's own claim.
         for text in reversed(forwarded.split(",")):
             address = parse_address(text.strip())
             if address is None or client is None or not is_inside(client[0], self._proxies):
                 break
-            client = scope["client"] = (str(address), 0)
+            client = request.scope["client"] = (str(address), 0)
 
-    async def _other_host(self, host: str, scope: Scope, receive: Receive, send: Send) -> None:
-        subdomain = Subdomain.parse(host)
-        if subdomain is None:
-            await send_error(send, HostNotAllowed(f"this node is not {host[:200]!r}"), status=421)
-            return
-        scope["path"] = subdomain.prefix + scope["path"]
-        scope["raw_path"] = subdomain.prefix.encode() + scope["raw_path"]
-        scope[CROSS_SITE] = True
-        await self._application(scope, receive, send)
-
-    def _is_ours(self, host: str, scope: Scope) -> bool:
+    def _is_ours(self, host: str, request: Request) -> bool:
         name = _hostname(host)
         if name in self._hosts:
             return True
@@ -125,15 +122,15 @@ class AccessControl:
             return True
         # Clients on the network may call this node by any IP address or short name: behind a port
         # mapping or in a container it cannot know its own. A web site can own neither.
-        server = parse_address((scope.get("server") or ("",))[0])
+        server = parse_address((request.get("server") or ("",))[0])
         over_network = server is not None and not server.is_loopback
         return over_network and (literal is not None or (name.isascii() and "." not in name))
 
-    def _is_cross_site(self, scope: Scope, host: str) -> bool:
+    def _is_cross_site(self, request: Request, host: str) -> bool:
         # "same-site" is another site too: to a browser, all ports of this machine are one site.
-        if (header(scope, b"sec-fetch-site") or "none") not in {"none", "same-origin"}:
+        if (header(request, b"sec-fetch-site") or "none") not in {"none", "same-origin"}:
             return True
-        origin = header(scope, b"origin")
+        origin = header(request, b"origin")
         if origin is None:
             return False
         return origin.partition("://")[2].lower() not in {host.lower(), self._public_origin} - {""}
@@ -150,7 +147,7 @@ class Readers:
         self,
         networks: Sequence[str],
         grants: Callable[[str], bool],
-        has_session: Callable[[Scope], bool] = lambda _: False,
+        has_session: Callable[[Request], bool] = lambda _: False,
     ) -> None:
         """Raises UsageError for an invalid network."""
         self._networks = parse_networks(networks)
@@ -158,26 +155,26 @@ class Readers:
         self._has_session = has_session
         self._addresses: dict[str, bool] = {}
 
-    def is_allowed(self, scope: Scope) -> bool:
+    def is_allowed(self, request: Request) -> bool:
         """Return whether a request comes from a reader."""
-        return self.is_allowed_by_address(scope) or self.is_allowed_by_credential(scope)
+        return self.is_allowed_by_address(request) or self.is_allowed_by_credential(request)
 
-    def is_allowed_by_address(self, scope: Scope) -> bool:
+    def is_allowed_by_address(self, request: Request) -> bool:
         """Return whether a request comes directly, without a proxy, from an allowed network."""
-        if scope.get(CROSS_SITE):
+        if request.get(CROSS_SITE):
             return False
-        client = scope.get("client")
-        return client is None or (self._is_near(client[0]) and not _is_proxied(scope))
+        client = request.get("client")
+        return client is None or (self._is_near(client[0]) and not _is_proxied(request))
 
-    def is_allowed_by_credential(self, scope: Scope) -> bool:
+    def is_allowed_by_credential(self, request: Request) -> bool:
         """Return whether a request has a valid token or session."""
-        if scope.get(CROSS_SITE):
+        if request.get(CROSS_SITE):
             return False
-        return self.has_valid_token(scope) or self._has_session(scope)
+        return self.has_valid_token(request) or self._has_session(request)
 
-    def has_valid_token(self, scope: Scope) -> bool:
+    def has_valid_token(self, request: Request) -> bool:
         """Return whether the login of a request is a valid token, wherever it comes from."""
-        secret = token_from_header(header(scope, b"authorization") or "")
+        secret = token_from_header(header(request, b"authorization") or "")
         return secret is not None and self._grants(secret)
 
     def _is_near(self, address: str) -> bool:
@@ -189,27 +186,19 @@ class Readers:
         return found
 
 
-def _is_proxied(scope: Scope) -> bool:
+def _is_proxied(request: Request) -> bool:
     """Return whether a proxy forwarded the request: its client address is then the proxy's."""
     # Without settings of its own nginx adds nothing, but asks in HTTP/1.0, which no installer does.
-    is_old = scope.get("http_version") == "1.0"
-    return is_old or any(name.startswith(_PROXIED) for name, _ in scope["headers"])
+    is_old = request.get("http_version") == "1.0"
+    return is_old or any(name.startswith(_PROXIED) for name, _ in request["headers"])
 
 
-def _redirecting_below(path: str, send: Send) -> Send:
+def _redirecting_below(path: str, response: Response) -> Response:
     """Put the path that a reverse proxy has removed in front of the targets of redirects."""
-
-    def moved(name: bytes, value: bytes) -> bytes:
-        is_own = name in _LINKS and value.startswith(b"/") and not value.startswith(b"//")
-        return path.encode() + value if is_own else value
-
-    async def sending(message: Message) -> None:
-        if "headers" in message:
-            headers = [(name, moved(name, value)) for name, value in message["headers"]]
-            message = {**message, "headers": headers}
-        await send(message)
-
-    return sending if path else send
+    for position, (name, value) in enumerate(response.raw_headers):
+        if name in _LINKS and value.startswith(b"/") and not value.startswith(b"//"):
+            response.raw_headers[position] = name, path.encode() + value
+    return response
 
 
 def _hostname(host: str) -> str:

@@ -1,48 +1,42 @@
-"""Error answers for everybody but the owner: the reason, without the URLs in it.
+"""The response for an error: its status, its reason, and URLs for nobody but the owner.
 
 An error names the URL that has failed, and that of an index may hold a token. Any route can end in
-such an error, so all answers pass here, after the log has got the whole message.
+such an error, so handlers raise their errors, and the monitor turns them into responses here.
 """
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError
+import msgspec
+
 from dpip.guard.rules import PackageBlocked
 from dpip.http.urls import without_urls
-from dpip.simple.server.asgi import error_body
+from dpip.simple.repository import LoginRequired
+from dpip.simple.server.responses import NOT_CACHED, ErrorResponse, status_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from dpip.node.http.mounts import Application
-    from dpip.simple.server.asgi import Message, Receive, Scope, Send
+    from dpip.errors import DpipError
 
 
-def hiding_urls(application: Application, is_owner: Callable[[Scope], bool]) -> Application:
-    """Return an application whose error answers have URLs only for the owner."""
-
-    async def answer(scope: Scope, receive: Receive, send: Send) -> None:
-        body: bytes | None = None
-
-        async def sending(message: Message) -> None:
-            nonlocal body
-            if body is not None:
-                message = {**message, "body": body}
-            elif "error" in message and _has_urls(message["error"]) and not is_owner(scope):
-                error = message["error"]
-                reason = without_urls(error.message)
-                body = error_body(error.slug, reason, without_urls(error.hint))
-                headers = dict(message["headers"])
-                headers[b"content-type"] = b"application/json"
-                headers[b"content-length"] = b"%d" % len(body)
-                message = {**message, "headers": list(headers.items()), "error": DpipError(reason)}
-            await send(message)
-
-        await application(scope, receive, sending)
-
-    return answer
+def error_response(error: DpipError, *, for_owner: bool) -> ErrorResponse:
+    """Return an error as JSON, or as text if its own headers say so. No cache may keep it."""
+    message, hint = error.message, error.hint
+    if _has_urls(error) and not for_owner:
+        message, hint = without_urls(message), without_urls(hint)
+    headers = {"content-type": "application/json", **NOT_CACHED, **error.headers}
+    if isinstance(error, LoginRequired):
+        headers["www-authenticate"] = 'Basic realm="dpip"'
+    if error.retry_after is not None:
+        headers["retry-after"] = str(max(1, math.ceil(error.retry_after)))
+    if headers["content-type"].startswith("text/plain"):
+        body = (f"{message} ({error.slug})\n" + (f"hint: {hint}\n" if hint else "")).encode()
+    else:
+        body = msgspec.json.encode({"error": error.slug, "message": message, "hint": hint})
+    response = ErrorResponse(error, body, status_of(error), reason=message)
+    response.headers.update(headers)
+    return response
 
 
 def _has_urls(error: DpipError) -> bool:

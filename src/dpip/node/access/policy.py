@@ -1,8 +1,8 @@
 """The policy of a node: who may get what, under access control, blocks and the cooldown.
 
-No application decides this by itself. Each route names an `Access` rule, and its application is
-built over a `View`: the pages, files and blocks that one kind of caller may have. There are two,
-for readers of private packages and for everybody else. Neither has what the guard withholds.
+No handler decides this by itself. Each route names an `Access` rule, and its handler is built
+over a `View`: the pages, files and blocks that one kind of caller may have. There are two, for
+readers of private packages and for everybody else. Neither has what the guard withholds.
 If upstream needs a login, everybody else gets no package at all (`index/sharing.py`).
 """
 
@@ -10,28 +10,33 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from functools import partial
-from typing import TYPE_CHECKING
+from functools import cache, partial
+from typing import TYPE_CHECKING, Any
 
 from dpip.guard.serving import GuardedBlockstore, GuardedFiles
-from dpip.node.access.private_packages import ProjectAccessControl, PublicPages, without_sharing
+from dpip.node.access.private_packages import PublicPages, without_sharing
 from dpip.node.access.sessions import has_token, is_admin
-from dpip.node.http.mounts import LazyApplication
 from dpip.simple.repository import FileNotFound, InvalidLogin, LoginRequired
-from dpip.simple.server.asgi import header, send_error
+from dpip.simple.server.requests import header
+from dpip.simple.server.responses import checked_throughout
 from dpip.team import protocol as team_protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from starlette.requests import Request
+    from starlette.responses import Response
 
     from dpip.guard.serving import GuardedPages
     from dpip.ipc.owner import Owner
     from dpip.ipfs.blockstore import Blockstore
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.guarding import Guarding
-    from dpip.node.http.mounts import Application
     from dpip.simple.repository import FileSource
-    from dpip.simple.server.asgi import Message, Receive, Scope, Send
+    from dpip.simple.server.responses import Handler
+
+    Endpoint = Callable[..., Awaitable[Response]]
+    """A handler that takes arguments after the request: what the path says, such as a name."""
 
 
 class Access(enum.Enum):
@@ -40,14 +45,13 @@ class Access(enum.Enum):
     ANYONE = "it shows no package"
     OWN_LOGIN = "it has a login of its own: upload tokens, signatures, proofs or the web session"
     PROJECTS = "private projects exist only for readers"
-    FILE_FACTS = "as PROJECTS, and a private file in /PATH/KEY/FILENAME exists only for readers"
+    FILE_FACTS = "as PROJECTS, and a private file exists only for readers"
     FILES = "as FILE_FACTS, and a blocked file is refused"
     BLOCKS = "blocks of private files exist only for readers, those of blocked files for nobody"
-    OWNER = "only for the owner's token"
     ADMIN = "only for commands of the owner, with the token for this process"
 
 
-_PACKAGES = frozenset({Access.PROJECTS, Access.FILE_FACTS, Access.FILES, Access.OWNER})
+_PACKAGES = frozenset({Access.PROJECTS, Access.FILE_FACTS, Access.FILES})
 _CONTENT = frozenset({Access.PROJECTS, Access.FILE_FACTS, Access.FILES, Access.BLOCKS})
 _NEEDS_LOGIN = "the packages of this node need a login"
 
@@ -64,11 +68,23 @@ class View:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """The first segment of a path, its access rule, and what builds its application for a view."""
+    """A path, the methods that it takes, its access rule, and what builds its handler for a view.
+
+    The handler gets the parameters of the path as arguments. `{name}` matches one segment, and
+    `{name:rest}` all that follows. Under the rules FILES and FILE_FACTS, the parameters must be
+    `key` and `filename`, and the handler gets the `RequestedFile` that the rule has checked.
+    """
 
     path: str
+    methods: Sequence[str] | None
+    """None if the handler decides."""
     access: Access
-    build: Callable[[View], Application]
+    build: Callable[[View], Endpoint]
+
+    @property
+    def first_segment(self) -> str:
+        """The name of the route in metrics."""
+        return self.path.partition("{")[0].split("/")[1]
 
 
 class Policy:
@@ -90,11 +106,8 @@ class Policy:
         self._require_rules = require_rules
         self._access = access
         self._guarding = guarding
-        self._callers: dict[Access, Callable[[Scope], bool]] = {
-            Access.OWNER: partial(has_token, owner),
-            Access.ADMIN: partial(is_admin, owner),
-        }
-        self.is_owner = self._callers[Access.OWNER]
+        self._is_admin = partial(is_admin, owner)
+        self.is_owner = partial(has_token, owner)
         self._forget: list[Callable[[], None]] = []
 
         def guarded(blocks: Blockstore) -> Blockstore:
@@ -114,39 +127,54 @@ class Policy:
         """Have a cache cleared whenever blocks become private or are blocked."""
         self._forget.append(forget)
 
-    def with_valid_logins(self, application: Application) -> Application:
+    def with_valid_logins(self, handler: Handler) -> Handler:
         """Answer 401 to a request with a login that is not valid, whatever it asks for.
 
         Taken for anonymous, it would get 404 for a private name. uv would then go on to its next
         index, where a stranger may own the name, and pip would not ask its keyring.
         """
-        readers, is_admin = self._access.readers, self._callers[Access.ADMIN]
+        readers = self._access.readers
 
-        async def checked(scope: Scope, receive: Receive, send: Send) -> None:
-            has_login = header(scope, b"authorization") is not None
+        async def checked(request: Request) -> Response:
+            has_login = header(request, b"authorization") is not None
             # Members believe only what the team's node has signed, so that route refuses by itself.
-            is_of_member = (scope["method"], scope["path"]) == ("POST", team_protocol.PATH)
+            is_of_member = (request.method, request["path"]) == ("POST", team_protocol.PATH)
             if has_login and not (
-                is_of_member or is_admin(scope) or readers.has_valid_token(scope)
+                is_of_member or self._is_admin(request) or readers.has_valid_token(request)
             ):
                 raise InvalidLogin("the login is not `__token__` with a valid token of this node")
-            await application(scope, receive, send)
+            return await handler(request)
 
         return checked
 
-    def protect(self, access: Access, build: Callable[[View], Application]) -> Application:
-        """Return the application of a route under its rule. It is built at its first request."""
-        application = self._protect(access, build)
-        if access in _CONTENT:
-            application = self._for_admitted(application)
-        if self._require_rules is None or access not in _PACKAGES:
-            return application
-        return _after(self._require_rules, application)
+    def protect(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
+        """Return a handler under an access rule. It is built at its first request."""
+        endpoint = self._protect(access, build)
 
-    def _protect(self, access: Access, build: Callable[[View], Application]) -> Application:
-        full = LazyApplication(partial(build, self.readers))
-        public = LazyApplication(partial(build, self.everybody))
-        by_caller = ProjectAccessControl(self._access.readers, full=full, public=public)
+        async def protected(request: Request, *args: Any, **parameters: str) -> Response:
+            if self._require_rules is not None and access in _PACKAGES:
+                await self._require_rules()
+            answer = partial(endpoint, request, *args, **parameters)
+            return await (self._if_admitted(request, answer) if access in _CONTENT else answer())
+
+        return protected
+
+    def _protect(self, access: Access, build: Callable[[View], Endpoint]) -> Endpoint:
+        full, public = _built_later(build, self.readers), _built_later(build, self.everybody)
+        readers = self._access.readers
+
+        async def by_caller(request: Request, *args: Any, **parameters: str) -> Response:
+            if readers.is_allowed_by_address(request):
+                return await full(request, *args, **parameters)
+            if readers.is_allowed_by_credential(request):
+                return without_sharing(await full(request, *args, **parameters))
+            return await public(request, *args, **parameters)
+
+        async def for_admin(request: Request, **parameters: str) -> Response:
+            if not self._is_admin(request):
+                raise nothing_at(request)
+            return await full(request, **parameters)
+
         match access:
             case Access.ANYONE | Access.OWN_LOGIN:
                 return public
@@ -155,58 +183,49 @@ class Policy:
             case Access.FILE_FACTS:
                 return self._access.files(by_caller)
             case Access.FILES:
-                return self._access.files(GuardedFiles(by_caller, self._guarding.guard))
+                return self._access.files(GuardedFiles(by_caller, self._guarding.guard).answer)
             case Access.BLOCKS:
                 blocks = self._access.blocks(full, public, self._clear_caches)
                 return self._guarding.content.wrap(blocks, self._clear_caches)
-            case Access.OWNER | Access.ADMIN:
-                return _only_for(self._callers[access], full)
+            case Access.ADMIN:
+                return for_admin
 
-    def _for_admitted(self, application: Application) -> Application:
-        """Answer 401 if upstream needs a login and the caller is no reader.
+    async def _if_admitted(
+        self, request: Request, answer: Callable[[], Awaitable[Response]]
+    ) -> Response:
+        """Raise LoginRequired if upstream needs a login and the caller is no reader.
 
         Tools then ask their keyring or stop. After a 404 they would go on to another index.
         """
         readers, is_restricted = self._access.readers, self._access.index.is_restricted
 
-        async def checked(scope: Scope, receive: Receive, send: Send) -> None:
-            if readers.is_allowed_by_address(scope):
-                await application(scope, receive, send)
-            elif not is_restricted():
-                await application(scope, receive, unless_restricted(scope, send))
-            elif readers.is_allowed_by_credential(scope):
-                await application(scope, receive, without_sharing(send))
-            else:
-                await send_error(send, LoginRequired(_NEEDS_LOGIN))
+        async def require_admission() -> None:
+            if is_restricted() and not readers.is_allowed_by_credential(request):
+                raise LoginRequired(_NEEDS_LOGIN)
 
-        def unless_restricted(scope: Scope, send: Send) -> Send:
-            async def sending(message: Message) -> None:
-                # This very request may have made the node find a login in the keyring.
-                if is_restricted() and not readers.is_allowed_by_credential(scope):
-                    raise LoginRequired(_NEEDS_LOGIN)
-                await send(message)
-
-            return sending
-
-        return checked
+        if readers.is_allowed_by_address(request):
+            return await answer()
+        if is_restricted():
+            await require_admission()
+            return without_sharing(await answer())
+        # This very request may make the node find a login in the keyring.
+        return await checked_throughout(answer(), require_admission)
 
     def _clear_caches(self) -> None:
         for forget in self._forget:
             forget()
 
 
-def _after(prepare: Callable[[], Awaitable[None]], application: Application) -> Application:
-    async def prepared(scope: Scope, receive: Receive, send: Send) -> None:
-        await prepare()
-        await application(scope, receive, send)
-
-    return prepared
+def nothing_at(request: Request) -> FileNotFound:
+    """Return the error for a path that does not exist, or that must look so to the caller."""
+    return FileNotFound(f"there is nothing at {request['path'][:200]!r}")
 
 
-def _only_for(is_allowed: Callable[[Scope], bool], application: Application) -> Application:
-    async def checked(scope: Scope, receive: Receive, send: Send) -> None:
-        if not is_allowed(scope):
-            raise FileNotFound(f"there is nothing at {scope['path'][:200]!r}")
-        await application(scope, receive, send)
+def _built_later(build: Callable[[View], Endpoint], view: View) -> Endpoint:
+    """Return a handler that is built at its first request. Most nodes never need some of them."""
+    built = cache(partial(build, view))
 
-    return checked
+    async def answer(request: Request, *args: Any, **parameters: str) -> Response:
+        return await built()(request, *args, **parameters)
+
+    return answer

@@ -2,7 +2,7 @@
 
 `index/files/restricted_files.py` knows which files are private, and `access_control.py` who is a
 reader. A request for a public file costs one lookup in a set; the caller matters only for private
-ones. Blocks are served by two applications: one with all blocks for readers, one without
+ones. Blocks are served by two handlers: one with all blocks for readers, one without
 private ones for everybody else. A node without private files uses only the first.
 """
 
@@ -11,34 +11,38 @@ from __future__ import annotations
 import asyncio
 import hmac
 import secrets
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
+
+from starlette.responses import Response
 
 from dpip.errors import DpipError
 from dpip.index.files.restricted_files import PublicCopies
 from dpip.ipfs.cid import CID, RAW, inline
 from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidCid
+from dpip.ipfs.gateway.request import requested_path
 from dpip.node.access.access_control import CROSS_SITE, Readers
 from dpip.node.access.sessions import has_session, has_token
 from dpip.simple.repository import FileNotFound, ProjectNotFound
-from dpip.simple.server.asgi import header, send_error, send_whole
-from dpip.simple.server.file_responses import METADATA_SUFFIX, requested_file
-from dpip.simple.server.page_responses import ONLY_STORED
+from dpip.simple.server.file_responses import RequestedFile
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
+    from starlette.requests import Request
+
     from dpip.guard.serving import GuardedPages
     from dpip.index.files.restricted_files import PrivateFiles
     from dpip.ipc.owner import Owner
-    from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
     from dpip.simple.repository import ArrivingFile, FileSource, StoredPage, WholeFile
     from dpip.simple.routing import RoutedPages
-    from dpip.simple.server.asgi import Message, Receive, Scope, Send
+    from dpip.simple.server.file_responses import FileHandler, ServeFile
+    from dpip.simple.server.responses import Handler
     from dpip.store.stores import Stores
 
 
@@ -73,14 +77,14 @@ class PackageAccess:
         """All blocks but those of the files that only the owner may read."""
         self._owner = owner
 
-    def is_admitted(self, scope: Scope) -> bool:
+    def is_admitted(self, request: Request) -> bool:
         """Return whether a request may have any package at all; see `index/sharing.py`."""
-        return not self.index.is_restricted() or self.readers.is_allowed(scope)
+        return not self.index.is_restricted() or self.readers.is_allowed(request)
 
-    def files(self, serve: Application) -> Application:
-        """Return `serve`, an application for `/files/<key>/<filename>`, with access control."""
+    def files(self, serve: FileHandler) -> ServeFile:
+        """Return `serve` with access control."""
         files, by_owner = self.index.private_files, partial(has_token, self._owner)
-        return FileAccessControl(serve, files, self.readers, self.copies, by_owner)
+        return FileAccessControl(serve, files, self.readers, self.copies, by_owner).answer
 
     def public_files(self, files: FileSource) -> FileSource:
         """Return `files` without private ones."""
@@ -92,28 +96,28 @@ class PackageAccess:
         return RestrictedFiles(files, owner_files.__contains__, self.copies.release)
 
     def blocks(
-        self, full: Application, public: Application, forget: Callable[[], None] = lambda: None
-    ) -> Application:
-        """Return an application that is `full` for readers, and `public` for everybody else.
+        self, full: Handler, public: Handler, forget: Callable[[], None] = lambda: None
+    ) -> Handler:
+        """Return a handler that is `full` for readers, and `public` for everybody else.
 
         `forget` drops the cached answers of `public`. It is called when more files became private.
         """
         private_files, readers = self.index.private_files, self.readers
         return BlockAccessControl(
             private_files, readers, self.public_blocks.has, full=full, public=public, forget=forget
-        )
+        ).answer
 
 
 class FileAccessControl:
-    """Access control for an application whose paths are `/<any word>/<key>/<filename>`."""
+    """Hands a request for a file to `serve`, if the caller may have the file."""
 
     def __init__(
         self,
-        serve: Application,
+        serve: FileHandler,
         private_files: PrivateFiles,
         readers: Readers,
         copies: PublicCopies,
-        is_owner: Callable[[Scope], bool],
+        is_owner: Callable[[Request], bool],
     ) -> None:
         self._is_owner = is_owner
         self._serve = serve
@@ -121,32 +125,28 @@ class FileAccessControl:
         self._readers = readers
         self._copies = copies
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request. For everybody but readers, private files do not exist."""
-        key, filename = requested_file(scope)
+    async def answer(self, request: Request, key: str, filename: str) -> Response:
+        """Return a file. For everybody but readers, private files do not exist."""
+        file, is_cross_site = RequestedFile.of(request, key, filename), request.get(CROSS_SITE)
         if not self._private_files.is_private(key):
-            if scope.get(CROSS_SITE):
+            if is_cross_site:
                 # Otherwise a web page could make the node download gigabytes.
-                only_stored = (b"cache-control", ONLY_STORED.encode())
-                scope = {**scope, "headers": [*scope["headers"], only_stored]}
-            await self._serve(scope, receive, send)
-        elif await self._may_read(scope, key):
-            await self._serve(scope, receive, without_sharing(send))
-        elif ONLY_STORED in (header(scope, b"cache-control") or ""):
-            await send_whole(send, 504, [(b"content-length", b"0")])
-        elif not scope.get(CROSS_SITE) and await self._copies.is_public(key):
-            await self._serve(scope, receive, send)
-        else:
-            name = filename.removesuffix(METADATA_SUFFIX)
-            await send_error(send, FileNotFound(f"no page lists a file {name!r} with that hash"))
+                file = replace(file, only_stored=True)
+            return await self._serve(request, file)
+        if await self._may_read(request, file):
+            return without_sharing(await self._serve(request, file))
+        if file.only_stored:
+            return Response(None, 504)
+        if not is_cross_site and await self._copies.is_public(key):
+            return await self._serve(request, file)
+        raise FileNotFound(f"no page lists a file {file.archive_name!r} with that hash")
 
-    async def _may_read(self, scope: Scope, key: str) -> bool:
-        if not self._readers.is_allowed(scope):
+    async def _may_read(self, request: Request, file: RequestedFile) -> bool:
+        if not self._readers.is_allowed(request):
             return False
-        if key not in self._private_files.owner_files or self._is_owner(scope):
+        if file.key not in self._private_files.owner_files or self._is_owner(request):
             return True
-        only_stored = ONLY_STORED in (header(scope, b"cache-control") or "")
-        return not only_stored and await self._copies.release(key)
+        return not file.only_stored and await self._copies.release(file.key)
 
 
 class RestrictedFiles:
@@ -185,7 +185,7 @@ class RestrictedFiles:
 
 
 class BlockAccessControl:
-    """Serves readers by an application over all blocks, others by one over the public blocks."""
+    """Serves readers by a handler over all blocks, others by one over the public blocks."""
 
     def __init__(
         self,
@@ -193,8 +193,8 @@ class BlockAccessControl:
         readers: Readers,
         is_public: Callable[[CID], bool],
         *,
-        full: Application,
-        public: Application,
+        full: Handler,
+        public: Handler,
         forget: Callable[[], None],
     ) -> None:
         self._private_files = private_files
@@ -205,20 +205,19 @@ class BlockAccessControl:
         self._forget = forget
         self._stamp = 0
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def answer(self, request: Request) -> Response:
         """Answer one request."""
         if not self._private_files:
-            await self._full(scope, receive, send)
-            return
+            return await self._full(request)
         await asyncio.to_thread(self._private_files.scan_blocks)
         if self._stamp != self._private_files.version:
             self._stamp = self._private_files.version
             self._forget()
-        if self._readers.is_allowed(scope):
-            public = await asyncio.to_thread(self._leads_to_public, scope["path"])
-            await self._full(scope, receive, send if public else without_sharing(send))
-            return
-        await self._public(scope, receive, send)
+        if not self._readers.is_allowed(request):
+            return await self._public(request)
+        is_public = await asyncio.to_thread(self._leads_to_public, requested_path(request))
+        response = await self._full(request)
+        return response if is_public else without_sharing(response)
 
     def _leads_to_public(self, path: str) -> bool:
         """Return whether a path starts at a public block, an IPNS name or nothing that exists."""
@@ -239,10 +238,6 @@ class BlockAccessControl:
 # `access_control.py` decides who is a reader. Others must not find out private names by guessing,
 # neither by the text of an error nor by the time that it takes. For an unknown name the node asks
 # upstream, so for a private one it asks upstream too, but for a random name.
-
-
-_SHARING_HEADERS = frozenset({b"cache-control", b"access-control-allow-origin"})
-"""Headers that let caches and other web sites have an answer."""
 
 
 class PublicPages:
@@ -293,35 +288,9 @@ class PublicPages:
                 yield entry
 
 
-class ProjectAccessControl:
-    """Serves readers by the application `full`, everybody else by `public`."""
-
-    def __init__(self, readers: Readers, *, full: Application, public: Application) -> None:
-        self._readers = readers
-        self._full = full
-        self._public = public
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        if self._readers.is_allowed_by_address(scope):
-            await self._full(scope, receive, send)
-        elif self._readers.is_allowed_by_credential(scope):
-            await self._full(scope, receive, without_sharing(send))
-        else:
-            await self._public(scope, receive, send)
-
-
-def without_sharing(send: Send) -> Send:
-    """Return a `send` that forbids shared caches and other web sites to use the response."""
-
-    async def sending(message: Message) -> None:
-        if message["type"] == "http.response.start":
-            headers = message["headers"]
-            caching = dict(headers).get(b"cache-control", b"no-cache").removeprefix(b"public, ")
-            kept = [field for field in headers if field[0] not in _SHARING_HEADERS]
-            kept.append((b"cache-control", b"private, " + caching.removeprefix(b"private, ")))
-            # A copy, because the gateway caches messages.
-            message = {**message, "headers": kept}
-        await send(message)
-
-    return sending
+def without_sharing(response: Response) -> Response:
+    """Forbid shared caches and other web sites to use a response."""
+    caching = response.headers.get("cache-control", "no-cache").removeprefix("public, ")
+    response.headers["cache-control"] = "private, " + caching.removeprefix("private, ")
+    del response.headers["access-control-allow-origin"]
+    return response

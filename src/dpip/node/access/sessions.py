@@ -7,16 +7,19 @@ import hmac
 import os
 from typing import TYPE_CHECKING
 
+from starlette.responses import PlainTextResponse, Response
+
 from dpip.http.node_proof import PROOF, proof
 from dpip.ipc.owner import SESSION_TIME
 from dpip.ipc.process import this_process
-from dpip.simple.server.asgi import header, send_whole
+from dpip.simple.server.requests import header
 from dpip.simple.server.upload import token_from_header
 from dpip.system.sockets import is_other_user
 
 if TYPE_CHECKING:
+    from starlette.requests import Request
+
     from dpip.ipc.owner import Owner
-    from dpip.simple.server.asgi import Receive, Scope, Send
 
 
 class NodeProof:
@@ -25,12 +28,11 @@ class NodeProof:
     def __init__(self, owner: Owner) -> None:
         self._token = owner.token()
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def answer(self, request: Request) -> Response:
         """Answer one request."""
-        del receive
-        nonce, pid = scope["query_string"].decode("latin-1"), os.getpid()
-        found = proof(self._token, nonce, pid, scope["client"] or (), scope["server"] or ())
-        await send_whole(send, 204, [(PROOF.encode(), f"{pid} {found}".encode())])
+        nonce, pid = request["query_string"].decode("latin-1"), os.getpid()
+        found = proof(self._token, nonce, pid, request["client"] or (), request["server"] or ())
+        return Response(None, 204, {PROOF: f"{pid} {found}"})
 
 
 class OpenPage:
@@ -39,38 +41,32 @@ class OpenPage:
     def __init__(self, owner: Owner) -> None:
         self._owner = owner
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def answer(self, request: Request) -> Response:
         """Answer one request."""
-        del receive
         # Another user may see the link in the browser's command line, and open it first.
-        client, server = scope.get("client"), scope.get("server")
+        client, server = request.get("client"), request.get("server")
         is_ours = not (client and server and await asyncio.to_thread(is_other_user, client, server))
-        ticket = scope["query_string"].decode("latin-1")
+        ticket = request["query_string"].decode("latin-1")
         cookie = self._owner.redeem(ticket) if is_ours else None
-        headers = [(b"content-length", b"0"), (b"cache-control", b"no-store")]
-        headers.append((b"referrer-policy", b"no-referrer"))
+        headers = {"cache-control": "no-store", "referrer-policy": "no-referrer"}
         if cookie is None:
-            text = b"This link has expired or was already used. Run `dpip node open` again.\n"
-            headers[0] = (b"content-length", b"%d" % len(text))
-            headers.append((b"content-type", b"text/plain; charset=utf-8"))
-            await send_whole(send, 403, headers, text)
-            return
-        name = cookie_name(scope)
+            text = "This link has expired or was already used. Run `dpip node open` again.\n"
+            return PlainTextResponse(text, 403, headers)
+        name = cookie_name(request)
         value = f"{name}={cookie}; Path=/; HttpOnly; SameSite=Strict; Max-Age={SESSION_TIME:.0f}"
-        headers += [(b"set-cookie", value.encode()), (b"location", b"/")]
-        await send_whole(send, 303, headers)
+        return Response(None, 303, headers | {"set-cookie": value, "location": "/"})
 
 
-def cookie_name(scope: Scope) -> str:
+def cookie_name(request: Request) -> str:
     """Return the cookie's name, with the port: browsers share cookies between ports."""
-    server = scope.get("server") or ("", 0)
+    server = request.get("server") or ("", 0)
     return f"dpip-{server[1]}"
 
 
-def has_session(owner: Owner, scope: Scope) -> bool:
+def has_session(owner: Owner, request: Request) -> bool:
     """Return whether a request has the cookie of a session that has not expired."""
-    name = cookie_name(scope).encode()
-    for key, value in scope["headers"]:
+    name = cookie_name(request).encode()
+    for key, value in request["headers"]:
         if key == b"cookie":
             for part in value.split(b";"):
                 given, _, cookie = part.strip().partition(b"=")
@@ -79,18 +75,20 @@ def has_session(owner: Owner, scope: Scope) -> bool:
     return False
 
 
-def is_owner(owner: Owner, scope: Scope) -> bool:
+def is_owner(owner: Owner, request: Request) -> bool:
     """Return whether a request has the owner's token or session."""
-    return has_token(owner, scope) or has_session(owner, scope)
+    return has_token(owner, request) or has_session(owner, request)
 
 
-def has_token(owner: Owner, scope: Scope) -> bool:
+def has_token(owner: Owner, request: Request) -> bool:
     """Return whether a request has the owner's token. A browser's cookie reaches all ports."""
-    secret = token_from_header(header(scope, b"authorization") or "")
+    secret = token_from_header(header(request, b"authorization") or "")
     return secret is not None and owner.is_token(secret)
 
 
-def is_admin(owner: Owner, scope: Scope) -> bool:
+def is_admin(owner: Owner, request: Request) -> bool:
     """Return whether a request has the admin token for this process."""
     expected = f"Bearer {owner.admin_token(*this_process())}"
-    return hmac.compare_digest((header(scope, b"authorization") or "").encode(), expected.encode())
+    return hmac.compare_digest(
+        (header(request, b"authorization") or "").encode(), expected.encode()
+    )

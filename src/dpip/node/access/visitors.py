@@ -11,18 +11,20 @@ from dpip.node.guarding import WITHHELD
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
+    from starlette.requests import Request
+
     from dpip.guard.rules import NoticeKind
     from dpip.ipc.owner import Owner
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.index import Index
     from dpip.simple.routing import Routes
-    from dpip.simple.server.asgi import Scope
 
 
 class SignInRequired(DpipError):
     """This part of the web page is for the owner and for readers (HTTP 403)."""
 
     slug = "sign-in-required"
+    http_status = 403
     default_hint = (
         "run `dpip node open` on the node's machine, or sign in as `__token__` with a token"
     )
@@ -57,10 +59,10 @@ class Visitor:
             raise SignInRequired("sign in to see this page")
 
 
-def identify(access: PackageAccess, owner: Owner, scope: Scope) -> Visitor:
+def identify(access: PackageAccess, owner: Owner, request: Request) -> Visitor:
     """Return the permissions of a request."""
-    is_reader = access.readers.is_allowed(scope)
-    return Visitor(is_reader, is_reader and is_owner(owner, scope), access.is_admitted(scope))
+    is_reader = access.readers.is_allowed(request)
+    return Visitor(is_reader, is_reader and is_owner(owner, request), access.is_admitted(request))
 
 
 def may_describe(index: Index, source: str, key: str) -> bool:

@@ -7,20 +7,22 @@ import contextlib
 import inspect
 import json
 from collections.abc import AsyncGenerator
-from functools import partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl
 
 import msgspec
 
 from dpip.errors import DpipError, UsageError
-from dpip.node.http.mounts import send_text
-from dpip.simple.server.routes import Router, read_body
+from dpip.node.access.policy import nothing_at
+from dpip.simple.server.requests import GET, POST, client_address, read_body, require_method
+from dpip.simple.server.responses import StreamedResponse, uncached
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from dpip.simple.server.asgi import Receive, Scope, Send
+    from starlette.requests import Request
+    from starlette.responses import Response
+    from starlette.types import Receive, Scope, Send
 
     Operations = Mapping[str, Callable[..., Any]]
     """Coroutine functions by name, or asynchronous generators for operations that take long."""
@@ -30,77 +32,74 @@ MAX_REQUEST = 2**26
 """Bytes. The hashes of a very large lock file take a few megabytes."""
 
 
-class AdminApplication(Router):
+class AdminServer:
     """Runs `questions` for GET and `changes` for POST.
 
     An operation gets the address of the caller if it has the parameter `client`.
     """
 
     def __init__(self, questions: Operations, changes: Operations) -> None:
-        super().__init__(
-            {
-                f"{method} /admin/{name}": partial(_answer, operation)
-                for method, operations in (("GET", questions), ("POST", changes))
-                for name, operation in operations.items()
-            }
-        )
+        self._operations = {**questions, **changes}
+        self._methods = dict.fromkeys(questions, GET) | dict.fromkeys(changes, POST)
+
+    async def answer(self, request: Request, name: str) -> Response:
+        """Run the operation with a name. Raises FileNotFound and MethodNotAllowed.
+
+        The error of an operation is its result: the command gets all of it, with the exit code.
+        """
+        if (operation := self._operations.get(name)) is None:
+            raise nothing_at(request)
+        require_method(request, self._methods[name])
+        try:
+            running = operation(**await _arguments(operation, request))
+            if isinstance(running, AsyncGenerator):
+                headers = {"content-type": "application/jsonl", "cache-control": "no-store"}
+                return _ReportStream(_lines(running), 200, headers)
+            status, answer = 200, await running
+        except DpipError as error:
+            status, answer = 400, _described(error)
+        return uncached(_line(answer), "application/json", status)
 
 
-async def _answer(
-    operation: Callable[..., Any], scope: Scope, receive: Receive, send: Send
-) -> None:
-    try:
-        running = operation(**await _arguments(operation, scope, receive))
-        if isinstance(running, AsyncGenerator):
-            await _stream(running, receive, send)
-            return
-        status, answer = 200, await running
-    except DpipError as error:
-        status, answer = 400, _described(error)
-    await send_text(send, status, _line(answer), b"application/json")
-
-
-async def _arguments(operation: Callable[..., Any], scope: Scope, receive: Receive) -> Any:
+async def _arguments(operation: Callable[..., Any], request: Request) -> Any:
     """Return the arguments in a request. Raises UsageError if the operation has others."""
-    body = await read_body(scope, receive, MAX_REQUEST) if scope["method"] == "POST" else b""
-    query = scope["query_string"].decode("latin-1")
+    body = await read_body(request, MAX_REQUEST) if request.method == "POST" else b""
+    query = request["query_string"].decode("latin-1")
     signature = inspect.signature(operation)
     try:
         found = dict(parse_qsl(query, keep_blank_values=True, errors="surrogateescape"))
         found |= json.loads(body or "{}")
         if "client" in signature.parameters:
-            found["client"] = str((scope.get("client") or ("",))[0])
+            found["client"] = client_address(request)
         signature.bind(**found)
     except (TypeError, ValueError) as error:
-        raise UsageError(f"invalid arguments for {scope['path']}: {error}") from None
+        raise UsageError(f"invalid arguments for {request['path']}: {error}") from None
     return found
 
 
-async def _stream(reports: AsyncGenerator[Any], receive: Receive, send: Send) -> None:
-    """Send each report as a line, until the last one or until the client has gone."""
-
-    async def forward() -> None:
-        headers = [(b"content-type", b"application/jsonl"), (b"cache-control", b"no-store")]
-        await send({"type": "http.response.start", "status": 200, "headers": headers})
-        last = b""
-        try:
-            async with contextlib.aclosing(reports):
-                async for one in reports:
-                    await send(
-                        {"type": "http.response.body", "body": _line(one), "more_body": True}
-                    )
-        except DpipError as error:
-            last = _line(_described(error))
-        await send({"type": "http.response.body", "body": last})
-
-    sending, gone = asyncio.create_task(forward()), asyncio.ensure_future(receive())
+async def _lines(reports: AsyncGenerator[Any]) -> AsyncGenerator[bytes]:
+    """Yield each report as a line; an error is the last one."""
     try:
-        await asyncio.wait((sending, gone), return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        gone.cancel()
-        sending.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await sending
+        async with contextlib.aclosing(reports):
+            async for one in reports:
+                yield _line(one)
+    except DpipError as error:
+        yield _line(_described(error))
+
+
+class _ReportStream(StreamedResponse):
+    """Ends its operation as soon as the client has gone, without waiting for the next report."""
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        sending = asyncio.create_task(super().__call__(scope, receive, send))
+        gone = asyncio.ensure_future(receive())
+        try:
+            await asyncio.wait((sending, gone), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            gone.cancel()
+            sending.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await sending
 
 
 def _described(error: DpipError) -> dict[str, Any]:

@@ -23,6 +23,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, unquote, urlsplit
 
@@ -30,7 +31,6 @@ import msgspec
 
 from dpip.client.project_indexes import INDEX_FOR_LOCKS
 from dpip.errors import DpipError
-from dpip.guard.rules import PackageBlocked
 from dpip.http.pip_config import PipMissing, public_index
 from dpip.http.urls import index_root, location_of, may_hold_token
 from dpip.ipc.relay_protocol import FOLLOWED_PROJECT, PASS_THROUGH, RELAY, RelayContext
@@ -41,29 +41,32 @@ from dpip.simple.names import normalize
 from dpip.simple.render import with_content, with_links
 from dpip.simple.repository import FileNotFound, ProjectNotFound, StoredPage
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.simple.server.asgi import base_path, header, send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX
-from dpip.simple.server.legacy_json import LegacyJsonApplication
-from dpip.simple.server.page_responses import PageResponses
+from dpip.simple.server.legacy_json import JsonResponses
+from dpip.simple.server.page_responses import PageResponses, redirect_to_normalized
+from dpip.simple.server.requests import base_path, header
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Container, Iterable
 
+    from starlette.requests import Request
+    from starlette.responses import Response
+
     from dpip.http.pip_config import PublicIndex
-    from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.simple.repository import PageSource
-    from dpip.simple.server.asgi import Receive, Scope, Send
+    from dpip.simple.server.file_responses import ServeFile
     from dpip.simple.server.legacy_json import ReadMetadata
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
+    SnapshotFiles = Container[tuple[str, str | None]]
+    """Name and SHA-256 of the files with which snapshots stand in for a host."""
+
 PREFIX = "/upstream/"
-STAND_IN = "dpip.stand_in"
-"""Key in the scope of a request that snapshots answer for its host, with `stand_in_files`."""
 _THROUGH_PROXY = RELAY.encode()
 _PAGE = re.compile(r"(?:.*/)?simple/([^/]*/?)")
-_JSON = re.compile(r"(?:.*/)?(pypi/[^/]+(?:/[^/]+)?/json)")
+_JSON = re.compile(r"(?:.*/)?pypi/(?P<name>[^/]+)(?:/(?P<version>[^/]+))?/json")
 _PACKAGES = re.compile(r"/(packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/[^/]+)$")
 """Where the public index has its files, and many mirrors, too."""
 _WRITES_NO_LOCK = re.compile(r'pip/(?!.*"pipenv")|uv/.*"subcommand":\["(?:pip|tool)"')
@@ -84,18 +87,22 @@ class NotForPackages(DpipError):
     """The host itself has to answer this request."""
 
     slug = "not-for-packages"
+    http_status = PASS_THROUGH
 
 
 class NotOnThisIndex(DpipError):
     """A lock file would say that a private package comes from the public index."""
 
     slug = "not-on-this-index"
+    http_status = 403
 
 
 class NoPublicUrls(DpipError):
     """uv wants the URLs that files have on the public index, but upstream has paths of its own."""
 
     slug = "no-public-urls"
+    # For 403 and 404, uv shows words of its own.
+    http_status = 409
     default_hint = "name upstream as uv's default index, or run `dpip setup --undo`"
 
 
@@ -109,7 +116,7 @@ class NotFollowed(FileNotFound):
 def project_in_json_api(location: str) -> str | None:
     """Return the normalized name that a location in the JSON API is about; None for others."""
     found = _JSON.fullmatch(location)
-    return found and normalize(found[1].split("/")[1])
+    return found and normalize(found["name"])
 
 
 class UpstreamHosts:
@@ -232,13 +239,33 @@ class UpstreamHosts:
         return origins_of_files(self._catalog, names)
 
 
-class AsUpstream:
-    """ASGI application for `/upstream/`.
+@dataclass(frozen=True, slots=True)
+class _Asked:
+    """A request, and what the node answers it with in the place of a host."""
 
-    `pages` are those that the caller may see; `is_private` says which of them are private. `serve`
-    answers requests for `/files/<key>/<filename>`. `check_name` raises PackageBlocked for the name
-    of a file that no page lists, if its release is blocked. `may_see_urls` returns whether a
-    request gets links that may hold upstream's token.
+    request: Request
+    location: str
+    """The host and the path of a page or a file. Empty for the JSON API: its links are absolute."""
+    stand_in: SnapshotFiles | None
+
+    @property
+    def is_for_lock(self) -> bool:
+        """Whether this is the index that `dpip setup` gives to `pip lock`."""
+        return f"{PREFIX}{self.location}".startswith(INDEX_FOR_LOCKS)
+
+    @property
+    def may_ask_host(self) -> bool:
+        """Whether a proxy has sent the request, and can ask the host itself."""
+        return bool(header(self.request, _THROUGH_PROXY)) and self.stand_in is None
+
+
+class AsUpstream:
+    """Answers for a host of upstream from the node's own index.
+
+    `pages` are those that the caller may see; `is_private` says which of them are private.
+    `check_name` raises PackageBlocked for the name of a file that no page lists, if its release is
+    blocked. `may_see_urls` returns whether a request gets links that may hold upstream's token; its
+    second argument is whether the request is for INDEX_FOR_LOCKS.
     """
 
     def __init__(
@@ -247,131 +274,139 @@ class AsUpstream:
         pages: PageSource,
         catalog: Catalog,
         *,
-        serve: Application,
+        serve_file: ServeFile,
         read_metadata: ReadMetadata,
         is_private: Callable[[str], bool],
         may_pass_on: Callable[[str], bool],
-        may_see_urls: Callable[[Scope], bool],
+        may_see_urls: Callable[[Request, bool], bool],
         check_name: Callable[[str], Awaitable[object]],
     ) -> None:
         self._hosts = hosts
         self._pages = pages
         self._catalog = catalog
-        self._serve = serve
+        self.serve_file = serve_file
         self._is_private = is_private
         self._may_pass_on = may_pass_on
         self._may_see_urls = may_see_urls
         self._check_name = check_name
         # A page in a tool's cache would list files that an offline node cannot serve.
-        self._page_responses = PageResponses(
-            pages, catalog.metadata, max_age=0, view=self._with_links
-        )
-        self._json = LegacyJsonApplication(pages, read_metadata, self._with_links)
+        self._page_responses = PageResponses(pages, catalog.metadata, max_age=0)
+        self._json = JsonResponses(pages, read_metadata)
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        if scope.get(CROSS_SITE):
-            await send_error(send, FileNotFound("this is not for web pages"))
-            return
-        location: str = scope["path"].removeprefix(PREFIX)
-        try:
-            if not location:
-                await send_error(send, FileNotFound("there is nothing at /upstream/"))
-            elif (component := self._hosts.project_in(location)) is not None:
-                name = component.removesuffix("/")
-                scope = self._unless_confirmed(scope, name)
-                if _started(scope) is not None or self._is_private(name):
-                    send = _not_to_store(send)
-                await self._page_responses.project(scope, _naming_followed(send, scope), component)
-            elif found := _JSON.fullmatch(location):
-                await self._json({**scope, "path": f"/{found[1]}"}, receive, send)
-            else:
-                path = await self._file_path(scope, location)
-                await self._serve({**scope, "path": path}, receive, send)
-        except NotForPackages as error:
-            await send_error(send, error, status=PASS_THROUGH)
-        except (NotOnThisIndex, PackageBlocked) as error:
-            await send_error(send, error, status=403)
-        except NoPublicUrls as error:
-            # For 403 and 404, uv shows words of its own.
-            await send_error(send, error, status=409)
+    async def answer(
+        self, request: Request, location: str, stand_in: SnapshotFiles | None = None
+    ) -> Response:
+        """Return what a host has at a location, such as "host/simple/flask/".
 
-    def _unless_confirmed(self, scope: Scope, name: str) -> Scope:
-        """Remove pip's demand to ask upstream, if that was done for this install already."""
-        started = _started(scope)
-        if started is None or self._catalog.confirmed_at(name) < started:
-            return scope
-        refresh = (b"cache-control", b"max-age=0")
-        return {**scope, "headers": [each for each in scope["headers"] if each != refresh]}
+        With `stand_in`, the host has only those files. Raises NotForPackages to leave a request to
+        the host.
+        """
+        if request.get(CROSS_SITE):
+            raise FileNotFound("this is not for web pages")
+        if not location:
+            raise FileNotFound("there is nothing at /upstream/")
+        if (written := self._hosts.project_in(location)) is not None:
+            return await self._page(_Asked(request, location, stand_in), written)
+        if found := _JSON.fullmatch(location):
 
-    async def _file_path(self, scope: Scope, location: str) -> str:
-        """Return where the node has the file that a host has at `location`."""
+            async def relink(page: StoredPage) -> StoredPage:
+                linked, _ = await self._with_links(_Asked(request, "", stand_in), page)
+                return linked
+
+            name, version = found["name"], found["version"] or ""
+            return await self._json.answer(request, name, version, relink=relink)
+        key = await self.key_of(request, location, stand_in)
+        return await self.serve_file(request, key, location.rpartition("/")[2])
+
+    async def _page(self, asked: _Asked, written: str) -> Response:
+        """Return the page of a project, whose name is as the tool has written it: "Flask/"."""
+        request, name = asked.request, written.removesuffix("/")
+        started = _started(request)
+        response = redirect_to_normalized(request, written)
+        if response is None:
+            is_confirmed = started is not None and self._catalog.confirmed_at(name) >= started
+            page = await self._page_responses.read(request, name, is_confirmed=is_confirmed)
+            linked, has_followed_files = await self._with_links(asked, page)
+            response = await self._page_responses.respond(request, linked)
+            if has_followed_files:
+                # The proxy warns the user of links below FOLLOWED_FILES.
+                response.headers[FOLLOWED_PROJECT] = page.name
+        if started is not None or self._is_private(name):
+            # For pip, writing a page to its cache takes longer than getting it again.
+            # `uv lock --offline` would take a private page for that of the public index.
+            response.headers["cache-control"] = "no-store"
+        return response
+
+    async def key_of(
+        self, request: Request, location: str, stand_in: SnapshotFiles | None = None
+    ) -> str:
+        """Return the key under which the node has the file that a host has at `location`."""
+        asked = _Asked(request, location, stand_in)
         filename = location.rpartition("/")[2]
         name = project_from_filename(filename.removesuffix(METADATA_SUFFIX))
         if name is None:
             raise NotForPackages(f"{location[:200]!r} is no package")
-        record = None if self._is_private(name) else self._find(scope, name, location)
+        record = None if self._is_private(name) else self._find(asked, name)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
         for read_page in (self._pages.page, self._pages.confirmed):
             if record is None:
                 with contextlib.suppress(ProjectNotFound):
                     await read_page(name)
-                    record = self._find(scope, name, location)
+                    record = self._find(asked, name)
         if record is None:
             await self._check_name(filename.removesuffix(METADATA_SUFFIX))
             if FOLLOWED_FILES in location:
                 raise NotFollowed(f"{filename!r} is from an index that is not followed here")
-            self._pass_on(scope, name)
+            self._pass_on(asked, name)
             raise FileNotFound(f"no page lists a file {filename!r}")
-        return f"/files/{record.key}/{filename}"
+        return record.key
 
-    def _find(self, scope: Scope, name: str, location: str) -> FileRecord | None:
+    def _find(self, asked: _Asked, name: str) -> FileRecord | None:
         """Return the file at a location; if none is there, that with the same name.
 
         A mirror has other URLs than the public index, which a lock file names. On other hosts, a
         file of the same name may belong to another index.
         """
-        location = location.removesuffix(METADATA_SUFFIX)
+        location = asked.location.removesuffix(METADATA_SUFFIX)
         filename = location.rpartition("/")[2]
         # Of a private name, only the private page counts, not one from before.
         found = self._catalog.files_named(name, filename, listed=self._is_private(name))
-        if STAND_IN in scope:
-            found = [one for one in found if (one.filename, one.sha256) in scope[STAND_IN]]
+        if asked.stand_in is not None:
+            found = [one for one in found if (one.filename, one.sha256) in asked.stand_in]
         if FOLLOWED_FILES in location:
             return next((one for one in found if f"{FOLLOWED_FILES}{one.key}/" in location), None)
         same = [record for record in found if unquote(location_of(record.url)) == location]
-        by_name = self._hosts.is_public(location) or not _may_ask_host(scope)
+        by_name = self._hosts.is_public(location) or not asked.may_ask_host
         return next(iter(same or (found if by_name or self._is_private(name) else ())), None)
 
-    def _pass_on(self, scope: Scope, name: str) -> None:
+    def _pass_on(self, asked: _Asked, name: str) -> None:
         """Let the host answer a request for a public project, if that breaks no rule."""
-        if _may_ask_host(scope) and not self._is_private(name) and self._may_pass_on(name):
+        if asked.may_ask_host and not self._is_private(name) and self._may_pass_on(name):
             raise NotForPackages(f"this node has no such file of {name}")
 
-    async def _with_links(self, scope: Scope, page: StoredPage) -> StoredPage:
-        """Return a page with the links that the caller needs."""
-        is_uv = (header(scope, b"user-agent") or "").startswith("uv/")
+    async def _with_links(self, asked: _Asked, page: StoredPage) -> tuple[StoredPage, bool]:
+        """Return a page with the caller's links, and whether any is below FOLLOWED_FILES."""
+        is_uv = (header(asked.request, b"user-agent") or "").startswith("uv/")
         # Plain uv may be the first to ask: no command has had the hosts described.
         if self._is_private(page.name) or (is_uv and self._hosts.public is None):
             await self._hosts.load()
-        return await asyncio.to_thread(self._linked, scope, page)
+        return await asyncio.to_thread(self._linked, asked, page)
 
-    def _linked(self, scope: Scope, page: StoredPage) -> StoredPage:
-        through_proxy = header(scope, _THROUGH_PROXY) is not None
-        agent = header(scope, b"user-agent") or ""
+    def _linked(self, asked: _Asked, page: StoredPage) -> tuple[StoredPage, bool]:
+        request = asked.request
+        through_proxy = header(request, _THROUGH_PROXY) is not None
+        agent = header(request, b"user-agent") or ""
         urls: dict[str, str] = {}
         followed: set[str] = set()
-        if STAND_IN in scope:
-            page = _with_only(page, scope[STAND_IN])
+        if asked.stand_in is not None:
+            page = _with_only(page, asked.stand_in)
         if not self._is_private(page.name):
-            location = scope["path"].removeprefix(PREFIX)
             urls = self._catalog.file_urls(page.name)
-            canonical = self._hosts.canonical(location, urls)
-            if through_proxy and _started(scope) is None and not _UV_INSTALLS.match(agent):
+            canonical = self._hosts.canonical(asked.location, urls)
+            if through_proxy and _started(request) is None and not _UV_INSTALLS.match(agent):
                 followed = {name for name, url in urls.items() if url.startswith("ipfs://")}
-                scope[FOLLOWED_PROJECT] = page.name if followed else ""
-            if len(canonical.keys() | followed) < len(urls) and not writes_no_lock(scope):
-                self._pass_on(scope, page.name)
+            if len(canonical.keys() | followed) < len(urls) and not writes_no_lock(request):
+                self._pass_on(asked, page.name)
             if not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
                 # As for private files below: uv refuses links to a mirror with paths of its own.
                 base = f"https://{self._hosts.public.files}/packages/"
@@ -381,34 +416,35 @@ class AsUpstream:
                 }
             elif not through_proxy and _UV_RESOLVES.match(agent) and not canonical:
                 _refuse_other_paths(page.name, urls.values())
-            urls = self._without_tokens(scope, page.name, urls | canonical)
+            urls = self._without_tokens(asked, page.name, urls | canonical)
         elif not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
-            base = f"{_prefix(scope)}{self._hosts.public.files}/packages"
-            return with_links(page, lambda _, served: base + served.removeprefix("../.."))
-        elif not (through_proxy and writes_no_lock(scope)):
+            base = f"{_prefix(asked)}{self._hosts.public.files}/packages"
+            return with_links(page, lambda _, served: base + served.removeprefix("../..")), False
+        elif not (through_proxy and writes_no_lock(request)):
             raise NotOnThisIndex(
                 f"{page.name!r} is private: a lock file must not name this index for it",
                 hint="name the node as an index, see docs/how-to/private-packages.md",
             )
-        own = f"http://{header(scope, b'host')}" if through_proxy else ""
-        if not own and scope["path"].startswith(PREFIX):
-            own = base_path(scope)
-        keeps_links = through_proxy or scope["path"].startswith(INDEX_FOR_LOCKS)
+        own = f"http://{header(request, b'host')}" if through_proxy else ""
+        if not own and asked.location:
+            own = base_path(request)
+        keeps_links = through_proxy or asked.is_for_lock
 
         def link(filename: str, served: str) -> str:
             url = urls.get(filename, "")
             if filename in followed:
-                return _followed_url(scope, served)
+                return _followed_url(request, served)
             if not url.startswith("http"):
                 return own + served.removeprefix("../..")
-            return url if keeps_links else _prefix(scope) + location_of(url)
+            return url if keeps_links else _prefix(asked) + location_of(url)
 
-        return with_links(page, link)
+        return with_links(page, link), bool(followed)
 
-    def _without_tokens(self, scope: Scope, name: str, urls: dict[str, str]) -> dict[str, str]:
+    def _without_tokens(self, asked: _Asked, name: str, urls: dict[str, str]) -> dict[str, str]:
         """Return the URLs of files that a request may see. The others get links to the node."""
-        if self._may_see_urls(scope) or (record := self._catalog.page_record(name)) is None:
+        may_see_all = self._may_see_urls(asked.request, asked.is_for_lock)
+        if may_see_all or (record := self._catalog.page_record(name)) is None:
             return urls
         index = record.origin or self._hosts.roots[0]
         return {
@@ -431,7 +467,7 @@ def _refuse_other_paths(name: str, urls: Iterable[str]) -> None:
         )
 
 
-def _with_only(page: StoredPage, files: Container[tuple[str, str | None]]) -> StoredPage:
+def _with_only(page: StoredPage, files: SnapshotFiles) -> StoredPage:
     """Return a page with the files that have one of these pairs of name and SHA-256."""
     content = msgspec.json.decode(page.json)
     rows = [
@@ -441,66 +477,32 @@ def _with_only(page: StoredPage, files: Container[tuple[str, str | None]]) -> St
     return with_content(page, content | {"files": rows, "versions": list(versions)})
 
 
-def _may_ask_host(scope: Scope) -> bool:
-    """Return whether a proxy has sent a request, and can ask the host itself."""
-    return bool(header(scope, _THROUGH_PROXY)) and STAND_IN not in scope
-
-
-def _prefix(scope: Scope) -> str:
+def _prefix(asked: _Asked) -> str:
     """Return PREFIX for links. On pages it is relative, since a reverse proxy may add a path."""
-    if not scope["path"].startswith(PREFIX):
+    if not asked.location:
         return PREFIX
-    path: bytes = scope.get("raw_path") or scope["path"].encode()
+    path: bytes = asked.request["raw_path"]
     return "../" * (path.count(b"/") - PREFIX.count("/"))
 
 
-def writes_no_lock(scope: Scope) -> bool:
+def writes_no_lock(request: Request) -> bool:
     """Return whether the client of a request is known to write no lock file."""
-    return _WRITES_NO_LOCK.match(header(scope, b"user-agent") or "") is not None
+    return _WRITES_NO_LOCK.match(header(request, b"user-agent") or "") is not None
 
 
-def _followed_url(scope: Scope, served: str) -> str:
+def _followed_url(request: Request, served: str) -> str:
     """Return the URL for lock files of a followed file that the node serves at a link."""
-    context = msgspec.json.decode(header(scope, _THROUGH_PROXY) or "", type=RelayContext)
-    # The host that the tool has asked: the relay may have put upstream's into the path.
-    asked = scope.get("raw_path", b"").decode("latin-1") or scope["path"]
-    host = asked.removeprefix(PREFIX).partition("/")[0]
+    context = msgspec.json.decode(header(request, _THROUGH_PROXY) or "", type=RelayContext)
+    # The host that the tool has asked: the relay may have upstream's page answer for it.
+    host = request["raw_path"].decode("latin-1").removeprefix(PREFIX).partition("/")[0]
     return f"{context.scheme}://{host}{FOLLOWED_FILES}{served.removeprefix('../../files/')}"
 
 
-def _naming_followed(send: Send, scope: Scope) -> Send:
-    """Tell the proxy if the page has links below FOLLOWED_FILES, so that it warns the user."""
-
-    async def sending(message: Any) -> None:
-        if "headers" in message and (name := scope.get(FOLLOWED_PROJECT)):
-            field = FOLLOWED_PROJECT.encode(), name.encode()
-            message = {**message, "headers": [*message["headers"], field]}
-        await send(message)
-
-    return sending
-
-
-def _started(scope: Scope) -> float | None:
+def _started(request: Request) -> float | None:
     try:
-        return msgspec.json.decode(header(scope, _THROUGH_PROXY) or "", type=RelayContext).started
+        return msgspec.json.decode(header(request, _THROUGH_PROXY) or "", type=RelayContext).started
     except msgspec.DecodeError:
         return None
-
-
-def _not_to_store(send: Send) -> Send:
-    """Keep a page out of a tool's cache.
-
-    For pip, writing it takes longer than getting it again. `uv lock --offline` would take a private
-    page for that of the public index.
-    """
-
-    async def sending(message: Any) -> None:
-        if "headers" in message:
-            headers = {**dict(message["headers"]), b"cache-control": b"no-store"}
-            message = {**message, "headers": list(headers.items())}
-        await send(message)
-
-    return sending
 
 
 def origins_of_files(catalog: Catalog, names: list[str]) -> set[str]:

@@ -1,4 +1,4 @@
-"""The applications for package tools: pages, files, uploads, attestations, and resolvers' facts."""
+"""What answers package tools: pages, files, uploads and attestations."""
 
 from __future__ import annotations
 
@@ -6,16 +6,17 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.client.project_indexes import INDEX_FOR_LOCKS
 from dpip.node.endpoints.as_upstream import AsUpstream
 from dpip.node.endpoints.stored_files import StoredFiles, counting_hits
-from dpip.resolution.closure.server import ClosureApplication
-from dpip.simple.server.integrity import IntegrityApplication
-from dpip.simple.server.server import SimpleApplication
-from dpip.simple.server.upload import UploadServer
+from dpip.simple.server.file_server import FileServer
+from dpip.simple.server.integrity import ProvenanceResponses
+from dpip.simple.server.page_responses import PageResponses
+from dpip.simple.server.upload_server import UploadServer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from starlette.requests import Request
 
     from dpip.guard.policy import Guard
     from dpip.index.files.files import Files
@@ -23,17 +24,15 @@ if TYPE_CHECKING:
     from dpip.index.files.traffic import Traffic
     from dpip.node.access.policy import View
     from dpip.node.endpoints.as_upstream import UpstreamHosts
-    from dpip.node.http.mounts import Application
     from dpip.node.index import Index
-    from dpip.resolution.closure.protocol import Origin
     from dpip.settings import Settings
-    from dpip.simple.server.asgi import Scope
+    from dpip.simple.server.file_responses import FileHandler, ServeFile
     from dpip.store.stores import Stores
 
 
 @dataclass(frozen=True, slots=True)
-class PackageApplications:
-    """Builds each application for the `View` of its callers."""
+class PackageHandlers:
+    """Builds each handler for the `View` of its callers."""
 
     settings: Settings
     stored: Stores
@@ -43,35 +42,33 @@ class PackageApplications:
     guard: Guard
     hosts: UpstreamHosts
     traffic: Traffic
-    is_owner: Callable[[Scope], bool]
+    is_owner: Callable[[Request], bool]
 
-    def pages(self, view: View) -> Application:
-        """Build `/simple/`."""
-        return SimpleApplication(
+    def pages(self, view: View) -> PageResponses:
+        """Build what answers `/simple/`."""
+        return PageResponses(view.pages, self.stored.catalog.metadata)
+
+    def archives(self, view: View) -> FileHandler:
+        """Build what serves a file of the node's own index, behind the rule `Access.FILES`."""
+        contents, metadata = self.stored.contents, self.stored.catalog.metadata
+        server = FileServer(
             pages=view.pages,
             files=self.files,
             offline=self.settings.offline,
-            stored_metadata=self.stored.catalog.metadata,
+            stored_metadata=metadata,
         )
+        stored = StoredFiles(server.answer, files=self.files, archives=contents, metadata=metadata)
+        return counting_hits(stored.answer, self.traffic)
 
-    def archives(self, view: View) -> Application:
-        """Build `/files/`."""
-        contents, metadata = self.stored.contents, self.stored.catalog.metadata
-        served = StoredFiles(
-            self.pages(view), files=self.files, archives=contents, metadata=metadata
-        )
-        return counting_hits(served, self.traffic)
-
-    def as_upstream(self, serve_files: Application, view: View) -> Application:
-        """Build `/upstream/`, which hands requests for files to `serve_files`."""
+    def as_upstream(self, serve_file: ServeFile, view: View) -> AsUpstream:
+        """Build what answers `/upstream/`. It hands requests for files to `serve_file`."""
 
         def may_pass_on(name: str) -> bool:
             return view.is_reader and self._is_unrestricted() and not self.index.is_closed(name)
 
-        def may_see_urls(scope: Scope) -> bool:
+        def may_see_urls(request: Request, is_for_lock: bool) -> bool:
             # Plain `pip lock` writes the URLs of files, and never has the owner's token.
-            is_for_lock = view.is_reader and scope["path"].startswith(INDEX_FOR_LOCKS)
-            return is_for_lock or self.is_owner(scope)
+            return (view.is_reader and is_for_lock) or self.is_owner(request)
 
         async def read_metadata(key: str, filename: str) -> bytes:
             is_open = view.is_reader and key not in self.stored.owner_files
@@ -83,7 +80,7 @@ class PackageApplications:
             self.hosts,
             view.pages,
             self.stored.catalog,
-            serve=serve_files,
+            serve_file=serve_file,
             read_metadata=read_metadata,
             is_private=self.index.is_private,
             may_pass_on=may_pass_on,
@@ -91,31 +88,16 @@ class PackageApplications:
             check_name=partial(self.guard.check, ""),
         )
 
-    def uploads(self, _: View) -> Application:
-        """Build `/legacy/`."""
+    def uploads(self) -> UploadServer:
+        """Build what answers `/legacy/`."""
         stored, uploads = self.stored, self.index.uploads
         scratch, limit = stored.contents.files.scratch, self.settings.max_file_size
         return UploadServer(stored.private, uploads, scratch, max_file_size=limit)
 
-    def attestations(self, view: View) -> Application:
-        """Build `/integrity/`."""
+    def attestations(self, view: View) -> ProvenanceResponses:
+        """Build what answers `/integrity/`."""
         of_uploads = self.stored.private.attestations if view.is_reader else lambda _: None
-        return IntegrityApplication(of_uploads, self.provenances.get)
-
-    def closures(self, view: View) -> Application:
-        """Build `/resolve/`. It has no builder: a node never runs code from an index."""
-
-        def origin(scope: Scope, key: str, filename: str) -> Origin | None:
-            is_owner = self.is_owner(scope)
-            return self.index.origin(key, filename, for_reader=view.is_reader, for_owner=is_owner)
-
-        return ClosureApplication(
-            pages=view.pages,
-            files=view.files,
-            validator=view.pages.validator,
-            origin=origin,
-            confirmed_at=self.stored.catalog.confirmed_at,
-        )
+        return ProvenanceResponses(of_uploads, self.provenances.get)
 
     def _is_unrestricted(self) -> bool:
         # A rule that hides a file also holds for its host.

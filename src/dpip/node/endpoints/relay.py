@@ -36,15 +36,12 @@ from urllib.parse import unquote
 import msgspec
 
 from dpip.errors import DpipError
-from dpip.guard.rules import PackageBlocked
 from dpip.http.urls import index_root, location_of, origin
 from dpip.index.pages.storing import store_page
-from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
+from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.node.endpoints.as_upstream import (
     FOLLOWED_FILES,
-    PREFIX,
     SAMPLE,
-    STAND_IN,
     NotForPackages,
     origins_of_files,
     project_in_json_api,
@@ -54,14 +51,15 @@ from dpip.node.endpoints.file_claims import FileDecision, PageClaim, WantedFile,
 from dpip.node.endpoints.from_snapshots import stand_in_files
 from dpip.node.endpoints.relayed_json import RelayedJson
 from dpip.node.endpoints.relayed_pages import (
+    OtherSource,
     files_in,
     naming_routed,
     naming_withheld,
+    relayed,
     rewritten,
-    send_response,
 )
+from dpip.node.endpoints.stored_files import counting_hits
 from dpip.node.hosts import Hosts, ToolRequest
-from dpip.node.http.mounts import send_json
 from dpip.simple.client.upstream import TEMPORARY_STATUSES, Validators, decoded
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import is_valid_name
@@ -77,23 +75,26 @@ from dpip.simple.repository import (
 )
 from dpip.simple.response import PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.simple.server.asgi import header, send_error
-from dpip.simple.server.file_responses import METADATA_SUFFIX
-from dpip.simple.server.page_responses import naming_outage
+from dpip.simple.server.file_responses import METADATA_SUFFIX, RequestedFile
+from dpip.simple.server.page_responses import PageResponses, naming_outage
+from dpip.simple.server.requests import header, resources
+from dpip.simple.server.responses import uncached_json
 from dpip.store.catalog.catalog import PageRecord
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from starlette.requests import Request
+    from starlette.responses import Response
+
     from dpip.guard.catalogs import Guards
-    from dpip.node.endpoints.as_upstream import UpstreamHosts
-    from dpip.node.http.mounts import Application
+    from dpip.index.files.traffic import Traffic
+    from dpip.node.endpoints.as_upstream import AsUpstream, UpstreamHosts
     from dpip.node.index import Index
     from dpip.node.indexes import CachedIndex, CachedIndexes
     from dpip.node.page_writes import PageWrites
     from dpip.settings import Settings
-    from dpip.simple.server.asgi import Message, Receive, Scope, Send
     from dpip.store.catalog.file_records import FileRecord
 
 UNVERIFIED = "#unverified"
@@ -108,6 +109,13 @@ class _HostFailed(NotForPackages):
     def __init__(self, cause: DpipError) -> None:
         super().__init__(cause.message)
         self.cause = cause
+
+
+class _Final(Exception):
+    """Carries an error past the snapshots: the file is known, so no other may stand in for it."""
+
+    def __init__(self, error: DpipError) -> None:
+        self.error = error
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,10 +141,7 @@ class _Page:
 
 
 class Relay:
-    """The application for `/upstream/<host>/<path>`; `own` answers all but the owner's proxy.
-
-    `counted` wraps an application for files, to count what it sends.
-    """
+    """Answers `/upstream/<host>/<path>`; `own` answers all but the owner's proxy."""
 
     def __init__(
         self,
@@ -147,9 +152,9 @@ class Relay:
         upstream_hosts: UpstreamHosts,
         *,
         writes: PageWrites,
-        own: Application,
-        is_owner: Callable[[Scope], bool],
-        counted: Callable[[Application], Application],
+        own: AsUpstream,
+        is_owner: Callable[[Request], bool],
+        traffic: Traffic,
     ) -> None:
         self._settings = settings
         self._index = index
@@ -158,41 +163,35 @@ class Relay:
         self._upstream_hosts = upstream_hosts
         self._own = own
         self._is_owner = is_owner
-        self._counted = counted
+        self._traffic = traffic
         self._hosts = Hosts(settings)
         self._writes = writes
         self._json = RelayedJson(
             index, guards.main, self._hosts, upstream_hosts, own=own, offline=settings.offline
         )
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        context = header(scope, RELAY.encode())
-        if context is None and scope["path"] == PREFIX and self._is_owner(scope):
+    async def answer(self, http: Request, location: str) -> Response:
+        """Answer a request for a location. Raises NotForPackages to leave it to the host."""
+        context = header(http, RELAY.encode())
+        if context is None and not location and self._is_owner(http):
             # The URL of upstream may have a token in its path.
-            await send_json(send, 200, await self._upstream_hosts.describe())
-            return
-        if context is None or not self._is_owner(scope):
-            await self._own(scope, receive, send)
-            return
+            return uncached_json(await self._upstream_hosts.describe())
+        if context is None or not self._is_owner(http):
+            return await self._own.answer(http, location)
         try:
             # The node may have been restarted while a tool runs.
             await self._upstream_hosts.load()
-            request = ToolRequest(scope, msgspec.json.decode(context, type=RelayContext))
-            if scope["path"] == PREFIX:
-                await send_json(send, 200, await self._plan(request.context))
-            else:
-                with self._writes.answering():
-                    await self._answer_or_stand_in(request, receive, send)
+            request = ToolRequest(http, msgspec.json.decode(context, type=RelayContext))
+            if not location:
+                return uncached_json(await self._plan(request.context))
+            # Pages are stored when the node is idle, which it is not while it sends a file.
+            resources(http).enter_context(self._writes.answering())
+            return await self._answer_or_stand_in(request)
         except (NotForPackages, msgspec.DecodeError) as error:
-            try:
-                await self._guards.main.policy.wait_for_feeds()
-                filename = scope["path"].rstrip("/").rpartition("/")[2]
-                await asyncio.to_thread(self._guards.check_filename, filename)
-            except PackageBlocked as blocked:
-                await send_error(send, blocked, status=403)
-            else:
-                await send_error(send, NotForPackages(str(error)), status=PASS_THROUGH)
+            await self._guards.main.policy.wait_for_feeds()
+            filename = location.rstrip("/").rpartition("/")[2]
+            await asyncio.to_thread(self._guards.check_filename, filename)
+            raise NotForPackages(str(error)) from None
 
     async def aclose(self) -> None:
         """Store the pages that were relayed, and close all connections."""
@@ -219,16 +218,22 @@ class Relay:
         is_guarded = self._guards.main.policy.has_rules or self._index.is_composed
         return found | {"file_origins": origins, "has_rules": found["has_routes"] or is_guarded}
 
-    async def _answer_or_stand_in(self, request: ToolRequest, receive: Receive, send: Send) -> None:
+    async def _answer_or_stand_in(self, request: ToolRequest) -> Response:
         """Answer a request; from a snapshot if nothing else can (`from_snapshots.py`)."""
+        if path := self._index.team and self._index.team.path_of(unquote(request.url)):
+            return await self._for_team(request.http, path.partition("?")[0])
         try:
-            await self._answer(request, receive, send)
+            return await self._answer(request)
+        except _Final as final:
+            raise final.error from None
+        except OtherSource:
+            raise
         except (NotForPackages, UpstreamUnavailable, ProjectNotFound):
             filename = request.archive_name
-            path, name = request.scope["path"], project_from_filename(filename)
+            location, name = request.location, project_from_filename(filename)
             page = None if name else self._page_in(request)
             if page is not None:
-                path = f"{PREFIX}{location_of(self._index.upstream.root)}{page.name}/"
+                location = self._own_location(page)
             name = page.name if page else name
             if not (name and self._index.following.indexes):
                 raise
@@ -237,41 +242,57 @@ class Relay:
                 raise
             if not (self._hosts.is_down(request) or await self._hosts.is_unreachable(request)):
                 raise
-            scope = {**request.scope, "path": path, STAND_IN: files}
-            await self._own(scope, receive, naming_outage(send))
+            return naming_outage(await self._own.answer(request.http, location, files))
 
-    async def _answer(self, request: ToolRequest, receive: Receive, send: Send) -> None:
-        location = request.scope["path"].removeprefix(PREFIX)
-        name = project_from_filename(location.rpartition("/")[2].removesuffix(METADATA_SUFFIX))
-        page = None if name else self._page_in(request)
-        path = self._index.team and self._index.team.path_of(unquote(request.url))
-        if page and not path and self._index.is_private(page.name):
-            is_asked = await self._may_ask(request, page.root, page.name)
-            send = send if is_asked else naming_routed(send, page.name)
-        if path:
-            # A member answers for its team's node: it has the token, the rules and stored files.
-            own = self._counted(self._indexes.own.application())
-            await own({**request.scope, "path": path.partition("?")[0]}, receive, send)
-        elif page is None and (project := project_in_json_api(location)):
-            await self._json.answer(request, project, receive, _raising_pass_through(send))
-        elif self._is_for_own_index(request, location, name, page):
-            if page is not None:
-                send = naming_withheld(send, self._guards.main, page.name)
-            await self._own(request.scope, receive, _raising_pass_through(send))
-        elif name is not None:
-            await self._file(request, name, receive, send)
-        elif page is None:
-            raise NotForPackages(f"{location[:200]!r} is neither a page nor a package")
+    async def _for_team(self, http: Request, path: str) -> Response:
+        """Answer for the team's node: its member has the token, the rules and stored files."""
+        own = self._indexes.own
+        if path.startswith("/files/"):
+            key, _, filename = path.removeprefix("/files/").partition("/")
+            serve = counting_hits(own.file_handler(), self._traffic)
+            return await serve(http, RequestedFile.of(http, key, filename))
+        pages, name = PageResponses(own.pages, own.catalog.metadata), path.removeprefix("/simple/")
+        return await (pages.project(http, name) if name else pages.root(http))
+
+    async def _answer(self, request: ToolRequest) -> Response:
+        location = request.location
+        if (name := project_from_filename(request.archive_name)) is not None:
+            if self._is_for_own_index(request, location, name, None):
+                return await self._own_file(request)
+            return await self._file(request, name)
+        if (page := self._page_in(request)) is not None:
+            is_private = self._index.is_private(page.name)
+            if is_private and not await self._may_ask(request, page.root, page.name):
+                return await naming_routed(self._page_from_its_source(request, page), page.name)
+            return await self._page_from_its_source(request, page)
+        if project := project_in_json_api(location):
+            return await self._json.answer(request, project)
+        raise NotForPackages(f"{location[:200]!r} is neither a page nor a package")
+
+    async def _page_from_its_source(self, request: ToolRequest, page: _Page) -> Response:
+        if self._is_for_own_index(request, request.location, None, page):
+            location = request.location
         elif await self._may_ask(request, page.root, page.name):
-            await self._page(request, page, naming_withheld(send, page.cache.guard, page.name))
-        elif writes_no_lock(request.scope) or self._is_default(page.root):
+            response = await self._page(request, page)
+            return await naming_withheld(response, page.cache.guard, page.name)
+        elif writes_no_lock(request.http) or self._is_default(page.root):
             # As if the tool had asked the node's own index.
-            path = f"{PREFIX}{location_of(self._index.upstream.root)}{page.name}/"
-            send = naming_withheld(send, self._guards.main, page.name)
-            await self._own({**request.scope, "path": path}, receive, send)
+            location = self._own_location(page)
         else:
-            error = ProjectNotFound(f"{page.name!r} has another source than {page.root}")
-            await send_error(send, error)
+            raise OtherSource(f"{page.name!r} has another source than {page.root}")
+        response = await self._own.answer(request.http, location)
+        return await naming_withheld(response, self._guards.main, page.name)
+
+    async def _own_file(self, request: ToolRequest) -> Response:
+        key = await self._own.key_of(request.http, request.location)
+        try:
+            return await self._own.serve_file(request.http, key, request.filename)
+        except DpipError as error:
+            raise _Final(error) from None
+
+    def _own_location(self, page: _Page) -> str:
+        """Return where upstream has the page of the same project."""
+        return f"{location_of(self._index.upstream.root)}{page.name}/"
 
     # Where a request belongs
 
@@ -321,9 +342,9 @@ class Relay:
 
     # Pages
 
-    async def _page(self, request: ToolRequest, page: _Page, send: Send) -> None:
+    async def _page(self, request: ToolRequest, page: _Page) -> Response:
         await self._guards.main.policy.wait_for_feeds()
-        if request.scope["method"] != "GET":
+        if request.http.method != "GET":
             raise NotForPackages("only complete pages are cached")
         has_rules = bool(page.cache.guard.rules(page.name))
         try:
@@ -333,8 +354,8 @@ class Relay:
                 raise
             raise NotForPackages(error.message) from None
         except UpstreamUnavailable as error:
-            if await self._send_stored(request, page, send):
-                return
+            if stored := await self._stored(request, page):
+                return stored
             if self._settings.offline:
                 message = f"project {page.name!r} is not stored, and the node is offline"
                 hint = "offline, only projects that were requested before can be installed"
@@ -342,15 +363,15 @@ class Relay:
             if has_rules or await self._hosts.is_unreachable(request):
                 raise
             raise NotForPackages(error.message) from None
-        if response.status in TEMPORARY_STATUSES and await self._send_stored(request, page, send):
-            return
+        if response.status in TEMPORARY_STATUSES and (stored := await self._stored(request, page)):
+            return stored
         if response.status == 200 and has_rules:
             response = await self._guarded(request, page, response)
         elif response.status == 200 and request.url != page.url:
             raise NotForPackages("only the pages of projects are cached")
         elif request.has_password_in(response):
             raise NotForPackages("a page with a password is not cached")
-        await send_response(request, send, response, page.name)
+        return relayed(request, response, page.name)
 
     async def _current(self, request: ToolRequest, page: _Page) -> PageResponse:
         """Return the host's response, and store it in the background.
@@ -463,8 +484,8 @@ class Relay:
             raise UpstreamInvalid(message) from None
         return await rewritten(request, page.cache, project, response, outage=None)
 
-    async def _send_stored(self, request: ToolRequest, page: _Page, send: Send) -> bool:
-        """Answer with the last response of an index that is down; return whether there is one."""
+    async def _stored(self, request: ToolRequest, page: _Page) -> Response | None:
+        """Return the last response of an index that is down, if there is one."""
         await self._writes.finish(page.name)
         pages = [page]
         if page.root == self._index.upstream.root:
@@ -475,7 +496,7 @@ class Relay:
             pages += [replace(page, cache=self._indexes.get(url)) for url in urls]
         records = [(record, each) for each in pages if (record := each.record())]
         if not records:
-            return False
+            return None
         record, page = max(records, key=lambda pair: (not pair[0].absent, pair[0].confirmed_at))
         catalog = page.cache.catalog
         if record.absent:
@@ -485,15 +506,14 @@ class Relay:
             stored = catalog.response(page.name)
             project = stored.decode(page.name) if stored else catalog.project(page.name)
             if project is None:
-                return False
+                return None
             available = self._index.available_files(catalog)
             response = await rewritten(request, page.cache, project, stored, outage=available)
-        await send_response(request, send, response, page.name, is_stale=True)
-        return True
+        return relayed(request, response, page.name, is_stale=True)
 
     # Files
 
-    async def _file(self, request: ToolRequest, name: str, receive: Receive, send: Send) -> None:
+    async def _file(self, request: ToolRequest, name: str) -> Response:
         await self._writes.finish(name)
         listed = await self._listed(request, name)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
@@ -523,14 +543,12 @@ class Relay:
             has_fallback = decision is FileDecision.REVALIDATE
             again = self._as_listed(found) if has_fallback else found
             try:
-                await self._send_file(request, again, receive, send, download=True)
+                return await self._serve_file(request, again, download=True)
             except _HostFailed as error:
                 is_outage = isinstance(error.cause, UpstreamUnavailable)
                 if not (has_fallback and is_outage) or isinstance(error.cause, AccessDenied):
                     raise
-            else:
-                return
-        await self._send_file(request, found, receive, send)
+        return await self._serve_file(request, found)
 
     def _has_other_login(self, request: ToolRequest, file: FileRecord) -> bool:
         """Return whether a tool may get a file of the node's own index that the node would not."""
@@ -562,23 +580,9 @@ class Relay:
         hosts = self._upstream_hosts
         return file.index_url == OWN_INDEX and hosts.replaces(hosts.roots[-1])
 
-    async def _send_file(
-        self,
-        request: ToolRequest,
-        file: FileRecord,
-        receive: Receive,
-        send: Send,
-        *,
-        download: bool = False,
-    ) -> None:
-        async def sending(message: Message) -> None:
-            error = message.get("error")
-            if isinstance(error, FileNotFound | UpstreamUnavailable | ForbiddenAddress):
-                is_final = self._settings.offline or (isinstance(error, NotStored) and not download)
-                if not is_final:
-                    raise _HostFailed(error)
-            await send(message)
-
+    async def _serve_file(
+        self, request: ToolRequest, file: FileRecord, *, download: bool = False
+    ) -> Response:
         cache = self._indexes.get(file.index_url)
         # Others can read the node's own index, so it must not get what needs the tool's login.
         as_node = self._has_other_login(request, file)
@@ -589,8 +593,12 @@ class Relay:
             download=download,
             relays_metadata=asks_host and not self._has_own_pages(file),
         )
-        scope = {**request.scope, "path": f"/files/{file.key}/{request.filename}"}
-        await self._counted(cache.application(files))(scope, receive, sending)
+        serve, http = counting_hits(cache.file_handler(files), self._traffic), request.http
+        try:
+            return await serve(http, RequestedFile.of(http, file.key, request.filename))
+        except (FileNotFound, UpstreamUnavailable, ForbiddenAddress) as error:
+            is_final = self._settings.offline or (isinstance(error, NotStored) and not download)
+            raise (_Final(error) if is_final else _HostFailed(error)) from None
 
     async def _listed(
         self, request: ToolRequest, name: str
@@ -657,7 +665,7 @@ class Relay:
             indexes=request.context.indexes,
             asked=request.context.asked,
             is_at_default_host=bool(self._upstream_hosts.roots_with_files_at(request.location)),
-            may_revalidate=request.scope["method"] == "GET" and not self._hosts.is_down(request),
+            may_revalidate=request.http.method == "GET" and not self._hosts.is_down(request),
         )
 
     def _as_listed(self, file: FileRecord) -> FileRecord:
@@ -686,17 +694,6 @@ class Relay:
             for root, length in shared.items()
             if length == max(shared.values()) and await self._may_ask(request, root, name)
         ]
-
-
-def _raising_pass_through(send: Send) -> Send:
-    """Return a `send` that raises NotForPackages instead of sending it."""
-
-    async def sending(message: Message) -> None:
-        if isinstance(error := message.get("error"), NotForPackages):
-            raise error
-        await send(message)
-
-    return sending
 
 
 def _without_query(url: str) -> str:

@@ -13,23 +13,22 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.node.endpoints.as_upstream import NotForPackages
-from dpip.node.endpoints.relayed_pages import naming_routed, naming_withheld, send_response
+from dpip.node.endpoints.relayed_pages import OtherSource, naming_routed, naming_withheld, relayed
 from dpip.node.guarding import WITHHELD
 from dpip.simple.client.upstream import TEMPORARY_STATUSES
-from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
-from dpip.simple.server.asgi import send_error
+from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server.legacy_json import NoVulnerabilityData
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.page_responses import naming_outage
 
 if TYPE_CHECKING:
+    from starlette.responses import Response
+
     from dpip.guard.policy import Guard
-    from dpip.node.endpoints.as_upstream import UpstreamHosts
+    from dpip.node.endpoints.as_upstream import AsUpstream, UpstreamHosts
     from dpip.node.hosts import Hosts, ToolRequest
-    from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.simple.response import PageResponse
-    from dpip.simple.server.asgi import Message, Receive, Send
 
 
 class RelayedJson:
@@ -42,7 +41,7 @@ class RelayedJson:
         hosts: Hosts,
         upstream_hosts: UpstreamHosts,
         *,
-        own: Application,
+        own: AsUpstream,
         offline: bool,
     ) -> None:
         self._index = index
@@ -52,40 +51,52 @@ class RelayedJson:
         self._own = own
         self._offline = offline
 
-    async def answer(self, request: ToolRequest, name: str, receive: Receive, send: Send) -> None:
+    async def answer(self, request: ToolRequest, name: str) -> Response:
         """Answer a request about a project. Raises NotForPackages to leave it to the host."""
         hosts = self._upstream_hosts
         is_public = hosts.is_public(request.location)
         is_own = hosts.is_json_api(request.location)
-        may_answer = is_own and locks_all_files(request.scope)
+        may_answer = is_own and locks_all_files(request.http)
         if self._index.is_private(name) and (is_own or is_public):
-            send = naming_routed(send, name)
-            if may_answer:
-                await self._own(request.scope, receive, send)
-            else:
-                await _refuse_private(request, name, send)
-        elif not may_answer:
+            return await naming_routed(self._private(request, name, may_answer=may_answer), name)
+        if not may_answer:
             raise NotForPackages("only the host knows all about a release")
-        elif hosts.replaces(hosts.roots[-1 if is_public else 0]):
-            await self._own(request.scope, receive, naming_withheld(send, self._guard, name))
-        else:
-            await self._relay(request, name, receive, send)
+        if hosts.replaces(hosts.roots[-1 if is_public else 0]):
+            own = await self._own.answer(request.http, request.location)
+            return await naming_withheld(own, self._guard, name)
+        return await self._relay(request, name)
 
-    async def _relay(self, request: ToolRequest, name: str, receive: Receive, send: Send) -> None:
-        """Send the host's answer, unless it is down or offers what a rule withholds."""
+    async def _private(self, request: ToolRequest, name: str, *, may_answer: bool) -> Response:
+        """Answer for a name that the host must not be asked for."""
+        if may_answer:
+            return await self._own.answer(request.http, request.location)
+        is_about_release = request.location.split("/")[-3] != "pypi"
+        if is_about_release and not locks_all_files(request.http):
+            # After a 404, pip-audit would skip the package and report no vulnerabilities.
+            host = request.location.partition("/")[0]
+            raise NoVulnerabilityData(
+                f"{name} has a route, so {host} is not asked about it",
+                hint="run the program without dpip, or see docs/how-to/bad-releases.md for an audit"
+                " that reveals no names",
+            )
+        raise OtherSource("this project has another source")
+
+    async def _relay(self, request: ToolRequest, name: str) -> Response:
+        """Return the host's answer, unless it is down or offers what a rule withholds."""
         # The node's own answer is made in any case: that stores what it needs in a later outage.
         response, own = await asyncio.gather(
-            self._hosts_answer(request, name), self._own_answer(request, receive)
+            self._hosts_answer(request, name), self._own_answer(request)
         )
-        has_own = own[0]["status"] == 200
+        has_own = not isinstance(own, DpipError)
         if response is None or (response.status in TEMPORARY_STATUSES and has_own):
-            send = naming_outage(send)
-        elif not await self._is_withheld(name, response, has_own=has_own):
-            await send_response(request, send, response, name)
-            return
-        send = naming_withheld(send, self._guard, name)
-        for message in own:
-            await send(message)
+            is_outage = True
+        elif await self._is_withheld(name, response, has_own=has_own):
+            is_outage = False
+        else:
+            return relayed(request, response, name)
+        if isinstance(own, DpipError):
+            raise own
+        return await naming_withheld(naming_outage(own) if is_outage else own, self._guard, name)
 
     async def _hosts_answer(self, request: ToolRequest, name: str) -> PageResponse | None:
         if self._offline:
@@ -95,17 +106,11 @@ class RelayedJson:
         except (UpstreamUnavailable, UpstreamInvalid):
             return None
 
-    async def _own_answer(self, request: ToolRequest, receive: Receive) -> list[Message]:
-        messages: list[Message] = []
-
-        async def keep(message: Message) -> None:
-            messages.append(message)
-
+    async def _own_answer(self, request: ToolRequest) -> Response | DpipError:
         try:
-            await self._own(request.scope, receive, keep)
+            return await self._own.answer(request.http, request.location)
         except DpipError as error:
-            await send_error(keep, error)
-        return messages
+            return error
 
     async def _is_withheld(self, name: str, response: PageResponse, *, has_own: bool) -> bool:
         """Return whether the host's answer may name a file that is blocked or in cooldown."""
@@ -116,18 +121,3 @@ class RelayedJson:
             return True
         notices = await asyncio.to_thread(self._guard.decisions, name)
         return any(x.kind in WITHHELD and x.filename.encode() in response.body for x in notices)
-
-
-async def _refuse_private(request: ToolRequest, name: str, send: Send) -> None:
-    """Answer for a name that the host must not be asked for."""
-    is_about_release = request.location.split("/")[-3] != "pypi"
-    if is_about_release and not locks_all_files(request.scope):
-        # After a 404, pip-audit would skip the package and report no vulnerabilities.
-        error = NoVulnerabilityData(
-            f"{name} has a route, so {request.location.partition('/')[0]} is not asked about it",
-            hint="run the program without dpip, or see docs/how-to/bad-releases.md for an audit"
-            " that reveals no names",
-        )
-        await send_error(send, error, status=403)
-    else:
-        await send_error(send, ProjectNotFound("this project has another source"))

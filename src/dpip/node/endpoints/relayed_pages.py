@@ -9,34 +9,43 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import msgspec
+from starlette.responses import Response
 
 from dpip.guard.policy import listed_files
 from dpip.guard.rules import NoticeKind, version_of
 from dpip.ipc.relay_protocol import ROUTED, WITHHELD_RELEASES
+from dpip.node.endpoints.as_upstream import NotOnThisIndex
 from dpip.node.guarding import WITHHELD
 from dpip.simple import html_codec, json_codec
 from dpip.simple.render import file_key, render
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.response import PageResponse
-from dpip.simple.server.asgi import header, send_whole
 from dpip.simple.server.conditions import is_not_modified
+from dpip.simple.server.legacy_json import NoVulnerabilityData
 from dpip.simple.server.lock_writers import locks_all_files, with_all_files
 from dpip.simple.server.negotiation import PageFormat
 from dpip.simple.server.page_responses import STALE
+from dpip.simple.server.requests import header
+from dpip.simple.server.responses import ErrorResponse
 from dpip.simple.wheel_filter import supported_only, with_files
 from dpip.store.catalog.file_records import to_records
 from dpip.store.catalog.page_values import offered
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
     from dpip.guard.policy import Guard
     from dpip.index.pages.available import AvailableFiles
     from dpip.node.hosts import ToolRequest
     from dpip.node.indexes import CachedIndex
     from dpip.simple.model import Project
     from dpip.simple.repository import StoredPage
-    from dpip.simple.server.asgi import Message, Send
     from dpip.simple.wheel_tags import WheelTags
     from dpip.store.catalog.file_records import FileRecord
+
+
+class OtherSource(ProjectNotFound):
+    """The tool's index is not asked for a project, because the name has another source."""
 
 
 async def files_in(
@@ -72,7 +81,7 @@ async def rewritten(
     """
     complete = await asyncio.to_thread(lambda: render(cache.catalog.with_known_facts(project)))
     page = await cache.pages.apply(await outage.select(complete) if outage else complete)
-    if page.complete is not None and locks_all_files(request.scope):
+    if page.complete is not None and locks_all_files(request.http):
         page = await asyncio.to_thread(with_all_files, page, cache.catalog.metadata)
     is_json = request.accepts_json and (response is None or response.is_json)
     offering = await asyncio.to_thread(_offering_metadata, project, cache) if outage else project
@@ -120,30 +129,26 @@ def _encode(project: Project, shown: StoredPage, *, is_json: bool) -> bytes:
     return json_codec.encode_project(page) if is_json else html_codec.encode_project(page)
 
 
-def naming_withheld(send: Send, guard: Guard, name: str) -> Send:
-    """Return a `send` that names the last release that each rule withholds from a page."""
-
-    async def sending(message: Message) -> None:
-        if message.get("status") in {200, 304} and guard.rules(name):
-            releases = await asyncio.to_thread(_withheld, guard, name)
-            message = _with_note(message, WITHHELD_RELEASES, releases)
-        await send(message)
-
-    return sending
+async def naming_withheld(response: Response, guard: Guard, name: str) -> Response:
+    """Name in the response with a page the last release that each rule withholds from it."""
+    has_page = response.status_code in {200, 304}
+    if has_page and guard.rules(name):
+        releases = await asyncio.to_thread(_withheld, guard, name)
+        if releases:
+            response.headers.append(WITHHELD_RELEASES, " ".join(map(quote, releases)))
+    return response
 
 
-def naming_routed(send: Send, name: str) -> Send:
-    """Return a `send` that says that a route has kept the tool's index from being asked."""
-
-    async def sending(message: Message) -> None:
-        await send(_with_note(message, ROUTED, [name]) if "status" in message else message)
-
-    return sending
-
-
-def _with_note(message: Message, field: str, values: list[str]) -> Message:
-    note = field.encode(), " ".join(map(quote, values)).encode()
-    return {**message, "headers": [*message["headers"], note]} if values else message
+async def naming_routed(answering: Awaitable[Response], name: str) -> Response:
+    """Await a response, and say in it that a route has kept the tool's index from being asked."""
+    note = {ROUTED: quote(name)}
+    try:
+        response = await answering
+    except (OtherSource, NotOnThisIndex, NoVulnerabilityData) as error:
+        # These refusals follow from the route. Any other error has a reason of its own.
+        raise error.with_headers(note) from None
+    response.headers.update(note)
+    return response
 
 
 def _withheld(guard: Guard, name: str) -> list[str]:
@@ -170,10 +175,10 @@ def _for_tags(response: PageResponse, tags: WheelTags) -> PageResponse:
     return msgspec.structs.replace(response, body=body, headers=headers)
 
 
-async def send_response(
-    request: ToolRequest, send: Send, response: PageResponse, name: str, *, is_stale: bool = False
-) -> None:
-    """Send the response of an index. `is_stale` marks it as stored, which the proxy reports."""
+def relayed(
+    request: ToolRequest, response: PageResponse, name: str, *, is_stale: bool = False
+) -> Response:
+    """Pass on the response of an index. `is_stale` marks it as stored, which the proxy reports."""
     if request.context.tags and response.status == 200:
         response = _for_tags(response, request.context.tags)
     fields = dict(response.headers)
@@ -182,18 +187,17 @@ async def send_response(
     is_for_install = request.context.started is not None or request.context.tags is not None
     is_kept = not is_for_install and not is_stale and response.status == 200
     fields["cache-control"] = "max-age=0" if is_kept else "no-store"
-    pairs = (*fields.items(), *(("set-cookie", cookie) for cookie in response.cookies))
-    headers = [(key.encode(), value.encode("latin-1", "replace")) for key, value in pairs]
     if is_stale or response.is_stale:
-        headers = [field for field in headers if field[0] != b"warning"] + list(STALE)
+        fields |= STALE
     etag = fields.get("etag") if response.status == 200 else None
-    if etag and is_not_modified(header(request.scope, b"if-none-match"), etag.removeprefix("W/")):
-        await send_whole(send, 304, headers)
-        return
-    headers.append((b"content-length", b"%d" % len(response.body)))
-    start = {"type": "http.response.start", "status": response.status, "headers": headers}
-    if response.status == 404:
-        # For the explanation of a failed command.
-        start["error"] = ProjectNotFound(f"the index has no project {name!r}")
-    await send(start)
-    await send({"type": "http.response.body", "body": response.body})
+    if etag and is_not_modified(header(request.http, b"if-none-match"), etag.removeprefix("W/")):
+        answer = Response(None, 304)
+    elif response.status == 404:
+        # The tool gets the host's own bytes. The error is for the explanation of a failed command.
+        error = ProjectNotFound(f"the index has no project {name!r}")
+        answer = ErrorResponse(error, response.body, 404, reason=error.message)
+    else:
+        answer = Response(response.body, response.status)
+    pairs = (*fields.items(), *(("set-cookie", cookie) for cookie in response.cookies))
+    answer.raw_headers += [(k.encode(), v.encode("latin-1", "replace")) for k, v in pairs]
+    return answer

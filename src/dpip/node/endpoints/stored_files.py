@@ -1,4 +1,4 @@
-"""Wrappers of the application that serves `/files/<sha256>/<filename>`.
+"""Two steps on the way to a file.
 
 A request with `Cache-Control: only-if-cached` (RFC 9111, 5.2.1.7) is answered from stored files, or
 with 504. Other requests are counted.
@@ -10,18 +10,17 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
-from dpip.simple.server.asgi import header, send_whole
-from dpip.simple.server.file_responses import METADATA_SUFFIX, requested_file
-from dpip.simple.server.page_responses import ONLY_STORED
+from starlette.responses import Response
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from starlette.requests import Request
+
     from dpip.index.files.traffic import Traffic
     from dpip.ipfs.disk.archives import Archives
-    from dpip.node.http.mounts import Application
     from dpip.simple.repository import FileSource
-    from dpip.simple.server.asgi import Message, Receive, Scope, Send
+    from dpip.simple.server.file_responses import FileHandler, RequestedFile
 
 
 class StoredFiles:
@@ -32,7 +31,7 @@ class StoredFiles:
 
     def __init__(
         self,
-        serve: Application,
+        serve: FileHandler,
         *,
         files: FileSource,
         archives: Archives,
@@ -43,45 +42,30 @@ class StoredFiles:
         self._archives = archives
         self._metadata = metadata
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle a request."""
-        if ONLY_STORED not in (header(scope, b"cache-control") or ""):
-            await self._serve(scope, receive, send)
-            return
-        key, filename = requested_file(scope)
-        if filename.endswith(METADATA_SUFFIX):
-            is_stored = await asyncio.to_thread(self._has_metadata, key, filename)
-        else:
-            is_stored = await asyncio.to_thread(self._has_file, key, filename)
-        if not is_stored:
-            await send_whole(send, 504, [(b"content-length", b"0")])
-        else:
-            await self._serve(scope, receive, send)
+    async def answer(self, request: Request, file: RequestedFile) -> Response:
+        """Return a file, or 504 if it is wanted only from the store and is not there."""
+        if file.only_stored and not await asyncio.to_thread(self._is_stored, file):
+            return Response(None, 504)
+        return await self._serve(request, file)
 
-    def _has_metadata(self, key: str, filename: str) -> bool:
-        """Return whether a metadata file can be served without a request to another server."""
-        whole = self._files.whole(key, filename.removesuffix(METADATA_SUFFIX))
-        return whole is not None or self._metadata(key) is not None
-
-    def _has_file(self, key: str, filename: str) -> bool:
-        return self._files.whole(key, filename) is not None or self._archives.find(key) is not None
+    def _is_stored(self, file: RequestedFile) -> bool:
+        """Return whether a file can be served without a request to another server."""
+        if self._files.whole(file.key, file.archive_name) is not None:
+            return True
+        if file.is_metadata:
+            return self._metadata(file.key) is not None
+        return self._archives.find(file.key) is not None
 
 
-def counting_hits(serve: Application, traffic: Traffic) -> Application:
-    """Return `serve`, which answers `/files/<key>/<filename>`, with its cache hits counted."""
+def counting_hits(serve: FileHandler, traffic: Traffic) -> FileHandler:
+    """Return `serve`, with its cache hits counted."""
 
-    async def application(scope: Scope, receive: Receive, send: Send) -> None:
-        async def counting(message: Message) -> None:
-            if message.get("status") == 200:
-                headers = dict(message["headers"])
-                # A file that is passed on without being stored has no ranges.
-                if b"accept-ranges" in headers:
-                    key, _ = requested_file(scope)
-                    traffic.count_response(key, int(headers[b"content-length"]), time.time())
-            await send(message)
+    async def counted(request: Request, file: RequestedFile) -> Response:
+        response = await serve(request, file)
+        is_download = request.method == "GET" and not (file.is_metadata or file.only_stored)
+        # A file that is passed on without being stored has no ranges.
+        if is_download and response.status_code == 200 and "accept-ranges" in response.headers:
+            traffic.count_response(file.key, int(response.headers["content-length"]), time.time())
+        return response
 
-        is_file = scope["method"] == "GET" and not scope["path"].endswith(METADATA_SUFFIX)
-        is_probe = ONLY_STORED in (header(scope, b"cache-control") or "")
-        await serve(scope, receive, counting if is_file and not is_probe else send)
-
-    return application
+    return counted

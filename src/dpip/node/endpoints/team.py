@@ -15,15 +15,14 @@ from dpip.guard.rules import Action, short_line
 from dpip.guard.team_rules import TeamRules, encode_rules
 from dpip.http.urls import without_urls
 from dpip.node.http.limits import Limits, raise_file_limit
-from dpip.node.http.mounts import send_text
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.response import PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
-from dpip.simple.server.asgi import BadRequest, header
 from dpip.simple.server.negotiation import PREFIX
-from dpip.simple.server.routes import Router, read_body
+from dpip.simple.server.requests import BadRequest, header, read_body
+from dpip.simple.server.responses import uncached
 from dpip.simple.server.upload import token_from_header
 from dpip.store.teams import Teams
 from dpip.team import protocol
@@ -40,18 +39,20 @@ from dpip.team.protocol import (
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from starlette.requests import Request
+    from starlette.responses import Response
+
     from dpip.node.guarding import Guarding
     from dpip.node.index import Index
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
-    from dpip.simple.server.asgi import Receive, Scope, Send
     from dpip.store.stores import Stores
     from koinode.signing import PrivateKey
 
 _STALE = {"warning": '110 - "Response is Stale"'}
 
 
-class TeamApplication(Router):
+class TeamServer:
     """Answers whoever has a token. `key` returns the node's key once it has started."""
 
     def __init__(
@@ -71,30 +72,30 @@ class TeamApplication(Router):
         """Members that wait leave half of the connections to everybody else."""
         self._building = asyncio.Lock()
         self._built: tuple[tuple[Routes, int], RulesAnswer] | None = None
-        super().__init__({f"POST {protocol.PATH}": self._serve})
 
-    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
-        request = await read_body(scope, receive, protocol.MAX_REQUEST)
+    async def answer(self, request: Request) -> Response:
+        """Return the signed answer to a question. Members believe no refusal that is not signed."""
+        body = await read_body(request, protocol.MAX_REQUEST)
         try:
-            question = msgspec.json.decode(request, type=protocol.TeamRequest).question
+            question = msgspec.json.decode(body, type=protocol.TeamRequest).question
         except (ValueError, msgspec.DecodeError, RecursionError) as error:
             raise BadRequest(f"not a question of a member: {error}") from None
         key = await self._key()
         try:
-            answer = await self._answer(scope, question)
+            answer = await self._answer(request, question)
         except ProjectNotFound:
             answer = Nothing()
         except DpipError as error:
             answer = CannotAnswer(without_urls(error.message))
-        sign = partial(protocol.sign, request, answer, key)
+        sign = partial(protocol.sign, body, answer, key)
         # A thread costs more than the signature of a short answer.
         signed = sign() if isinstance(answer, Nothing) else await asyncio.to_thread(sign)
-        await send_text(send, 200, signed, b"application/vnd.msgpack")
+        return uncached(signed, "application/vnd.msgpack")
 
-    async def _answer(self, scope: Scope, question: protocol.Question) -> Answer:
+    async def _answer(self, request: Request, question: protocol.Question) -> Answer:
         if isinstance(question, protocol.AskKey):
             return Nothing()
-        secret = token_from_header(header(scope, b"authorization") or "")
+        secret = token_from_header(header(request, b"authorization") or "")
         if (grant := self._stored.private.grant(secret) if secret else None) is None:
             return TokenRefused()
         if isinstance(question, AskPage):

@@ -7,8 +7,8 @@ Beyond what ASGI specifies, applications can rely on this:
 - `client` and `scheme` come from the socket, never from the headers of a proxy.
 - `send` raises ConnectionError if the client is gone; `receive` does if the body is incomplete.
 - A response that is not finished reaches the client as a broken transfer.
-- An exception under the key "error" of `http.response.start` becomes the reason phrase, which is
-  all that installers show of an error.
+- A text under the key "reason" of `http.response.start` becomes the reason phrase, which is all
+  that installers show of an error.
 """
 
 from __future__ import annotations
@@ -21,11 +21,15 @@ from urllib.parse import unquote
 
 from aiohttp import HttpVersion10, HttpVersion11, web
 from aiohttp.http import HttpProcessingError
+from starlette.requests import Request
+
+from dpip.simple.server.requests import open_resources
 
 if TYPE_CHECKING:
+    from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
     from dpip.node.http.connection import Connection
-    from dpip.node.http.mounts import Application
-    from dpip.simple.server.asgi import Message, Scope
+    from dpip.simple.server.responses import Handler
 
 log = logging.getLogger(__name__)
 
@@ -46,7 +50,19 @@ class InvalidRequest(Exception):
     """A request that aiohttp accepts, but that a proxy or an application could misread."""
 
 
-async def answer(application: Application, request: web.BaseRequest) -> web.StreamResponse:
+def application_of(handler: Handler) -> ASGIApp:
+    """Return the application for a port with a single handler, which raises no errors."""
+
+    async def application(scope: Scope, receive: Receive, send: Send) -> None:
+        request = Request(scope, receive)
+        async with open_resources(request):
+            response = await handler(request)
+            await response(scope, receive, send)
+
+    return application
+
+
+async def answer(application: ASGIApp, request: web.BaseRequest) -> web.StreamResponse:
     """Answer a request. If the application fails, send an error or break the response off."""
     connection = cast("Connection", request.protocol)
     if not connection.is_admitted:
@@ -179,8 +195,8 @@ class _Exchange:
             raise
 
     async def _start(self, message: Message) -> None:
-        status, error = message["status"], message.get("error")
-        reason = None if error is None else _UNPRINTABLE.sub(" ", str(error)[:MAX_REASON])
+        status, text = message["status"], message.get("reason")
+        reason = None if text is None else _UNPRINTABLE.sub(" ", text[:MAX_REASON])
         headers = [
             (name.decode("ascii"), value.decode(errors="replace"))
             for name, value in message.get("headers", ())

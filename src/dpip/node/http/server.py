@@ -21,7 +21,7 @@ from dpip.node.http.limits import Limits, raise_file_limit
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from dpip.node.http.mounts import Application
+    from starlette.types import ASGIApp
 
 
 log = logging.getLogger(__name__)
@@ -39,7 +39,7 @@ TIMEOUT_INTERVAL = 2.0
 
 
 async def serve(
-    application: Application,
+    application: ASGIApp,
     *,
     host: str,
     port: int,

@@ -1,11 +1,8 @@
-"""Metrics for Prometheus, and the monitoring of requests."""
+"""Metrics for Prometheus, and the statistics of requests."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
-import random
-import re
 import shutil
 import time
 from bisect import bisect_left
@@ -18,45 +15,32 @@ from prometheus_client import CollectorRegistry, Gauge, ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
-from dpip.errors import DpipError
 from dpip.index.files.traffic import SOURCES, MissReason, Traffic
-from dpip.node.http.mounts import send_text
 from dpip.node.monitoring.logs import logged_faults
 from dpip.node.monitoring.refusals import RecentRequests
-from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
-from dpip.simple.server.asgi import header, send_error
+from dpip.simple.server.responses import uncached
 from dpip.store.catalog.totals import totals
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from prometheus_client import Metric
+    from starlette.requests import Request
+    from starlette.responses import Response
 
     from dpip.index.files.sources import OriginSource
     from dpip.node.guarding import Guarding
-    from dpip.node.http.mounts import Application
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
     from dpip.node.supervisor import Supervisor
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
-    from dpip.simple.server.asgi import Message, Receive, Scope, Send
     from dpip.store.catalog.catalog import Catalog
 
 
-log = logging.getLogger(__name__)
 BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 """Upper bounds of the histogram of durations, in seconds."""
-REQUEST_ID = b"x-request-id"
-_SAFE_ID = re.compile(r"[A-Za-z0-9._:-]{1,64}")
-_LONGEST_PATH = 200
 _PACKAGE_ROUTES = frozenset({"simple", "files", "packages", "pypi", "upstream", "extra"})
-
-
-class InternalError(DpipError):
-    """An unexpected error in the node; its log has the details."""
-
-    default_hint = "see the log of the node"
 
 
 @dataclass(slots=True)
@@ -103,104 +87,9 @@ class RequestStats:
             self.traffic.add(time.time(), requests=1, failures=failed)
 
 
-class RequestMonitor:
-    """Gives each request to `application` an ID, counts it in `stats`, and logs failures."""
-
-    def __init__(self, application: Application, stats: RequestStats) -> None:
-        self._application = application
-        self._stats = stats
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request. Errors that `application` raises become error responses."""
-        if scope["type"] != "http":
-            await self._application(scope, receive, send)
-            return
-        began, status, name = time.perf_counter(), 0, _request_id(scope)
-        refused: DpipError | None = None
-        broke_off = False
-
-        async def noting(message: Message) -> None:
-            nonlocal status, refused
-            if message["type"] == "http.response.start":
-                status = message["status"]
-                if message["status"] >= 400 and "error" in message:
-                    # With 421, another host answers in place of the node.
-                    refused = message["error"] if message["status"] != 421 else None
-                    self._note_error(scope, message, name)
-                # A copy, because applications cache their messages.
-                headers = [*message.get("headers", ()), (REQUEST_ID, name.encode())]
-                message = {**message, "headers": headers}
-            await send(message)
-
-        try:
-            await self._application(scope, receive, noting)
-        except ConnectionError:
-            # The client is gone.
-            raise
-        except Exception as error:  # noqa: BLE001 - the border of every application
-            broke_off = bool(status)
-            await self._answer_error(scope, noting, error, name, started=broke_off)
-        finally:
-            seconds, path = time.perf_counter() - began, scope["path"]
-            log.debug(
-                "%s %.200s: HTTP %d in %.3f s (request %s)",
-                scope["method"],
-                path,
-                status,
-                seconds,
-                name,
-            )
-            self._stats.count(
-                path, status, seconds, failed=broke_off or (status >= 500 and refused is not None)
-            )
-            self._stats.recent.add(scope, began, refused)
-
-    async def _answer_error(
-        self, scope: Scope, send: Send, error: Exception, name: str, *, started: bool
-    ) -> None:
-        path = scope["path"][:_LONGEST_PATH]
-        if not isinstance(error, DpipError):
-            cause = f"answering {path}: {error}"
-            log.error("%s (request %s)", cause, name, exc_info=error, extra={"cause": cause})
-            error = InternalError("the node failed to answer")
-        if not started:
-            await send_error(send, error)
-            return
-        # The server closes the connection, because the response is incomplete.
-        self._stats.errors[error.slug] += 1
-        cause = f"broke off {path}: {error.slug}"
-        log.warning(
-            "broke off %s: %s (request %s)", path, error.message, name, extra={"cause": cause}
-        )
-
-    def _note_error(self, scope: Scope, message: Message, name: str) -> None:
-        """Count an error response, and log it unless it is the client's fault."""
-        error: DpipError = message["error"]
-        self._stats.errors[error.slug] += 1
-        if message["status"] < 500 and not isinstance(error, UpstreamInvalid | UpstreamUnavailable):
-            return
-        request = f"{scope['method']} {scope['path'][:_LONGEST_PATH]}"
-        log.warning(
-            "%s failed: %s (%s, HTTP %d, request %s)",
-            request,
-            error.message,
-            error.slug,
-            message["status"],
-            name,
-            # The text of the error may differ each time.
-            extra={"cause": f"{request}: {error.slug}"},
-        )
-
-
-def _request_id(scope: Scope) -> str:
-    """Return the ID that a proxy gave the request, or a new one."""
-    given = header(scope, REQUEST_ID)
-    return given if given and _SAFE_ID.fullmatch(given) else random.randbytes(6).hex()
-
-
 @dataclass(frozen=True, slots=True, eq=False)
 class Metrics:
-    """The application at `/metrics`."""
+    """Answers `/metrics`."""
 
     settings: Settings
     catalog: Catalog
@@ -213,11 +102,10 @@ class Metrics:
     readiness: Readiness
     guarding: Guarding
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request."""
-        del scope, receive
+    async def answer(self, _request: Request) -> Response:
+        """Return all metrics."""
         body, content_type = await asyncio.to_thread(self._exposition, self.peers())
-        await send_text(send, 200, body, content_type.encode())
+        return uncached(body, content_type)
 
     def _exposition(self, peers: list[PeerStatus]) -> tuple[bytes, str]:
         registry, stored = CollectorRegistry(), totals(self.catalog)

@@ -25,13 +25,15 @@ from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
 from dpip.simple.routing import TEAM
+from dpip.simple.server.requests import client_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
+    from starlette.requests import Request
+
     from dpip.guard.rules import Notice
     from dpip.node.index import Index
-    from dpip.simple.server.asgi import Scope
     from dpip.store.stores import Stores
     from dpip.timeouts import Timeouts
 
@@ -89,15 +91,15 @@ class RecentRequests:
     def __init__(self) -> None:
         self._requests: deque[PackageRequest] = deque(maxlen=MAX_REQUESTS)
 
-    def add(self, scope: Scope, began: float, error: DpipError | None) -> None:
+    def add(self, request: Request, began: float, error: DpipError | None) -> None:
         """Remember a request, unless it is for something else or from another web site."""
-        path: str = scope["path"]
-        if not path.startswith(PATHS) or scope.get(CROSS_SITE) or len(path) > LONGEST_TEXT:
+        path: str = request["path"]
+        if not path.startswith(PATHS) or request.get(CROSS_SITE) or len(path) > LONGEST_TEXT:
             return
         texts = None
         if error is not None:
             texts = error.slug, error.message[:LONGEST_TEXT], error.hint[:LONGEST_TEXT]
-        self._requests.append(PackageRequest(began, _client(scope), path, texts))
+        self._requests.append(PackageRequest(began, client_address(request), path, texts))
 
     def since(self, began: float, client: str) -> list[PackageRequest]:
         """Return the last request of a client for each path, newest first."""
@@ -263,7 +265,3 @@ class Refusals:
             hint = "see mirror.toml in the home of the node"
             return Refusal(name, "excluded-by-rule", f"{message} ({reason})", hint)
         return None
-
-
-def _client(scope: Scope) -> str:
-    return str((scope.get("client") or ("",))[0])

@@ -16,23 +16,25 @@ from typing import TYPE_CHECKING, Any
 from dpip import __version__
 from dpip.errors import DpipError
 from dpip.http.urls import without_urls
-from dpip.node.http.mounts import send_json
 from dpip.node.monitoring.logs import write_repeats
+from dpip.simple.server.responses import uncached_json
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
+
+    from starlette.requests import Request
+    from starlette.responses import Response
 
     from dpip.index.files.traffic import Traffic
     from dpip.node.index import Index
     from dpip.node.supervisor import Supervisor
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
-    from dpip.simple.server.asgi import Receive, Scope, Send
 
 
 class Status:
-    """The applications for `/healthz` and `/readyz`."""
+    """Answers `/healthz` and `/readyz`."""
 
     def __init__(
         self,
@@ -43,8 +45,8 @@ class Status:
         upstream: Callable[[], str],
         is_restricted: Callable[[], bool],
         readiness: Readiness,
-        is_owner: Callable[[Scope], bool],
-        is_reader: Callable[[Scope], bool],
+        is_owner: Callable[[Request], bool],
+        is_reader: Callable[[Request], bool],
     ) -> None:
         self._settings = settings
         self._traffic = traffic
@@ -55,9 +57,8 @@ class Status:
         self._is_owner = is_owner
         self._is_reader = is_reader
 
-    async def health(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def health(self, request: Request) -> Response:
         """Answer that the node runs, with statistics. Only the owner sees upstream's URL."""
-        del receive
         total, peers = self._traffic.total, self._peers()
         body = {
             "status": "ok",
@@ -77,18 +78,17 @@ class Status:
             "bytes_wasted": total["peer_wasted"],
             "hash_mismatches": total["hash_mismatches"],
         }
-        if self._is_reader(scope):
+        if self._is_reader(request):
             body["readers_only"] = self._is_restricted()
-        if self._is_owner(scope):
+        if self._is_owner(request):
             body["upstream"] = self._upstream()
             body["peer_list"] = list(map(asdict, peers))
-        await send_json(send, 200, body)
+        return uncached_json(body)
 
-    async def ready(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def ready(self, request: Request) -> Response:
         """Answer 200 if the node is ready, else 503 with its problems."""
-        del receive
-        found = await self._readiness.describe(detailed=self._is_owner(scope))
-        await send_json(send, 200 if found["status"] == "ok" else 503, found)
+        found = await self._readiness.describe(detailed=self._is_owner(request))
+        return uncached_json(found, 200 if found["status"] == "ok" else 503)
 
 
 log = logging.getLogger(__name__)

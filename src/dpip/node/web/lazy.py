@@ -1,33 +1,35 @@
-"""The entry point of the web page: its paths, and an application that loads at first use."""
+"""The entry point of the web page: its paths, and a handler that loads it at first use."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from dpip.node.web.application import WebApplication
+    from starlette.requests import Request
+    from starlette.responses import Response
+
+    from dpip.node.web.application import WebPages
     from dpip.node.web.site import WebSite
-    from dpip.simple.server.asgi import Receive, Scope, Send
 
 WEB_PATHS = ("", "search", "project", "network", "mirror", "sign-in", "events", "static", "uv.toml")
 
 
-class LazyWebApplication:
-    """The application for `WEB_PATHS`. Most nodes are never visited, so it loads at first use."""
+class LazyWebPages:
+    """Answers for `WEB_PATHS`. Most nodes are never visited, so the pages load at first use."""
 
     def __init__(self, site: WebSite) -> None:
         self.site = site
-        self._application: WebApplication | None = None
+        self._pages: WebPages | None = None
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def answer(self, request: Request) -> Response:
         """Answer one request."""
-        if self._application is None:
-            from dpip.node.web.application import WebApplication  # noqa: PLC0415
+        if self._pages is None:
+            from dpip.node.web.application import WebPages  # noqa: PLC0415
 
-            self._application = WebApplication(self.site)
-        await self._application(scope, receive, send)
+            self._pages = WebPages(self.site)
+        return await self._pages.answer(request)
 
     async def aclose(self) -> None:
         """Delete the search index."""
-        if self._application is not None:
-            await self._application.aclose()
+        if self._pages is not None:
+            await self._pages.aclose()

@@ -9,6 +9,8 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
+    from starlette.requests import Request
+
     from dpip.index.files.traffic import Traffic
     from dpip.node.access.visitors import Visitor
     from dpip.node.guarding import Guarding
@@ -17,7 +19,6 @@ if TYPE_CHECKING:
     from dpip.node.monitoring.status import Readiness
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
-    from dpip.simple.server.asgi import Scope
     from dpip.store.stores import Stores
     from dpip.team.membership import Membership
 
@@ -33,7 +34,7 @@ class WebSite:
     guarding: Guarding
     traffic: Traffic
     peers: Callable[[], list[PeerStatus]]
-    identify: Callable[[Scope], Visitor]
+    identify: Callable[[Request], Visitor]
     store_use: Callable[[], StoreUse]
     stop: asyncio.Event
     """Ends the event streams, for which a server that stops would wait."""

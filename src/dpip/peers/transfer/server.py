@@ -23,24 +23,27 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, BinaryIO, Protocol
 
 import msgspec
+from starlette.responses import Response
 
 from dpip.errors import DpipError
 from dpip.peers.client import HELLO, ROOT, Hello
 from dpip.peers.peer import PeerLocation
 from dpip.peers.protocol import PREFIX_LENGTH, ContentKind, Stage, proof
 from dpip.peers.table import MAX_PEERS
-from dpip.simple.server.asgi import header, send_file, send_whole
+from dpip.simple.server.requests import client_address, header, resources
+from dpip.simple.server.responses import StreamedResponse, file_chunks
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from pathlib import Path
+
+    from starlette.requests import Request
 
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import StoredArchive
     from dpip.peers.client import ContentKey
     from dpip.peers.network import PeerNetwork
     from dpip.peers.transfer.deltas import Recipes
-    from dpip.simple.server.asgi import Headers, Message, Receive, Scope, Send
 
     KnowsKey = Callable[[str], bool]
     """Returns whether the caller has proven that it knows the whole key of a file."""
@@ -96,7 +99,7 @@ class SharedArchives(Protocol):
 
 
 class PeerServer:
-    """The application for peers on the main port; `on_peer_port` is the one for the peer port.
+    """Answers peers: `answer` on the node's main port, and `on_peer_port` on the peer port.
 
     `contents` is by path.
     """
@@ -116,48 +119,48 @@ class PeerServer:
         # With all threads busy, the node would take its own delay for an outage.
         self._listing, self._packing = asyncio.Lock(), asyncio.Semaphore(2)
 
-    async def __call__(self, scope: Scope, _receive: Receive, send: Send) -> None:
+    async def answer(self, request: Request) -> Response:
         """Answer one request."""
-        by_url = header(scope, b"dpip-url") is not None
-        await self._answer(scope, send, self._local.url() if by_url else self._own_address(scope))
+        by_url = header(request, b"dpip-url") is not None
+        return await self._answer(
+            request, self._local.url() if by_url else self._own_address(request)
+        )
 
-    async def on_peer_port(self, scope: Scope, _receive: Receive, send: Send) -> None:
+    async def on_peer_port(self, request: Request) -> Response:
         """Answer one request of a node that calls by address."""
-        by_url = header(scope, b"dpip-url") is not None
-        await self._answer(scope, send, "" if by_url else self._own_address(scope))
+        by_url = header(request, b"dpip-url") is not None
+        return await self._answer(request, "" if by_url else self._own_address(request))
 
-    def _own_address(self, scope: Scope) -> str:
+    def _own_address(self, request: Request) -> str:
         """Return the address that was called; empty unless the caller may be a peer."""
-        host = (header(scope, b"host") or "").rstrip("0123456789").rstrip(":").strip("[]")
-        address, secret = str(scope["server"][0]), self._local.secret
+        host = (header(request, b"host") or "").rstrip("0123456789").rstrip(":").strip("[]")
+        address, secret = str(request["server"][0]), self._local.secret
         # A call by address rules out DNS rebinding. It also has a header that a browser does not
         # send to another site without asking first.
         is_admitted = (
             (":" in host or host.replace(".", "").isdigit())
-            and header(scope, b"dpip-id") is not None
-            and self._network.addresses.is_allowed((scope.get("client") or ("",))[0])
-            and (not secret or _has(scope, b"dpip-member", proof(secret, "request", address)))
+            and header(request, b"dpip-id") is not None
+            and self._network.addresses.is_allowed(client_address(request))
+            and (not secret or _has(request, b"dpip-member", proof(secret, "request", address)))
         )
         return address if is_admitted else ""
 
-    async def _answer(self, scope: Scope, send: Send, audience: str) -> None:
-        if not audience or scope["method"] not in {"GET", "HEAD"}:
-            await _send_body(send, b"")
-            return
+    async def _answer(self, request: Request, audience: str) -> Response:
+        if not audience or request.method not in {"GET", "HEAD"}:
+            return _found_or_empty(b"")
         nonce = self._local.nonce(audience)
+        response = await self._content(request, audience, nonce)
+        response.headers["dpip-nonce"] = nonce
+        return response
 
-        async def with_nonce(message: Message) -> None:
-            if "headers" in message:
-                message["headers"] = [*message["headers"], (b"dpip-nonce", nonce.encode())]
-            await send(message)
-
+    async def _content(self, request: Request, audience: str, nonce: str) -> Response:
         def knows(key: str) -> bool:
-            return _has(scope, b"dpip-proof", proof(key, audience, nonce))
+            return _has(request, b"dpip-proof", proof(key, audience, nonce))
 
-        kind, _, prefix = scope["path"].removeprefix(ROOT).partition("/")
+        kind, _, prefix = request["path"].removeprefix(ROOT).partition("/")
         body = b""
-        if scope["path"] == HELLO:
-            body = self._hello(scope, audience)
+        if request["path"] == HELLO:
+            body = self._hello(request, audience)
         elif len(prefix) != PREFIX_LENGTH:
             pass
         elif kind == ContentKind.STORED:
@@ -165,19 +168,19 @@ class PeerServer:
                 keys = await self._archives.siblings(prefix, knows)
             body = " ".join(key[:PREFIX_LENGTH] for key in keys).encode()
         elif kind == ContentKind.BLOCKS:
-            body = await self._blocks(prefix, knows, header(scope, b"dpip-blocks") or "")
-        elif await self._send_arriving(scope, with_nonce, knows) or await self._send_stored(
-            scope, with_nonce, knows, kind
+            body = await self._blocks(prefix, knows, header(request, b"dpip-blocks") or "")
+        elif piece := await self._arriving(request, knows) or await self._stored(
+            request, knows, kind
         ):
-            return
-        await _send_body(with_nonce, body)
+            return piece
+        return _found_or_empty(body)
 
-    def _hello(self, scope: Scope, audience: str) -> bytes:
+    def _hello(self, request: Request, audience: str) -> bytes:
         local, table = self._local, self._network.table
-        caller_id, url = header(scope, b"dpip-id") or "", header(scope, b"dpip-url")
+        caller_id, url = header(request, b"dpip-id") or "", header(request, b"dpip-url")
         hello = Hello(local.id, local.port)
         if url is None:
-            address, port = scope["client"][0], _number(scope, b"dpip-port")
+            address, port = request["client"][0], _number(request, b"dpip-port")
             url = PeerLocation.at(address, port).url
             table.add_address(address, port)
             hello.proof = local.secret and proof(local.secret, "answer", audience, caller_id)
@@ -195,26 +198,21 @@ class PeerServer:
         async with self._packing:
             return await asyncio.to_thread(self._recipes.pack, recipe, cids.split())
 
-    async def _send_arriving(self, scope: Scope, send: Send, knows: KnowsKey) -> bool:
-        content = self._contents.get(scope["path"])
+    async def _arriving(self, request: Request, knows: KnowsKey) -> Response | None:
+        content = self._contents.get(request["path"])
         if content is None or not (knows(content.id.key) and await content.is_shared()):
-            return False
-        if scope["method"] == "GET":
-            await self._wait_for_piece(content, _number(scope, b"dpip-offset"))
+            return None
+        if request.method == "GET":
+            await self._wait_for_piece(content, _number(request, b"dpip-offset"))
         elif len(content.askers) < MAX_PEERS:
-            content.askers.add((header(scope, b"dpip-id") or "")[:PREFIX_LENGTH])
-        if scope["path"] not in self._contents:
-            return False
+            content.askers.add((header(request, b"dpip-id") or "")[:PREFIX_LENGTH])
+        if request["path"] not in self._contents:
+            return None
         try:
-            file = content.path.open("rb")
+            file = resources(request).enter_context(content.path.open("rb"))
         except OSError:
-            await send_whole(send, 200, _headers(content.stage, 0, 0))
-            return True
-        with file:
-            await _send_piece(
-                scope, send, file, (content.stage, content.available()), is_local=True
-            )
-        return True
+            return Response(headers=_headers(content.stage, 0, 0))
+        return _piece(request, file, (content.stage, content.available()), is_local=True)
 
     async def _wait_for_piece(self, content: SharedContent, offset: int) -> None:
         for pause in PAUSES:
@@ -224,60 +222,54 @@ class PeerServer:
                 return
             await asyncio.sleep(pause)
 
-    async def _send_stored(self, scope: Scope, send: Send, knows: KnowsKey, kind: str) -> bool:
-        prefix = scope["path"][-PREFIX_LENGTH:]
+    async def _stored(self, request: Request, knows: KnowsKey, kind: str) -> Response | None:
+        prefix = request["path"][-PREFIX_LENGTH:]
         if kind == ContentKind.METADATA and (body := await self._archives.metadata(prefix, knows)):
             holding = Stage.COMPLETE, len(body)
-            await _send_piece(scope, send, io.BytesIO(body), holding, is_local=False)
-            return True
+            return _piece(request, io.BytesIO(body), holding, is_local=False)
         if kind != ContentKind.FILE or (found := await self._archives.find(prefix, knows)) is None:
-            return False
+            return None
         sha256, size = found
-        if scope["method"] == "HEAD":
+        if request.method == "HEAD":
             recipe = await self._archives.recipe(sha256)
-            await send_whole(send, 200, _headers(Stage.COMPLETE, size, 0, str(recipe or "")))
-            return True
+            return Response(headers=_headers(Stage.COMPLETE, size, 0, str(recipe or "")))
         file = None
         with contextlib.suppress(DpipError, OSError):
             archive = await self._archives.open(sha256)
-            file = archive.open() if archive else None
+            file = resources(request).enter_context(archive.open()) if archive else None
         if file is None or archive is None:
-            return False
-        with file:
-            is_local = archive.path is not None
-            await _send_piece(scope, send, file, (Stage.COMPLETE, archive.size), is_local=is_local)
-        return True
+            return None
+        is_local = archive.path is not None
+        return _piece(request, file, (Stage.COMPLETE, archive.size), is_local=is_local)
 
 
-def _has(scope: Scope, name: bytes, expected: str) -> bool:
-    return hmac.compare_digest((header(scope, name) or "").encode(), expected.encode())
+def _has(request: Request, name: bytes, expected: str) -> bool:
+    return hmac.compare_digest((header(request, name) or "").encode(), expected.encode())
 
 
-async def _send_body(send: Send, body: bytes) -> None:
-    headers = [(b"content-length", b"%d" % len(body)), (b"cache-control", b"no-store")]
-    await send_whole(send, 200 if body else 404, headers, body)
+def _found_or_empty(body: bytes) -> Response:
+    return Response(body, 200 if body else 404, {"cache-control": "no-store"})
 
 
-async def _send_piece(
-    scope: Scope, send: Send, file: BinaryIO, holding: tuple[Stage, int], *, is_local: bool
-) -> None:
-    offset = _number(scope, b"dpip-offset")
-    count = min(holding[1] - offset, MAX_PIECE) if scope["method"] == "GET" else 0
+def _piece(
+    request: Request, file: BinaryIO, holding: tuple[Stage, int], *, is_local: bool
+) -> Response:
+    offset = _number(request, b"dpip-offset")
+    count = min(holding[1] - offset, MAX_PIECE) if request.method == "GET" else 0
     if count <= 0:
-        await send_whole(send, 200, _headers(*holding, 0))
-        return
-    await send({"type": "http.response.start", "status": 200, "headers": _headers(*holding, count)})
-    await send_file(send, file, offset, count, is_local=is_local)
+        return Response(headers=_headers(*holding, 0))
+    chunks = file_chunks(file, offset, count, is_local=is_local)
+    return StreamedResponse(chunks, 200, _headers(*holding, count))
 
 
-def _headers(stage: Stage, available: int, length: int, recipe: str = "") -> Headers:
-    return [
-        (b"dpip-holding", f"{stage} {available} {recipe}".strip().encode()),
-        (b"content-length", b"%d" % length),
-        (b"cache-control", b"no-store"),
-    ]
+def _headers(stage: Stage, available: int, length: int, recipe: str = "") -> dict[str, str]:
+    return {
+        "dpip-holding": f"{stage} {available} {recipe}".strip(),
+        "content-length": str(length),
+        "cache-control": "no-store",
+    }
 
 
-def _number(scope: Scope, name: bytes) -> int:
-    text = (header(scope, name) or "")[:18]
+def _number(request: Request, name: bytes) -> int:
+    text = (header(request, name) or "")[:18]
     return int(text) if text.isascii() and text.isdigit() else 0

@@ -10,23 +10,24 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import msgspec
+from starlette.responses import Response
 
 from dpip.simple.render import is_file_key
 from dpip.simple.repository import FileNotFound
-from dpip.simple.server.asgi import send_whole
-from dpip.simple.server.file_responses import requested_file
-from dpip.simple.server.routes import Router
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from dpip.simple.server.asgi import Receive, Scope, Send
+    from starlette.requests import Request
 
-MEDIA_TYPE = b"application/vnd.pypi.integrity.v1+json"
+    from dpip.simple.server.file_responses import RequestedFile
 
 
-class IntegrityApplication(Router):
-    """ASGI application for `/integrity/`.
+MEDIA_TYPE = "application/vnd.pypi.integrity.v1+json"
+
+
+class ProvenanceResponses:
+    """Answers requests for provenance.
 
     `find` returns an uploaded file's attestations as a JSON list, or None. `find_stored` returns
     the provenance object of another file by its key, or raises the errors of a FileSource.
@@ -37,21 +38,15 @@ class IntegrityApplication(Router):
     ) -> None:
         self._find = find
         self._find_stored = find_stored
-        super().__init__(
-            {
-                "GET /integrity/{filename}": self._of_upload,
-                "GET /integrity/{_:rest}": self._of_download,
-            }
-        )
 
-    async def _of_download(self, scope: Scope, _receive: Receive, send: Send) -> None:
-        key, filename = requested_file(scope)
-        if not is_file_key(key):
-            raise FileNotFound(f"no provenance for {filename[:200]!r}")
-        body = await self._find_stored(key, filename)
-        await send_whole(send, 200, [(b"content-type", MEDIA_TYPE)], body)
+    async def of_download(self, _request: Request, file: RequestedFile) -> Response:
+        """Return the provenance of a file from another index."""
+        if not is_file_key(file.key):
+            raise FileNotFound(f"no provenance for {file.filename[:200]!r}")
+        return Response(await self._find_stored(file.key, file.filename), media_type=MEDIA_TYPE)
 
-    async def _of_upload(self, _scope: Scope, _receive: Receive, send: Send, filename: str) -> None:
+    async def of_upload(self, _request: Request, filename: str) -> Response:
+        """Return the provenance of an uploaded file."""
         attestations = self._find(filename)
         if attestations is None:
             raise FileNotFound(f"no provenance for {filename[:200]!r}")
@@ -60,4 +55,4 @@ class IntegrityApplication(Router):
             "attestations": msgspec.json.decode(attestations),
         }
         body = msgspec.json.encode({"version": 1, "attestation_bundles": [bundle]})
-        await send_whole(send, 200, [(b"content-type", MEDIA_TYPE)], body)
+        return Response(body, media_type=MEDIA_TYPE)

@@ -17,6 +17,7 @@ from urllib.parse import quote
 
 import msgspec
 from packaging.version import InvalidVersion, Version
+from starlette.responses import Response
 
 from dpip.errors import DpipError
 from dpip.simple import json_codec
@@ -25,20 +26,19 @@ from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
 from dpip.simple.render import file_key
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvalid
-from dpip.simple.server.asgi import PUBLIC_URL, header, send_error, send_whole
 from dpip.simple.server.lock_writers import locks_all_files
-from dpip.simple.server.routes import Router
+from dpip.simple.server.requests import PUBLIC_URL, header
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
 
+    from starlette.requests import Request
+
     from dpip.simple.model import File, Project
-    from dpip.simple.repository import PageSource
-    from dpip.simple.server.asgi import Receive, Scope, Send
-    from dpip.simple.server.page_responses import View
+    from dpip.simple.repository import PageSource, StoredPage
 
     ReadMetadata = Callable[[str, str], Awaitable[bytes]]
-    Application = Callable[[Scope, Receive, Send], Awaitable[None]]
+    Relink = Callable[[StoredPage], Awaitable[StoredPage]]
 
 UNKNOWN_TIME = "1970-01-01T00:00:00Z"
 """Used if the upload time is unknown, because clients require one."""
@@ -50,37 +50,30 @@ class NoVulnerabilityData(DpipError):
     """A program asks about a release, and may take the node's answer for "no vulnerabilities"."""
 
     slug = "no-vulnerability-data"
+    # Not 404, after which pip-audit skips a package and reports no vulnerabilities.
+    http_status = 403
     default_hint = "ask the index itself, or audit offline; see docs/how-to/bad-releases.md"
 
 
-class LegacyJsonApplication(Router):
-    """ASGI application for `/pypi/`, based on rendered pages.
+class JsonResponses:
+    """Answers requests for the JSON API from rendered pages.
 
     Single versions need `read_metadata`, which returns the metadata of a file by its key and name.
-    `view` is that of `PageResponses`.
     """
 
-    def __init__(
-        self,
-        pages: PageSource,
-        read_metadata: ReadMetadata | None = None,
-        view: View | None = None,
-    ) -> None:
+    def __init__(self, pages: PageSource, read_metadata: ReadMetadata | None = None) -> None:
         self._pages = pages
         self._read_metadata = read_metadata
-        self._view = view
-        paths = "GET /pypi/{name}/json", "GET /pypi/{name}/{version}/json"
-        super().__init__(dict.fromkeys(paths, self._answer))
 
-    async def _answer(
-        self, scope: Scope, _receive: Receive, send: Send, name: str, version: str = ""
-    ) -> None:
-        """Raises the errors of PageSource.page."""
-        if version and not (self._read_metadata and locks_all_files(scope)):
-            # Not 404, after which pip-audit skips a package and reports no vulnerabilities.
-            error = NoVulnerabilityData("this node does not know all about a release")
-            await send_error(send, error, status=403)
-            return
+    async def answer(
+        self, request: Request, name: str, version: str = "", *, relink: Relink | None = None
+    ) -> Response:
+        """Describe a project, or one version. Raises the errors of PageSource.page.
+
+        `relink` returns a page with the links that the client needs, instead of the node's.
+        """
+        if version and not (self._read_metadata and locks_all_files(request)):
+            raise NoVulnerabilityData("this node does not know all about a release")
         if not is_valid_name(name):
             raise ProjectNotFound(f"invalid project name {name[:200]!r}")
         page = await self._pages.page(normalize(name))
@@ -92,17 +85,15 @@ class LegacyJsonApplication(Router):
             # Tools copy these files into lock files, and poetry caches them for ever.
             page = page.complete
             stored = json_codec.decode_project(page.json)
-        linked = page if self._view is None else await self._view(scope, page)
+        linked = page if relink is None else await relink(page)
         project = stored if linked is page else json_codec.decode_project(linked.json)
-        content = legacy(project, _origin(scope), page.last_serial)
+        content = legacy(project, _origin(request), page.last_serial)
         if version:
             content = await self._release(content, version, stored, available)
-        headers = [(b"content-type", b"application/json"), (b"cache-control", b"max-age=10")]
+        headers = {"content-type": "application/json", "cache-control": "max-age=10"}
         if page.last_serial is not None:
-            headers.append((b"x-pypi-last-serial", b"%d" % page.last_serial))
-        body = msgspec.json.encode(content)
-        headers.append((b"content-length", b"%d" % len(body)))
-        await send_whole(send, 200, headers, body if scope["method"] != "HEAD" else b"")
+            headers["x-pypi-last-serial"] = str(page.last_serial)
+        return Response(msgspec.json.encode(content), 200, headers)
 
     async def _release(
         self, content: dict[str, Any], version: str, project: Project, available: set[str]
@@ -141,18 +132,6 @@ class LegacyJsonApplication(Router):
             "yanked_reason": files[0]["yanked_reason"] if yanked else None,
         }
         return {**content, "urls": files}
-
-
-class PackagesApplication:
-    """ASGI application for `/packages/<key>/<filename>`, the same as `/files/<key>/<filename>`."""
-
-    def __init__(self, files: Application) -> None:
-        self._files = files
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle one request."""
-        path = "/files" + scope["path"].removeprefix("/packages")
-        await self._files({**scope, "path": path}, receive, send)
 
 
 def legacy(project: Project, origin: str, serial: int | None) -> dict[str, Any]:
@@ -216,6 +195,6 @@ def _parsed(text: str) -> Version | str:
         return text
 
 
-def _origin(scope: Scope) -> str:
-    host = header(scope, b"host") or "127.0.0.1"
-    return scope.get(PUBLIC_URL) or f"{scope.get('scheme', 'http')}://{host}"
+def _origin(request: Request) -> str:
+    host = header(request, b"host") or "127.0.0.1"
+    return request.get(PUBLIC_URL) or f"{request.get('scheme', 'http')}://{host}"

@@ -22,14 +22,15 @@ from dpip.simple.filenames import release_of
 from dpip.simple.json_codec import decode_project
 from dpip.simple.model import version_in
 from dpip.simple.render import encode_page
-from dpip.simple.server.asgi import header
+from dpip.simple.server.requests import header
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from starlette.requests import Request
+
     from dpip.simple.model import File
     from dpip.simple.repository import StoredPage
-    from dpip.simple.server.asgi import Scope
 
     StoredMetadata = Callable[[str], bytes | None]
     """Returns the metadata of a file by its key, if that needs no download."""
@@ -40,9 +41,9 @@ _USER_AGENTS = re.compile(
 )
 
 
-def locks_all_files(scope: Scope) -> bool:
+def locks_all_files(request: Request) -> bool:
     """Return whether the client of a request may write all files of a release into a lock file."""
-    return _USER_AGENTS.match(header(scope, b"user-agent") or "") is not None
+    return _USER_AGENTS.match(header(request, b"user-agent") or "") is not None
 
 
 def with_all_files(page: StoredPage, stored_metadata: StoredMetadata) -> StoredPage:

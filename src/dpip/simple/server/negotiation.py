@@ -18,6 +18,7 @@ class NotAcceptable(DpipError):
     """The client accepts none of the formats of an index page."""
 
     slug = "not-acceptable"
+    http_status = 406
     default_hint = f"use text/html, {PREFIX}v1+html or {PREFIX}v1+json"
 
 

@@ -1,36 +1,30 @@
 """Upload API (`twine upload`, `uv publish`): authentication, validation and storage.
 
-`check` validates the form and the uploaded file. The ASGI application authenticates the client,
-writes the file to a temporary directory and passes it to an `UploadReceiver`. Uploading the same
-file again succeeds, so that an interrupted release can be repeated. Other content under the same
-name is rejected.
+`check` validates the form and the uploaded file, which `upload_server.py` then passes to an
+`UploadReceiver`. Uploading the same file again succeeds, so that an interrupted release can be
+repeated. Other content under the same name is rejected.
 """
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import hashlib
 import json
-import tempfile
 from dataclasses import dataclass, field
 from email.message import Message
-from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Protocol
 
 from python_multipart.exceptions import ParseError
 from python_multipart.multipart import MultipartParser
 
 from dpip.errors import DpipError
-from dpip.simple.archive_metadata import Distribution, DistributionInvalid, read_distribution
+from dpip.simple.archive_metadata import Distribution, read_distribution
 from dpip.simple.names import normalize
 from dpip.simple.routing import PRIVATE, Routes
-from dpip.simple.server.asgi import MethodNotAllowed, send_whole
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Mapping
-
-    from dpip.simple.server.asgi import Receive, Scope, Send
+    from collections.abc import AsyncIterator
+    from pathlib import Path
 
 
 # Form parser. The upload API is not standardized; twine, `uv publish` and flit send text fields,
@@ -47,6 +41,7 @@ class UploadInvalid(DpipError):
     """The upload is not a valid form, or its fields contradict each other."""
 
     slug = "upload-invalid"
+    http_status = 400
     side = "theirs"
 
 
@@ -54,6 +49,7 @@ class UploadTooLarge(DpipError):
     """The uploaded file or one of its fields is too large."""
 
     slug = "upload-too-large"
+    http_status = 413
     side = "theirs"
 
 
@@ -199,6 +195,7 @@ class UploadForbidden(DpipError):
     """The token is missing or invalid, or not valid for this project."""
 
     slug = "upload-forbidden"
+    http_status = 403
     default_hint = "use the name __token__ and a token from `dpip private token add`"
 
 
@@ -206,6 +203,7 @@ class FileExists(DpipError):
     """Another file with this name was released before. Released files cannot be changed."""
 
     slug = "file-already-exists"
+    http_status = 400
     default_hint = "release a new version"
 
 
@@ -312,85 +310,3 @@ def _attestations(text: str) -> str | None:
     if not isinstance(value, list):
         raise UploadInvalid("attestations must be a JSON list (PEP 740)")
     return text
-
-
-_TEXT = (b"content-type", b"text/plain; charset=utf-8")
-STATUS: Mapping[type[DpipError], int] = {
-    UploadForbidden: 403,
-    FileExists: 400,
-    UploadInvalid: 400,
-    DistributionInvalid: 400,
-    UploadTooLarge: 413,
-}
-
-
-class UploadServer:
-    """ASGI application for POST `/legacy/`.
-
-    `scratch` must be on the same file system as the store, so that accepted files can be moved
-    without copying.
-    """
-
-    def __init__(
-        self, tokens: TokenStore, uploads: UploadReceiver, scratch: Path, *, max_file_size: int
-    ) -> None:
-        self._tokens = tokens
-        self._uploads = uploads
-        self._scratch = scratch
-        self._max_file_size = max_file_size
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle one request."""
-        if scope["method"] != "POST":
-            await _refuse(send, 405, MethodNotAllowed("use POST for uploads"))
-            return
-        headers = {key.decode("latin-1"): value for key, value in scope["headers"]}
-        try:
-            await self._receive(headers, _body(receive))
-        except DpipError as error:
-            await _refuse(send, STATUS.get(type(error), 500), error)
-            return
-        body = b"accepted (accepted)\n"
-        await send_whole(send, 200, _headers_for(body), body)
-
-    async def _receive(self, headers: dict[str, bytes], body: AsyncIterator[bytes]) -> None:
-        secret = token_from_header(headers.get("authorization", b"").decode("latin-1"))
-        grant = self._tokens.grant(secret) if secret else None
-        if grant is None:
-            raise UploadForbidden("invalid token" if secret else "uploads require a token")
-        if grant.projects == frozenset():
-            raise UploadForbidden("this token is read-only")
-        content_type = headers.get("content-type", b"").decode("latin-1")
-        # Somebody may have emptied the store since the start.
-        self._scratch.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=self._scratch, prefix="upload-") as folder:
-            path = Path(folder) / "content"
-            form = await read_form(body, content_type, path, max_file_size=self._max_file_size)
-            await self._uploads.accept(await asyncio.to_thread(check, form, path, grant))
-
-
-async def _body(receive: Receive) -> AsyncIterator[bytes]:
-    while True:
-        message = await receive()
-        if message["type"] == "http.disconnect":
-            return
-        yield message.get("body", b"")
-        if not message.get("more_body"):
-            return
-
-
-async def _refuse(send: Send, status: int, error: DpipError) -> None:
-    """Send an error as plain text. twine shows the status line, and with --verbose the body."""
-    text = f"{error.message} ({error.slug})\n" + (f"hint: {error.hint}\n" if error.hint else "")
-    headers = _headers_for(body := text.encode())
-    if status == 403:
-        headers.append((b"www-authenticate", b'Basic realm="dpip"'))
-    await send(
-        {"type": "http.response.start", "status": status, "headers": headers, "error": error}
-    )
-    await send({"type": "http.response.body", "body": body})
-
-
-def _headers_for(body: bytes) -> list[tuple[bytes, bytes]]:
-    # With a length, the response is sent in one piece, which a kill cannot cut in two.
-    return [_TEXT, (b"content-length", b"%d" % len(body))]

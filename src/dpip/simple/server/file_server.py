@@ -1,14 +1,14 @@
-"""ASGI application of the Simple repository API: `/simple/…` and `/files/…`.
-
-Errors are `DpipError`s and become small JSON responses.
-"""
+"""Serves a file, and turns to the page of its project if the file cannot be had as it is listed."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+from dataclasses import replace
 from typing import TYPE_CHECKING, Literal
 from urllib.parse import quote
+
+from starlette.responses import Response
 
 from dpip.errors import DpipError
 from dpip.simple.filenames import release_of
@@ -20,26 +20,25 @@ from dpip.simple.repository import (
     ProjectNotFound,
     UpstreamUnavailable,
 )
-from dpip.simple.server.asgi import BadRequest, send_error, send_whole
-from dpip.simple.server.file_responses import METADATA_SUFFIX, FileResponses, requested_file
+from dpip.simple.server.file_responses import METADATA_SUFFIX, FileResponses
 from dpip.simple.server.lock_writers import locks_all_files, same_release
-from dpip.simple.server.page_responses import PageResponses, naming_outage
-from dpip.simple.server.routes import Router
+from dpip.simple.server.page_responses import naming_outage
+from dpip.simple.server.requests import BadRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.simple.repository import FileSource, PageSource
-    from dpip.simple.server.asgi import Message, Receive, Scope, Send
+    from starlette.requests import Request
 
-PAGE_MAX_AGE = 10
-"""In seconds. Long enough for one install, short enough to see new releases."""
-_AGAIN = b"again"
+    from dpip.simple.repository import FileSource, PageSource
+    from dpip.simple.server.file_responses import RequestedFile
+
+_AGAIN = "again"
 """The query of a request for a file whose page has just been fetched."""
 
 
-class SimpleApplication:
-    """Serves the Simple repository API from a PageSource and a FileSource.
+class FileServer:
+    """Serves the files of an index, without access control.
 
     `stored_metadata` returns the metadata of a file by its key, if that needs no download.
     With `renews_links`, a download that is refused is tried again with the link on a new page.
@@ -58,72 +57,40 @@ class SimpleApplication:
         self._stored_metadata = stored_metadata
         self._source = pages
         self._offline = offline
-        self._pages = PageResponses(pages, stored_metadata, max_age=PAGE_MAX_AGE)
         self._files = FileResponses(files)
-        self._router = Router(
-            {
-                "GET /simple": _add_slash,
-                "GET /simple/": self._root,
-                "GET /simple/{name:rest}": self._project,
-                "GET /files/{_:rest}": self._file,
-            }
-        )
 
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handle one request. An error after the start of the response aborts it."""
-        if scope["type"] != "http":
-            return
-        started = False
-
-        async def noting_start(message: Message) -> None:
-            nonlocal started
-            started = True
-            await send(message)
-
-        try:
-            await self._router(scope, receive, noting_start)
-        except DpipError as error:
-            if started:
-                raise
-            await send_error(send, error)
-
-    async def _root(self, scope: Scope, _receive: Receive, send: Send) -> None:
-        await self._pages.root(scope, send)
-
-    async def _project(self, scope: Scope, _receive: Receive, send: Send, name: str) -> None:
-        await self._pages.project(scope, send, name)
-
-    async def _file(self, scope: Scope, _receive: Receive, send: Send) -> None:
-        key, filename = requested_file(scope)
+    async def answer(self, request: Request, file: RequestedFile) -> Response:
+        """Return a file. Raises FileNotFound, BadRequest and the errors of the source."""
+        key, filename = file.key, file.filename
         if not filename:
             raise FileNotFound("unknown path, use /files/<key>/<filename>")
         if "/" in filename:
             raise BadRequest("a file name must not contain a path", path=f"{key}/{filename}")
         try:
-            await self._files.answer(scope, send, key, filename)
+            return await self._files.answer(request, file)
         except FileNotListed:
             if (listed := await self._listed(key, filename)) == "no":
                 raise
-            if listed == "maybe" or scope["query_string"] == _AGAIN:
+            if listed == "maybe" or request["query_string"] == _AGAIN.encode():
                 raise FileUnreadable("the project page had to be fetched again") from None
             # A lock file leads to a file without its page. The client has to ask again, because
             # access control must check the file with the new page.
-            target = (b"location", b"./%b?%b" % (quote(filename).encode(), _AGAIN))
-            headers = [target, (b"cache-control", b"no-store"), (b"content-length", b"0")]
-            await send_whole(send, 307, headers)
+            headers = {"location": f"./{quote(filename)}?{_AGAIN}", "cache-control": "no-store"}
+            return Response(None, 307, headers)
         except AccessDenied as error:
             # Signed links expire.
             if not self._renews_links or await self._listed(key, filename) == "no":
                 raise
             try:
-                await self._files.answer(scope, send, key, filename)
+                return await self._files.answer(request, file)
             except FileNotListed:
                 raise error from None
         except UpstreamUnavailable:
-            other = await self._other_metadata(filename) if locks_all_files(scope) else None
-            if other is None:
+            found = await self._other_metadata(filename) if locks_all_files(request) else None
+            if found is None:
                 raise
-            await self._files.answer(scope, naming_outage(send), *other)
+            other = replace(file, key=found[0], filename=found[1])
+            return naming_outage(await self._files.answer(request, other))
 
     async def _other_metadata(self, filename: str) -> tuple[str, str] | None:
         """Return the key and name of a stored metadata file that can replace a missing one."""
@@ -160,7 +127,3 @@ class SimpleApplication:
         if key.encode() in page.json:
             return "yes"
         return "maybe" if page.stale and not self._offline else "no"
-
-
-async def _add_slash(_scope: Scope, _receive: Receive, send: Send) -> None:
-    await send_whole(send, 301, [(b"location", b"simple/"), (b"content-length", b"0")])

@@ -1,0 +1,138 @@
+"""Where every request to a node begins and ends: its handler runs, and its response is sent."""
+
+from __future__ import annotations
+
+import logging
+import random
+import re
+import time
+from typing import TYPE_CHECKING
+
+from starlette.requests import Request
+
+from dpip.errors import DpipError
+from dpip.ipc.relay_protocol import PASS_THROUGH
+from dpip.ipfs.gateway.request import requested_path
+from dpip.node.access.error_answers import error_response
+from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.server.requests import header, open_resources
+from dpip.simple.server.responses import ErrorResponse
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from starlette.responses import Response
+    from starlette.types import Message, Receive, Scope, Send
+
+    from dpip.node.monitoring.metrics import RequestStats
+    from dpip.simple.server.responses import Handler
+
+log = logging.getLogger(__name__)
+REQUEST_ID = b"x-request-id"
+_SAFE_ID = re.compile(r"[A-Za-z0-9._:-]{1,64}")
+_LONGEST_PATH = 200
+
+
+class InternalError(DpipError):
+    """An unexpected error in the node; its log has the details."""
+
+    default_hint = "see the log of the node"
+
+
+class RequestMonitor:
+    """The ASGI application for a handler.
+
+    It gives each request an ID, counts it in `stats`, and logs failures. It is the one place that
+    turns the errors of handlers into responses.
+    """
+
+    def __init__(
+        self, handler: Handler, stats: RequestStats, is_owner: Callable[[Request], bool]
+    ) -> None:
+        self._handler = handler
+        self._stats = stats
+        self._is_owner = is_owner
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        request = Request(scope, receive)
+        began, status, name = time.perf_counter(), 0, _request_id(request)
+        path = requested_path(request)[:_LONGEST_PATH]
+        refused: DpipError | None = None
+        broke_off = False
+
+        # Only what is sent tells whether a response has begun, and which status koinode gave it.
+        async def noting(message: Message) -> None:
+            nonlocal status
+            if message["type"] == "http.response.start":
+                status = message["status"]
+                message = {**message, "headers": [*message["headers"], (REQUEST_ID, name.encode())]}
+            await send(message)
+
+        async def deliver(response: Response) -> None:
+            nonlocal refused
+            if isinstance(response, ErrorResponse):
+                self._note_error(f"{request.method} {path}", response, name)
+                # With this status, another host answers in place of the node.
+                refused = response.error if response.status_code != PASS_THROUGH else None
+            await response(scope, receive, noting)
+
+        try:
+            async with open_resources(request):
+                await deliver(await self._handler(request))
+        except ConnectionError:
+            # The client is gone.
+            raise
+        except Exception as raised:  # noqa: BLE001 - the border of every handler
+            error, broke_off = _as_dpip_error(raised, path, name), bool(status)
+            if broke_off:
+                # The server closes the connection, because the response is incomplete.
+                self._note_broken_off(path, error, name)
+            else:
+                await deliver(error_response(error, for_owner=self._is_owner(request)))
+        finally:
+            seconds = time.perf_counter() - began
+            text = "%s %s: HTTP %d in %.3f s (request %s)"
+            log.debug(text, request.method, path, status, seconds, name)
+            failed = broke_off or (status >= 500 and refused is not None)
+            self._stats.count(path, status, seconds, failed=failed)
+            self._stats.recent.add(request, began, refused)
+
+    def _note_broken_off(self, path: str, error: DpipError, name: str) -> None:
+        self._stats.errors[error.slug] += 1
+        cause = f"broke off {path}: {error.slug}"
+        log.warning(
+            "broke off %s: %s (request %s)", path, error.message, name, extra={"cause": cause}
+        )
+
+    def _note_error(self, asked: str, response: ErrorResponse, name: str) -> None:
+        """Count an error response, and log it unless it is the client's fault."""
+        error, status = response.error, response.status_code
+        self._stats.errors[error.slug] += 1
+        if status < 500 and not isinstance(error, UpstreamInvalid | UpstreamUnavailable):
+            return
+        log.warning(
+            "%s failed: %s (%s, HTTP %d, request %s)",
+            asked,
+            error.message,
+            error.slug,
+            status,
+            name,
+            # The text of the error may differ each time.
+            extra={"cause": f"{asked}: {error.slug}"},
+        )
+
+
+def _as_dpip_error(error: Exception, path: str, name: str) -> DpipError:
+    """Return the error for the client. The details of an unexpected one are only for the log."""
+    if isinstance(error, DpipError):
+        return error
+    cause = f"answering {path}: {error}"
+    log.error("%s (request %s)", cause, name, exc_info=error, extra={"cause": cause})
+    return InternalError("the node failed to answer")
+
+
+def _request_id(request: Request) -> str:
+    """Return the ID that a proxy gave the request, or a new one."""
+    given = header(request, REQUEST_ID)
+    return given if given and _SAFE_ID.fullmatch(given) else random.randbytes(6).hex()

@@ -1,0 +1,77 @@
+"""Hands the table of routes (`compose.py`) to Starlette's router."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from starlette import routing
+from starlette.convertors import PathConvertor, register_url_convertor
+
+from dpip.node.access.policy import nothing_at
+from dpip.simple.server.requests import require_method
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from starlette.requests import Request
+    from starlette.responses import Response
+    from starlette.types import ASGIApp
+
+    from dpip.node.access.policy import Access, Endpoint, Route, View
+    from dpip.simple.server.responses import Handler
+
+    Protect = Callable[[Access, Callable[[View], Endpoint]], Endpoint]
+
+AND_BELOW = "{_:below}"
+"""The end of a route's path for a handler that reads the rest of the path itself."""
+
+
+class _Rest(PathConvertor):
+    # Starlette's `path` drops a final newline, so a handler would get another name than was sent.
+    regex = "(?s:.*)"
+
+
+class _Below(PathConvertor):
+    regex = "(?s:/.*)?"
+
+
+register_url_convertor("rest", _Rest())
+register_url_convertor("below", _Below())
+
+
+def router(
+    routes: Iterable[Route], protect: Protect, serve: Callable[[Handler], ASGIApp]
+) -> ASGIApp:
+    """Return the application for some routes. The first whose path matches answers.
+
+    `protect` applies the access rule of a route. `serve` adds what holds for all requests, also for
+    those to unknown paths. It must return an object: Starlette takes a function for a handler.
+    """
+    rows = [routing.Route(route.path, serve(_handler(route, protect))) for route in routes]
+    return routing.Router(rows, redirect_slashes=False, default=serve(_not_found))
+
+
+def _handler(route: Route, protect: Protect) -> Handler:
+    def build(view: View) -> Endpoint:
+        endpoint = route.build(view)
+
+        # Starlette would check the method before the access rule. Its 405 would then tell
+        # strangers of a path that does not exist for them.
+        async def checking_method(request: Request, *args: Any, **parameters: str) -> Response:
+            if route.methods is not None:
+                require_method(request, route.methods)
+            return await endpoint(request, *args, **parameters)
+
+        return checking_method
+
+    protected = protect(route.access, build)
+
+    async def answer(request: Request) -> Response:
+        parameters = {name: text for name, text in request.path_params.items() if name != "_"}
+        return await protected(request, **parameters)
+
+    return answer
+
+
+async def _not_found(request: Request) -> Response:
+    raise nothing_at(request)

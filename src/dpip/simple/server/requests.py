@@ -1,0 +1,88 @@
+"""What handlers need of a request: its headers and body, and a place for open resources."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING, cast
+from urllib.parse import urlsplit
+
+from starlette.requests import ClientDisconnect
+
+from dpip.errors import DpipError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from starlette.requests import Request
+
+GET = ("GET", "HEAD")
+POST = ("POST",)
+PUBLIC_URL = "dpip.public_url"
+"""Key in the scope of a request that came through a reverse proxy: the server's URL there."""
+_RESOURCES = "dpip.resources"
+
+
+class BadRequest(DpipError):
+    """The request is invalid, for example because of its path."""
+
+    slug = "bad-request"
+    http_status = 400
+
+
+class MethodNotAllowed(DpipError):
+    """The path does not take this method."""
+
+    slug = "method-not-allowed"
+    http_status = 405
+
+
+def require_method(request: Request, allowed: Sequence[str]) -> None:
+    """Raise MethodNotAllowed unless a request has one of these methods."""
+    if request.method not in allowed:
+        error = MethodNotAllowed(f"method {request.method[:20]} is not allowed")
+        raise error.with_headers({"allow": ", ".join(allowed)})
+
+
+def header(request: Request, name: bytes) -> str | None:
+    """Return a header. Repeated ones are joined (RFC 9110, 5.3), unlike in `request.headers`."""
+    values = [value for key, value in request.scope["headers"] if key == name]
+    return b", ".join(values).decode("latin-1") if values else None
+
+
+def client_address(request: Request) -> str:
+    """Return the IP address of the client; empty if it is unknown."""
+    client = request.client
+    return client.host if client else ""
+
+
+def base_path(request: Request) -> str:
+    """Return the path below which the client sees this server, such as "/python"; mostly ""."""
+    return str(urlsplit(request.scope.get(PUBLIC_URL, "")).path)
+
+
+async def read_body(request: Request, limit: int) -> bytes:
+    """Return the body of a request. Raises BadRequest if it is cut off or above `limit` bytes."""
+    body = bytearray()
+    try:
+        async for piece in request.stream():
+            body += piece
+            if len(body) > limit:
+                raise BadRequest("the request is too large")
+    except ClientDisconnect:
+        raise BadRequest("the request is incomplete") from None
+    return bytes(body)
+
+
+def resources(request: Request) -> contextlib.AsyncExitStack:
+    """Return the stack for what a response needs after its handler has returned: an open file.
+
+    The stack is closed when the request ends. So nothing stays open if the client leaves, or if the
+    response is never sent, for example because the file has been blocked in the meantime.
+    """
+    return cast("contextlib.AsyncExitStack", request.scope[_RESOURCES])
+
+
+def open_resources(request: Request) -> contextlib.AsyncExitStack:
+    """Give a new request its `resources`. Whoever sends the response closes them afterwards."""
+    stack = request.scope[_RESOURCES] = contextlib.AsyncExitStack()
+    return stack

@@ -1,0 +1,76 @@
+"""`POST /legacy/`: HTTP for the upload API. `upload.py` has the form and its checks."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from starlette.requests import ClientDisconnect
+from starlette.responses import PlainTextResponse
+
+from dpip.errors import DpipError
+from dpip.simple.server.requests import POST, header, require_method
+from dpip.simple.server.upload import (
+    UploadForbidden,
+    UploadInvalid,
+    check,
+    read_form,
+    token_from_header,
+)
+
+if TYPE_CHECKING:
+    from starlette.requests import Request
+    from starlette.responses import Response
+
+    from dpip.simple.server.upload import TokenStore, UploadReceiver
+
+
+class UploadServer:
+    """Authenticates the client, writes its file to a temporary directory, and hands it on.
+
+    `scratch` must be on the same file system as the store, so that accepted files can be moved
+    without copying.
+    """
+
+    def __init__(
+        self, tokens: TokenStore, uploads: UploadReceiver, scratch: Path, *, max_file_size: int
+    ) -> None:
+        self._tokens = tokens
+        self._uploads = uploads
+        self._scratch = scratch
+        self._max_file_size = max_file_size
+
+    async def answer(self, request: Request) -> Response:
+        """Answer one request."""
+        try:
+            require_method(request, POST)
+            await self._receive(request)
+        except DpipError as error:
+            # twine shows the status line, and with --verbose the body as it is.
+            headers = {"content-type": "text/plain; charset=utf-8"}
+            if isinstance(error, UploadForbidden):
+                headers["www-authenticate"] = 'Basic realm="dpip"'
+            raise error.with_headers(headers) from None
+        return PlainTextResponse("accepted (accepted)\n")
+
+    async def _receive(self, request: Request) -> None:
+        secret = token_from_header(header(request, b"authorization") or "")
+        grant = self._tokens.grant(secret) if secret else None
+        if grant is None:
+            raise UploadForbidden("invalid token" if secret else "uploads require a token")
+        if grant.projects == frozenset():
+            raise UploadForbidden("this token is read-only")
+        content_type = header(request, b"content-type") or ""
+        # Somebody may have emptied the store since the start.
+        self._scratch.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=self._scratch, prefix="upload-") as folder:
+            path = Path(folder) / "content"
+            try:
+                form = await read_form(
+                    request.stream(), content_type, path, max_file_size=self._max_file_size
+                )
+            except ClientDisconnect:
+                raise UploadInvalid("the upload is incomplete", hint="try again") from None
+            await self._uploads.accept(await asyncio.to_thread(check, form, path, grant))
