@@ -24,6 +24,8 @@ from tests.waiting import until
 
 from dpip.client import control
 from dpip.home import Home
+from dpip.ipc.owner import Owner
+from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.store.catalog.catalog import Catalog
 from dpip.timeouts import Timeouts
 
@@ -66,6 +68,23 @@ def age_page(running: LocalNode) -> None:
         record = catalog.page_record("demo")
         assert record is not None
         catalog.put_page_record(replace(record, confirmed_at=time.time() - 10)).result()
+
+
+def test_a_page_is_confirmed_once_for_an_install(tmp_path: Path, index: FixtureIndex) -> None:
+    def requests_after_asking(started: float) -> int:
+        url = f"{running.url}/upstream/{index.url.removeprefix('http://')}demo/"
+        relayed = {
+            "Authorization": f"Bearer {Owner(running.home).token()}",
+            RELAY: json.dumps(RelayContext("http", started=started)),
+        }
+        assert ask(url, REFRESH | relayed)[1]["cache-control"] == "no-store"
+        return index.count("/simple/demo/")
+
+    with node(tmp_path / "home", "--index-url", index.url) as running:
+        started = time.time()
+        assert requests_after_asking(started) == 1
+        assert requests_after_asking(started) == 1
+        assert requests_after_asking(time.time()) == 2
 
 
 def test_refreshing_clients_see_a_new_release(

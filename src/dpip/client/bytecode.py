@@ -82,8 +82,9 @@ def run_pip(command: Sequence[str], environ: Mapping[str, str]) -> int:
 
 def _python_to_compile_with(command: Sequence[str], environ: Mapping[str, str]) -> Path | None:
     arguments = read_arguments(command, environ)
-    if arguments is None or (options := arguments.options).command != "install":
+    if arguments is None:
         return None
+    options = arguments.options
     is_elsewhere = options.target or options.prefix or options.root or options.dry_run
     return None if is_elsewhere or options.has_compile_option else arguments.python
 

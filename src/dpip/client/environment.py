@@ -73,7 +73,6 @@ def through_node(
     extra: Sequence[NamedIndex] = (),
     uncached: Collection[str] = (),
     exempt: Collection[str] | None = None,
-    beside: Callable[[], None] | None = None,
 ) -> Iterator[dict[str, str]]:
     """Run the proxy, and yield a copy of `environ` in which tools use it.
 
@@ -82,7 +81,7 @@ def through_node(
     notes in `report` the use of the URLs in `uncached`.
     `has_rules`: the home has routes or other rules. `is_package_tool`: the command itself is one.
     Unless `exempt` is None, package tools reach all hosts through the node but those of these
-    URLs. For `beside`, see `serving`.
+    URLs.
     """
     places = [origin(index) for index in indexes]
     proxied = _by_origin(extra, places)
@@ -130,7 +129,7 @@ def through_node(
         folder, proxy, remove = _in_new_folder(directory, prepare)
     except (DiskFull, HomeNotWritable):
         folder, proxy, remove = _in_new_folder(None, prepare)
-    with serving(proxy, remove, beside):
+    with serving(proxy, remove):
         changed = proxy_variables(proxy.url, [*places, *map(origin, uncached)], environ)
         changed |= {name: str(folder / f"{name}.pem") for name in bundles}
         if exempt is not None:

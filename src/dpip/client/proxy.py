@@ -67,7 +67,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.client.certificates import HostCertificates
-    from dpip.client.page_filter import WheelFilter
     from dpip.client.tool_settings import ToolSettings
     from dpip.http.connection_settings import ConnectionSettings
 
@@ -94,7 +93,6 @@ class NodeAccess(NamedTuple):
     token: str
     started: float | None = None
     """When a single install began. Pages that upstream has confirmed since then are current."""
-    page_filter: WheelFilter | None = None
     connect: Callable[[], socket.socket | None] | None = None
     """Replaces connecting to `url`, see `NodeLink.connect`."""
 
@@ -509,11 +507,10 @@ def _for_node(
         path = f"/upstream/{urlsplit(_url(place)).netloc}{path}"
         urls, for_all_names = proxy.extra.get(place, ((), ()))
         explicit = tuple(url for url in urls if url not in for_all_names)
-        tags = node.page_filter.tags_for(path) if node.page_filter else None
         # `copy` is atomic, and other threads may add indexes.
         timeout, asked = proxy.settings.timeout, tuple(proxy.asked.copy())
         context = RelayContext(
-            place[0], settings, tuple(urls), explicit, node.started, timeout, tags, asked
+            place[0], settings, tuple(urls), explicit, node.started, timeout, asked
         )
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):

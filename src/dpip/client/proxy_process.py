@@ -42,22 +42,11 @@ _STAYS, _ENDS = b"+", b"-"
 
 
 @contextlib.contextmanager
-def serving(
-    proxy: Proxy, clean_up: Callable[[], None], beside: Callable[[], None] | None = None
-) -> Iterator[None]:
+def serving(proxy: Proxy, clean_up: Callable[[], None]) -> Iterator[None]:
     """Run a proxy for the programs that are started in the block; call `clean_up` when it ends.
 
-    `beside` runs in a thread of the proxy's process. After the block, `proxy.report` has what
-    happened during it.
+    After the block, `proxy.report` has what happened during it.
     """
-
-    @contextlib.contextmanager
-    def running() -> Iterator[None]:
-        with proxy:
-            if beside is not None:
-                threading.Thread(target=beside, daemon=True).start()
-            yield
-
     with contextlib.ExitStack() as stack:
         stack.callback(clean_up)
         if sys.platform == "linux" and HAS_PROC and threading.active_count() == 1:
@@ -68,7 +57,7 @@ def serving(
                     channel.close()
                     os.close(held)
                     _detach()
-                    with running():
+                    with proxy:
                         _wait_for_programs(proxy, far_end, watched)
                     clean_up()
                 finally:
@@ -93,7 +82,7 @@ def serving(
                     with contextlib.suppress(ChildProcessError):
                         os.waitpid(pid, 0)
         else:
-            with running():
+            with proxy:
                 yield
 
 

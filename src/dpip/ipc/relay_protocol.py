@@ -6,7 +6,6 @@ import json
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.http.connection_settings import ConnectionSettings
-from dpip.simple.wheel_tags import WheelTags  # noqa: TC001 - msgspec reads the annotations
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -43,9 +42,8 @@ class RelayContext(NamedTuple):
     `indexes` are those that the command is known to use on this host, for pages or for files;
     `explicit` those that the user has chosen for certain packages. `started` is when a single
     install began, in seconds since the epoch: a page confirmed since then is current. `timeout`
-    is for how many seconds the user has told the tool to wait for data, or 0. With `tags`, pages
-    lack the wheels that the tool cannot install. `asked` are the indexes from which the command
-    has got pages.
+    is for how many seconds the user has told the tool to wait for data, or 0. `asked` are the
+    indexes from which the command has got pages.
     """
 
     scheme: str
@@ -54,7 +52,6 @@ class RelayContext(NamedTuple):
     explicit: tuple[str, ...] = ()
     started: float | None = None
     timeout: float = 0.0
-    tags: WheelTags | None = None
     asked: tuple[str, ...] = ()
 
 

@@ -55,14 +55,6 @@ def pip_configuration(environ: Mapping[str, str]) -> list[Path]:
     return [*(folder / "pip" / PIP_FILE for folder in folders), *others]
 
 
-def pip_cache(environ: Mapping[str, str]) -> Path:
-    """Return pip's cache directory, unless its configuration names another one."""
-    if _IS_WINDOWS:
-        return Path(environ.get("LOCALAPPDATA") or Path.home() / "AppData/Local", "pip", "cache")
-    default = Path.home() / ("Library/Caches" if _IS_MAC else ".cache")
-    return Path(environ.get("XDG_CACHE_HOME") or default, "pip")
-
-
 def uv_configuration(environ: Mapping[str, str], *, for_all_users: bool) -> Path:
     """Return the configuration file of uv for this user, or for all users."""
     if not for_all_users:

@@ -114,7 +114,6 @@ class PackageApplications:
             files=view.files,
             validator=view.pages.validator,
             origin=origin,
-            confirmed_at=self.stored.catalog.confirmed_at,
         )
 
     def _is_unrestricted(self) -> bool:

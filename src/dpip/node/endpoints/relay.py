@@ -4,8 +4,7 @@ Through dpip a command must give the same result as without it. So the node send
 request (target, Accept, User-Agent, login), connects as the tool would, and returns the host's
 status and bytes. On the way it keeps pages and files, for outages and for the next time:
 
-    a page     is relayed and then stored. It is rewritten only for a rule or an outage,
-               and pip's lacks wheels that it cannot install.
+    a page     is relayed and then stored. It is rewritten only for a rule or an outage.
     a file     that a stored page lists at this URL comes from the store, else from peers or the
                host, and is verified. `file_claims.py` decides which page is believed. HEAD and
                small ranges start no download (`simple/server/file_responses.py`).
@@ -212,7 +211,7 @@ class Relay:
             return sorted(found)[:MAX_FILE_HOSTS]
 
         await self._writes.finish_all()
-        # The node fetches ahead of the command, and must not use an older login than the tool.
+        # With an older login than the tool's, the node would not take its pages for upstream's.
         await self._index.upstream.read_login_again()
         found = await self._upstream_hosts.describe()
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}

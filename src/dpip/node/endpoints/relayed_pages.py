@@ -16,14 +16,13 @@ from dpip.ipc.relay_protocol import ROUTED, WITHHELD_RELEASES
 from dpip.node.guarding import WITHHELD
 from dpip.simple import html_codec, json_codec
 from dpip.simple.render import file_key, render
-from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
+from dpip.simple.repository import ProjectNotFound
 from dpip.simple.response import PageResponse
 from dpip.simple.server.asgi import header, send_whole
 from dpip.simple.server.conditions import is_not_modified
 from dpip.simple.server.lock_writers import locks_all_files, with_all_files
 from dpip.simple.server.negotiation import PageFormat
 from dpip.simple.server.page_responses import STALE
-from dpip.simple.wheel_filter import supported_only, with_files
 from dpip.store.catalog.file_records import to_records
 from dpip.store.catalog.page_values import offered
 
@@ -35,21 +34,16 @@ if TYPE_CHECKING:
     from dpip.simple.model import Project
     from dpip.simple.repository import StoredPage
     from dpip.simple.server.asgi import Message, Send
-    from dpip.simple.wheel_tags import WheelTags
     from dpip.store.catalog.file_records import FileRecord
 
 
 async def files_in(
     response: PageResponse, name: str, filename: str, cache: CachedIndex
 ) -> list[FileRecord]:
-    """Return the files with one name and a SHA-256 on a page, without decoding the others.
-
-    This may miss a file with an unusual URL. Raises UpstreamInvalid.
-    """
+    """Return the files with one name and a SHA-256 on a page. Raises UpstreamInvalid."""
 
     def search() -> list[FileRecord]:
-        body = with_files(response.body, lambda url: filename in url, is_json=response.is_json)
-        project = offered(msgspec.structs.replace(response, body=body).decode(name))
+        project = offered(response.decode(name))
         files = to_records(
             cache.catalog.with_known_facts(project), filename, cache.catalog.index_url
         )
@@ -157,29 +151,14 @@ def _withheld(guard: Guard, name: str) -> list[str]:
     return [f"{release} ({kind})" for kind, release in last.items()]
 
 
-def _for_tags(response: PageResponse, tags: WheelTags) -> PageResponse:
-    """Return a page without the wheels for other platforms, and without its validators.
-
-    A cache that had them would take this page for the complete one.
-    """
-    try:
-        body = supported_only(response.body, tags, is_json=response.is_json)
-    except UpstreamInvalid:
-        return response
-    headers = {k: v for k, v in response.headers.items() if k not in {"etag", "last-modified"}}
-    return msgspec.structs.replace(response, body=body, headers=headers)
-
-
 async def send_response(
     request: ToolRequest, send: Send, response: PageResponse, name: str, *, is_stale: bool = False
 ) -> None:
     """Send the response of an index. `is_stale` marks it as stored, which the proxy reports."""
-    if request.context.tags and response.status == 200:
-        response = _for_tags(response, request.context.tags)
     fields = dict(response.headers)
     # From a tool's own cache, a page would list files that are blocked or offline by then.
     # For pip, writing a page also takes longer than getting it again.
-    is_for_install = request.context.started is not None or request.context.tags is not None
+    is_for_install = request.context.started is not None
     is_kept = not is_for_install and not is_stale and response.status == 200
     fields["cache-control"] = "max-age=0" if is_kept else "no-store"
     pairs = (*fields.items(), *(("set-cookie", cookie) for cookie in response.cookies))

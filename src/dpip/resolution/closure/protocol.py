@@ -33,9 +33,6 @@ if TYPE_CHECKING:
 PATH = "/resolve/v1/closure"
 ORIGINS_PATH = "/resolve/v1/origins"
 """`POST` with a list of [key, filename], as in `/files/`, returns their origins in this order."""
-MISSING_PATH = "/resolve/v1/missing"
-"""`POST` with a closure request returns [path, upstream's URL] of the solution's files that are not
-stored, largest first. The node then checks their pages with upstream, as pip will demand."""
 ENCODINGS = "xz, gzip"
 """Encodings that a client accepts. A long response in xz saves a round trip over gzip."""
 MAX_REQUEST = 4 * 2**20
@@ -208,4 +205,3 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
 
 decode_files = msgspec.json.Decoder(list[tuple[str, str]]).decode
 decode_origins = msgspec.json.Decoder(list[Origin | None]).decode
-decode_missing = msgspec.json.Decoder(list[tuple[str, str]]).decode

@@ -12,11 +12,9 @@ import asyncio
 import contextlib
 import gzip
 import lzma
-import time
 from functools import cached_property
 from hashlib import blake2b
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
 import msgspec
 from cachetools import LRUCache
@@ -39,8 +37,6 @@ if TYPE_CHECKING:
     from dpip.simple.server.asgi import Receive, Scope, Send
 
 MAX_CACHED_RESPONSES = 256
-MAX_CONFIRMING = 8
-"""Pages that are confirmed at once. Those that pip is waiting for must not queue behind them."""
 
 
 class ClosureApplication:
@@ -48,7 +44,7 @@ class ClosureApplication:
 
     `validator` returns the ETag of a fresh page, if that is cheaper than reading the page. `origin`
     returns where a file comes from by its key and name, or None if the request must not learn it.
-    `read_page` replaces `pages.page`. `confirmed_at` returns when upstream last confirmed a page.
+    `read_page` replaces `pages.page`.
     """
 
     def __init__(
@@ -59,16 +55,13 @@ class ClosureApplication:
         validator: Callable[[str], Awaitable[str | None]] | None = None,
         origin: Callable[[Scope, str, str], protocol.Origin | None] = lambda *_: None,
         read_page: Callable[[str], Awaitable[StoredPage]] | None = None,
-        confirmed_at: Callable[[str], float] = lambda _name: 0.0,
     ) -> None:
         self._origin = origin
-        self._confirmed_at = confirmed_at
         self._pages = pages
         self._files = files
         self._sources = NodeFacts(read_page or pages.page, files, validator)
         self._responses: LRUCache[bytes, CachedClosure] = LRUCache(MAX_CACHED_RESPONSES)
         self._tasks: set[asyncio.Task[None]] = set()
-        self._confirming = asyncio.Semaphore(MAX_CONFIRMING)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
@@ -82,7 +75,6 @@ class ClosureApplication:
         return Router(
             {
                 f"POST {protocol.PATH}": self._answer_closure,
-                f"POST {protocol.MISSING_PATH}": self._answer_missing,
                 f"POST {protocol.ORIGINS_PATH}": self._answer_origins,
             }
         )
@@ -90,10 +82,6 @@ class ClosureApplication:
     async def _answer_closure(self, scope: Scope, receive: Receive, send: Send) -> None:
         asked = await read_body(scope, receive, protocol.MAX_REQUEST)
         await _send(send, *await self._for(scope).respond(asked, _accepted(scope)))
-
-    async def _answer_missing(self, scope: Scope, receive: Receive, send: Send) -> None:
-        asked = await read_body(scope, receive, protocol.MAX_REQUEST)
-        await _send(send, "identity", protocol.encode(await self._missing(scope, asked)))
 
     async def _answer_origins(self, scope: Scope, receive: Receive, send: Send) -> None:
         asked = await read_body(scope, receive, protocol.MAX_REQUEST)
@@ -106,27 +94,6 @@ class ClosureApplication:
         except msgspec.DecodeError as error:
             raise BadRequest(f"invalid list of files: {error}") from None
         return gzip.compress(protocol.encode([self._origin(scope, *file) for file in files]), 1)
-
-    async def _missing(self, scope: Scope, body: bytes) -> list[tuple[str, str]]:
-        """Return the files of a solution that are not stored, and start to confirm its pages."""
-        started = time.time()
-        _, outcome = await self._run(_decode(body)[1])
-        pins = outcome.pins if isinstance(outcome, Solution) else ()
-        missing = []
-        for pin in sorted(pins, key=lambda pin: -(pin.file.size or 0)):
-            if self._confirmed_at(pin.name) < started:
-                self._in_background(self._confirm(pin.name))
-            path, filename = urlsplit(pin.file.url).path, pin.file.filename
-            key = path.split("/")[-2]
-            if self._files.whole(key, filename) is None:
-                origin = self._origin(scope, key, filename)
-                missing.append((path, origin.url if origin else ""))
-        return missing
-
-    async def _confirm(self, name: str) -> None:
-        with contextlib.suppress(DpipError):
-            async with self._confirming:
-                await self._pages.confirmed(name)
 
     def _in_background(self, work: Coroutine[None, None, None]) -> None:
         task = asyncio.create_task(work)

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 
     from dpip.client.node_link import NodeLink
     from dpip.client.project_indexes import NamedIndex
-    from dpip.client.proxy import NodeAccess
     from dpip.client.proxy_report import ProxyReport
     from dpip.client.tool_settings import ToolSettings
     from dpip.settings import Settings
@@ -37,7 +36,8 @@ LOCAL = frozenset(
 )
 """Commands of pip that use no index: no node is started for them."""
 REMOTE = frozenset({"download", "index", "install", "list", "lock", "search", "wheel"})
-LOOK_AHEAD = frozenset({"download", "install"})
+INSTALLS = frozenset({"download", "install"})
+"""Commands of pip for which the index is asked for each page only once, also by their builds."""
 NO_NODE = "--no-node"
 """The option that runs a command with the user's own settings."""
 _STOPPED = frozenset({129, 130, 143})
@@ -248,7 +248,7 @@ def environment_through_node(
         return
     if warning := control.outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
-    is_install = tuple(command[1:3]) == ("-m", "pip") and not LOOK_AHEAD.isdisjoint(command)
+    is_install = tuple(command[1:3]) == ("-m", "pip") and not INSTALLS.isdisjoint(command)
     node = NodeAccess(url, link.token, time.time() if is_install else None, connect=link.connect)
     aliases = [url.replace("127.0.0.1", host) for host in ("localhost", *loaded.allowed_hosts)]
     known = [*found["urls"], *(f"{each}/simple/" for each in (url, *aliases))]
@@ -270,7 +270,7 @@ def environment_through_node(
     with (
         _guarded(command, loaded, link),
         through_node(
-            _with_page_filter(node, command) if is_install else node,
+            node,
             found["origins"],
             Home(loaded.home.absolute()).tools,
             own,
@@ -282,7 +282,6 @@ def environment_through_node(
             extra=_with_file_hosts(extra, found["file_origins"]),
             uncached=[*direct, *find_links(command, Path.cwd(), own)],
             exempt=direct if is_guarded or found["has_routes"] else None,
-            beside=partial(_look_ahead, command, node, known) if is_install else None,
         ) as environ,
     ):
         tool = Path(command[0]).stem
@@ -291,12 +290,6 @@ def environment_through_node(
             # With this variable, pdm forgets its client certificates. It also reads SSL_CERT_FILE.
             del environ["REQUESTS_CA_BUNDLE"]
         yield environ
-
-
-def _with_page_filter(node: NodeAccess, command: Sequence[str]) -> NodeAccess:
-    from dpip.client.page_filter import WheelFilter
-
-    return node._replace(page_filter=WheelFilter(command, os.environ))
 
 
 def _variables_for_locks(
@@ -333,14 +326,6 @@ def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:
             f"dpip: warning: cooldown and blocks do not apply to {', '.join(urls)}:"
             " cache_extra_indexes is off\n"
         )
-
-
-def _look_ahead(command: Sequence[str], node: NodeAccess, indexes: Sequence[str]) -> None:
-    # Whatever goes wrong here, the output is that of pip alone.
-    with contextlib.suppress(Exception):
-        from dpip.client.look_ahead import look_ahead
-
-        look_ahead(command, node, indexes)
 
 
 def _clean_uv_cache(
