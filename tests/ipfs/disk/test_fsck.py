@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import pytest
@@ -183,6 +184,18 @@ def test_packs_are_kept_if_the_write_ahead_log_is_missing(
     again = reindex(copy, clock)
     assert again.get(cid) == b"precious"
     again.close()
+
+
+def test_opening_waits_for_a_first_pack_that_is_being_written(disk: DiskBlockstore) -> None:
+    Pins(disk).add(CID.parse("bafkqaaa"))
+    with ThreadPoolExecutor(1) as other_process:
+        with disk.index.write():
+            (cid,) = fill(disk, [b"first"])
+            opening = other_process.submit(DiskBlockstore, disk.folder)
+            wait([opening], timeout=0.3)
+        other = opening.result()
+    assert other.get(cid) == b"first"
+    other.close()
 
 
 def test_opening_deletes_uncommitted_packs(disk: DiskBlockstore) -> None:

@@ -96,10 +96,13 @@ class DiskBlockstore:
 
         This happens if the write-ahead log of a killed process was lost.
         """
-        (count,) = self.index.read(
-            "SELECT COUNT(*) FROM sqlite_sequence WHERE name = 'packs'"
-        ).fetchone()
-        if count == 0 and next(self.journal.read(), None) is not None:
+        # Another process may be writing the first pack just now, and has not committed it yet.
+        with self.index.write():
+            (count,) = self.index.read(
+                "SELECT COUNT(*) FROM sqlite_sequence WHERE name = 'packs'"
+            ).fetchone()
+            is_lost = count == 0 and next(self.journal.read(), None) is not None
+        if is_lost:
             self.close()
             raise Damaged(f"{place} is empty, but there are packs")
 
