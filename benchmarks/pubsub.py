@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from benchmarks.report import Row, print_rows
-from benchmarks.solver import deliver, take
 from tests.ipfs.swarms import pair
 
 from dpip.ipfs.errors import IpfsError
@@ -31,6 +30,31 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 LIMIT = 60.0
+
+
+def take(
+    source: socket.socket,
+    pieces: queue.SimpleQueue[tuple[float, bytes]],
+    opened: float,
+    seconds: float,
+) -> None:
+    """Note when each piece would have arrived: sent after the handshake, one trip under way."""
+    data = b"-"
+    with contextlib.suppress(OSError):
+        while data:
+            data = source.recv(1 << 16)
+            sent = max(time.monotonic(), opened + seconds)
+            pieces.put((sent + seconds, data))
+
+
+def deliver(target: socket.socket, pieces: queue.SimpleQueue[tuple[float, bytes]]) -> None:
+    with contextlib.suppress(OSError), target:
+        while True:
+            moment, data = pieces.get()
+            time.sleep(max(0.0, moment - time.monotonic()))
+            if not data:
+                return
+            target.sendall(data)
 
 
 @contextlib.contextmanager

@@ -142,7 +142,8 @@ class Bench:
         python = ("--python-version", project.python) if project else ()
         # Otherwise uv spends seconds on looking for that version of Python.
         uv = ("--python", sys.executable, *index)
-        source = ("--node", node.url) if node else index
+        # With a node, the command's home is that of the node.
+        source = () if node else index
         sync = (UV, "sync", "--frozen", "--inexact", "--default-index", self.index)
         choose = ("--dry-run", "--ignore-installed", "--report", "report", "-r", file)
         if tool.endswith("from a folder"):

@@ -5,8 +5,8 @@
 
 The index is a replay of recorded pages and metadata (part "resolve" of the benchmark data)
 that waits one round trip before each answer. All tools are run in turn, each with a cache of
-its own: cold with an empty one, warm with the one that the cold run left. Then come a node that
-has answered the question before, behind a proxy that delays what passes, and uv through a node.
+its own: cold with an empty one, warm with the one that the cold run left. Then comes uv through
+a node.
 """
 
 from __future__ import annotations
@@ -15,14 +15,11 @@ import argparse
 import contextlib
 import json
 import os
-import queue
 import shutil
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import urllib.request
 from dataclasses import dataclass
@@ -230,29 +227,6 @@ def _budget(peer: str, mode: str, rtt: str, *, ranges: bool) -> str:
     return ("≤ 1.0" if ranges else "≤ 1.2") if float(rtt) >= 100 else ""
 
 
-def through_node(args: argparse.Namespace, index: Index, room: Path) -> tuple[list[Row], list[Row]]:
-    """Return rows against the budget of two round trips and 0.3 s, and of processor time."""
-    index.ask("/_config?rtt_ms=0&pep658=1")
-    rows: list[Row] = []
-    others: list[Row] = []
-    with running_node(index, room) as node:
-        for case in args.cases.split(","):
-            tool = dpip("--node", node)
-            run(tool, index, case, room / "cache-first", room)
-            for rtt in args.rtts.split(","):
-                with delayed(node, float(rtt) / 1000) as slow:
-                    runs = [_once(slow, index, case, room) for _ in range(args.rounds)]
-                bound = 2 * float(rtt) / 1000 + 0.3
-                what = f"{case}, through a node, cold, {rtt} ms"
-                name = "2 round trips + 0.3 s"
-                found = median(runs)
-                rows.append(Row(what, found.seconds, bound, "s", name, "≤ 1.0"))
-                if rtt == args.rtts.split(",")[0]:
-                    label = f"{case}, through a node, cold"
-                    others.append(Row(label, found.processor, 0.3, "s processor", "0.3 s"))
-    return rows, others
-
-
 def uv_through_node(args: argparse.Namespace, index: Index, room: Path) -> list[Row]:
     """Return how long uv takes through a cold and a warm node, beside the index itself."""
     rows: list[Row] = []
@@ -276,11 +250,6 @@ def uv_through_node(args: argparse.Namespace, index: Index, room: Path) -> list[
     return rows
 
 
-def _once(node: str, index: Index, case: str, room: Path) -> Run:
-    shutil.rmtree(room / "cache-node", ignore_errors=True)
-    return run(dpip("--node", node), index, case, room / "cache-node", room)
-
-
 @contextlib.contextmanager
 def running_node(index: Index, room: Path) -> Iterator[str]:
     program = str(Path(sys.executable).parent / "dpip")
@@ -292,68 +261,6 @@ def running_node(index: Index, room: Path) -> Iterator[str]:
     finally:
         process.terminate()
         process.wait()
-
-
-@contextlib.contextmanager
-def delayed(url: str, seconds: float) -> Iterator[str]:
-    """Pass connections on as over a line with a round trip of `seconds`.
-
-    What the client sends arrives `seconds` later, however many pieces it comes in, and a new
-    connection carries nothing for another round trip: its handshake.
-    """
-    host, port = url.removeprefix("http://").split(":")
-    listening = socket.create_server(("127.0.0.1", 0))
-
-    def accept() -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                client, _ = listening.accept()
-                opened = time.monotonic()
-                server = socket.create_connection((host, int(port)))
-                pieces: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
-                for target, words in (
-                    (take, (client, pieces, opened, seconds)),
-                    (deliver, (server, pieces)),
-                    (pump, (server, client)),
-                ):
-                    threading.Thread(target=target, args=words, daemon=True).start()
-
-    threading.Thread(target=accept, daemon=True).start()
-    try:
-        yield f"http://127.0.0.1:{listening.getsockname()[1]}"
-    finally:
-        listening.close()
-
-
-def take(
-    source: socket.socket,
-    pieces: queue.SimpleQueue[tuple[float, bytes]],
-    opened: float,
-    seconds: float,
-) -> None:
-    """Note when each piece would have arrived: sent after the handshake, one trip under way."""
-    data = b"-"
-    with contextlib.suppress(OSError):
-        while data:
-            data = source.recv(1 << 16)
-            sent = max(time.monotonic(), opened + seconds)
-            pieces.put((sent + seconds, data))
-
-
-def deliver(target: socket.socket, pieces: queue.SimpleQueue[tuple[float, bytes]]) -> None:
-    with contextlib.suppress(OSError), target:
-        while True:
-            moment, data = pieces.get()
-            time.sleep(max(0.0, moment - time.monotonic()))
-            if not data:
-                return
-            target.sendall(data)
-
-
-def pump(source: socket.socket, target: socket.socket) -> None:
-    with contextlib.suppress(OSError), source, target:
-        while data := source.recv(1 << 16):
-            target.sendall(data)
 
 
 def main() -> None:
@@ -379,8 +286,6 @@ def main() -> None:
                 more_times, more_others = compare(args, index, room, ranges=True)
                 times, others = times + more_times, others + more_others
             if not args.no_node:
-                more_times, more_others = through_node(args, index, room)
-                times, others = times + more_times, others + more_others
                 times += uv_through_node(args, index, room)
     finally:
         index.close()

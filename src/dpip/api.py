@@ -7,9 +7,8 @@ the home's node, its blocks and its cooldown. They block, and may be called from
 from __future__ import annotations
 
 import os
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, get_args
 
@@ -18,9 +17,9 @@ from dpip.client import control, resolve_input, resolving
 from dpip.client.resolve_options import ResolveOptions
 from dpip.client.team import ensure_current
 from dpip.errors import DpipError, UsageError
-from dpip.http.errors import HttpFailure
-from dpip.http.pip_config import is_of_one_command, is_upstream
+from dpip.http.pip_config import is_upstream
 from dpip.http.urls import without_credentials
+from dpip.ipc.admin import Admin
 from dpip.ipc.process import read_record
 from dpip.resolution import dates, download_pins
 from dpip.resolution.names import normalize
@@ -174,23 +173,19 @@ def resolve(
     )
     with control.using(settings.find_home().absolute()):
         words = resolve_input.read(options, resolve_input.default_index(options))
-        with closing(resolving.open_resolver(words, options)) as resolver:
-            try:
-                make_request = partial(resolve_input.request, words, options)
-                _, (outcome, _) = resolving.solve(resolver, words, options, make_request)
-                if isinstance(outcome, Impossible):
-                    why = outcome.explanation
-                    reason = resolving.reason_of_node(why, resolver, words, options)
-                    raise ResolutionImpossible(
-                        "\n  ".join(["no solution found", *why.lines]),
-                        hint="\n".join(filter(None, [reason, *why.hints])),
-                    )
-                pins = resolving.with_upstream_urls(resolver, words, outcome).pins
-            except HttpFailure as error:
-                resolving.add_reason(error, resolver, words, options)
-                raise
+        with resolving.open_resolver(words, options) as resolver:
+            # Making the request takes time, in which the first pages can arrive.
+            resolver.facts.prefetch(words.names())
+            outcome = resolver.solve(resolve_input.request(words, options))
+            if isinstance(outcome, Impossible):
+                why = outcome.explanation
+                reason = resolving.reason_of_node(why, resolver, words)
+                raise ResolutionImpossible(
+                    "\n  ".join(["no solution found", *why.lines]),
+                    hint="\n".join(filter(None, [reason, *why.hints])),
+                )
     return Resolution(
-        map(_package, pins), [*warnings, *outcome.warnings], (outcome, words, options)
+        map(_package, outcome.pins), [*warnings, *outcome.warnings], (outcome, words, options)
     )
 
 
@@ -205,7 +200,7 @@ def download(
 
     Each file is checked against its hash, and against the metadata that was used to resolve. Files
     that are there already are kept, and interrupted downloads are resumed. They come the way that
-    the metadata came: if that was a node, it must still be running.
+    the metadata came: if that was a node, it is started again if necessary.
 
     Args:
         resolution: The result of `resolve`.
@@ -232,12 +227,11 @@ def download(
         if progress is not None:
             progress(total, done)
 
-    with closing(resolving.open_resolver(words, options)) as resolver:
-        try:
-            paths = download_pins.download(pins, Path(directory), resolver.downloads, report)
-        except HttpFailure as error:
-            resolving.add_reason(error, resolver, words, options)
-            raise
+    with (
+        control.using(settings.find_home().absolute()),
+        resolving.open_resolver(words, options) as resolver,
+    ):
+        paths = download_pins.download(pins, Path(directory), resolver.downloads, report)
     return {pin.name: path for pin, path in zip(pins, paths, strict=True)}
 
 
@@ -261,18 +255,12 @@ def running_node(home: StrPath | None = None) -> Iterator[NodeAddress]:
     )
     with control.using(loaded.home, stop_node=read_record(loaded.home) is None):
         node = ensure_current(loaded)
-        if node.variables is not None and _has_own_index(loaded):
+        upstream = Admin(loaded.home, node).get("upstream")
+        if node.variables is not None and not is_upstream(loaded, node.url, upstream):
             # The caller gives the node's URL to tools in place of pip's index.
             node = control.restart_with_pips_index(loaded)
         url = node.url
         yield NodeAddress(url, f"{resolve_input.running_node(loaded) or url}/simple/")
-
-
-def _has_own_index(loaded: settings.Settings) -> bool:
-    """Return whether pip has an index here that a node which has started by itself ignores."""
-    if loaded.index_url or not is_of_one_command(loaded.url):
-        return False
-    return not is_upstream(loaded.url, control.admin(loaded.home).get("upstream"))
 
 
 def _texts(items: Iterable[StrPath]) -> list[str]:

@@ -1,6 +1,6 @@
 """Fuzzer for all that strangers may send a node: `make fuzz`, twenty minutes.
 
-Mutated requests, upload forms, archives, closure questions and recipes are answered or refused.
+Mutated requests, upload forms, archives and recipes are answered or refused.
 Nothing crashes or writes a traceback, and memory stays bounded. A find is printed with the seed
 that repeats it.
 """
@@ -8,7 +8,6 @@ that repeats it.
 from __future__ import annotations
 
 import argparse
-import asyncio
 import contextlib
 import logging
 import random
@@ -18,7 +17,6 @@ import tempfile
 import time
 from pathlib import Path
 
-import msgspec
 from tests.ipfs import fuzz
 from tests.isolation import leave_the_network
 from tests.simple.fixture_index import sdist, wheel
@@ -26,23 +24,6 @@ from tests.simple.test_fuzz import reader as archive_reader
 from tests.simple.test_upload import encode, parse
 
 from dpip.errors import DpipError
-from dpip.resolution.closure import protocol
-from dpip.resolution.closure.server import ClosureApplication
-from dpip.resolution.markers.environment import current_target
-from dpip.resolution.search.request import ResolveRequest
-from dpip.simple.repository import FileNotFound, ProjectNotFound, StoredPage
-
-
-class Nothing:
-    """A node without packages."""
-
-    async def page(self, name: str) -> StoredPage:
-        raise ProjectNotFound(f"there is no project {name!r}")
-
-    async def metadata(self, key: str, filename: str) -> bytes:
-        raise FileNotFound(f"there is no file {key}/{filename}")
-
-    open = projects = metadata
 
 
 def readers(folder: Path) -> list[fuzz.Reader]:
@@ -52,21 +33,9 @@ def readers(folder: Path) -> list[fuzz.Reader]:
         with contextlib.suppress(DpipError):
             parse(data, folder / "field")
 
-    def ask(data: bytes) -> None:
-        application = ClosureApplication(pages=Nothing(), files=Nothing())  # type: ignore[arg-type]
-        with contextlib.suppress(DpipError):
-            asyncio.run(application.respond(data))
-
-    environment = protocol.closure_request(ResolveRequest((), current_target())).environment
-    asked = {
-        "requirements": ["flask>=1,<3", "x[y] ; python_version > '3'"],
-        "constraints": ["a!=1"],
-    }
-    question = msgspec.json.encode({**asked, "environment": environment})
     forms = [encode([("name", "thing"), ("version", "1.0")]), encode([], content=b"--b0und4ry")]
     return [
         fuzz.Reader("upload form", forms, read_form),
-        fuzz.Reader("closure question", [question], ask),
         archive_reader(wheel("thing", "1.0"), folder),
         archive_reader(sdist("thing", "1.0"), folder),
         *fuzz.readers(),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import io
+import json
 import os
 import re
 import struct
@@ -17,15 +18,10 @@ import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-import msgspec
 import pytest
-from tests.attacks.uploading import post, upload
+from tests.attacks.uploading import upload
 from tests.node.nodes import NodeProcess, dpip, node_process
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist
-
-from dpip.resolution.closure import protocol
-from dpip.resolution.markers.environment import current_target
-from dpip.resolution.search.request import ResolveRequest
 
 pytestmark = pytest.mark.process
 
@@ -236,11 +232,14 @@ needs_proc = pytest.mark.skipif(
 
 @needs_proc
 @pytest.mark.parametrize("kind", BOMBS)
-def test_resolving_an_archive_bomb_does_not_stall_the_node(kind: str, running: NodeProcess) -> None:
-    environment = protocol.closure_request(ResolveRequest((), current_target())).environment
-    question = msgspec.json.encode({"requirements": [kind], "environment": environment})
-    with Watch(running) as watch:
-        post(running.url + protocol.PATH, question, **{"Content-Type": "application/json"})
+def test_reading_the_metadata_of_a_bomb_does_not_stall_the_node(
+    kind: str, running: NodeProcess
+) -> None:
+    """For poetry, the node reads the dependencies of wheels and of source archives."""
+    url = f"{running.url}/upstream/index.example/pypi/{kind}/1.0/json"
+    request = urllib.request.Request(url, headers={"User-Agent": "poetry/2"})
+    with Watch(running) as watch, urllib.request.urlopen(request, timeout=60) as answer:
+        assert json.load(answer)["info"]["version"] == "1.0"
     assert watch.slowest < SILENCE
     assert watch.growth < GROWTH
 

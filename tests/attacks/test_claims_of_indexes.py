@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import gzip
 import http.client
-import json
 import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +12,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.node.nodes import AnyNode, dpip, node
+from tests.node.nodes import LocalNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
@@ -25,6 +23,7 @@ from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, plan_headers
 from dpip.ipfs.cid import CID, RAW
 from dpip.store.content_store import maintain, opened
+from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
 LAMP, FORGED = wheel("lamp", "1.0"), wheel("lamp", "1.0", requires=["evil"])
@@ -44,7 +43,7 @@ class LinkingIndex(FixtureIndex):
 
 @dataclass
 class World:
-    node: AnyNode
+    node: LocalNode
     upstream: LinkingIndex
     company: FixtureIndex
 
@@ -121,9 +120,11 @@ def test_token_in_the_url_of_a_tool_is_not_stored(world: World) -> None:
     world.upstream.add("lamp", LAMP)
     world.link("lamp")
     assert world.relay(f"{world.upstream.origin}{FILE}?token=secret") == (200, LAMP.content)
-    question = json.dumps([[LAMP.sha256, LAMP.filename]]).encode()
-    origins = json.loads(gzip.decompress(world.get("/resolve/v1/origins", STRANGER, question)[1]))
-    assert origins == [[world.upstream.origin + FILE, world.upstream.url]]
+    world.node.wait_until_idle()
+    with Databases(world.node.home) as databases:
+        [stored] = databases.catalog.files_named("lamp", LAMP.filename, listed=False)
+        assert stored.url == world.upstream.origin + FILE
+        assert databases.catalog.was_downloaded(stored)
 
 
 def test_blocked_file_of_another_index_is_refused_under_any_name(world: World) -> None:
@@ -160,7 +161,7 @@ def test_readers_get_no_metadata_of_a_file_of_the_owner_whose_hash_upstream_list
         "/project/lamp/",
     ):
         assert b"secret-plan" not in world.get(path, {"User-Agent": "poetry/2"})[1], path
-    resolved = dpip("resolve", "--no-cache", "--node", world.node.url, "lamp")
+    resolved = dpip("resolve", "--no-cache", "-i", world.node.simple, "lamp")
     assert "secret-plan" not in resolved.stdout + resolved.stderr
 
 

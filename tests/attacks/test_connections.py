@@ -25,7 +25,7 @@ PATIENCE = 10
 WAITS = {
     "silent": b"",
     "half a head": b"GET /simple/demo/ HTTP/1.1\r\nHost: localhost\r\n",
-    "half a body": b"POST /resolve/v1/closure HTTP/1.1\r\nHost: localhost\r\n"
+    "half a body": b"POST /team HTTP/1.1\r\nHost: localhost\r\n"
     b"Content-Type: application/json\r\nContent-Length: 1000\r\n\r\n{",
     "answered": b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n",
 }

@@ -2,25 +2,16 @@
 
 from __future__ import annotations
 
-import gzip
 import io
 import json
 import tarfile
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
-import msgspec
 import pytest
 from tests.node.nodes import AnyNode, dpip, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
-
-from dpip.home import Home
-from dpip.resolution.closure import protocol as closures
-from dpip.resolution.markers.environment import current_target
-from dpip.resolution.search.request import ResolveRequest
 
 pytestmark = pytest.mark.process
 
@@ -115,10 +106,7 @@ def asked_for(index: FixtureIndex, part: str) -> list[str]:
 def test_builds_take_their_requirements_from_the_node(
     private: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
-    [project] = closure(private, "acme-simple")
-    assert project["versions"] == ["1.0"]
-    assert not (tmp_path / "log").exists(), "a node builds nothing"
-    for words in (["acme-simple"], ["acme-app"], ["acme-app", "--node", private.url]):
+    for words in (["acme-simple"], ["acme-app"], ["acme-app", "-i", private.simple]):
         code, out, err = resolve(tmp_path, *words, "--no-cache")
         assert code == 0, err
         assert out.startswith(f"{words[0]}==1.0")
@@ -126,30 +114,29 @@ def test_builds_take_their_requirements_from_the_node(
         assert asked_for(upstream, "acme") == []
 
 
-def test_without_a_node_a_private_name_is_asked_for_nowhere(
-    private: AnyNode, upstream: FixtureIndex, tmp_path: Path
+def test_without_a_running_node_a_private_name_is_asked_for_nowhere(
+    upstream: FixtureIndex, tmp_path: Path
 ) -> None:
-    assert dpip("rules", "route", "set", "corp-*", "private").returncode == 0
     upstream.add("corp-tool", wheel("corp-tool", "99.0"))
     upstream.add("public", wheel("public", "1.0", requires=["corp-tool"]), wheel("public", "0.9"))
-    private.stop()
-    # With stored packages, `resolve` would start a node.
-    Home(private.home).catalog.unlink()
-    upstream.requests.clear()
-    environ = {"DPIP_INDEX_URL": upstream.url, "DPIP_CACHE_DIR": str(tmp_path / "cache")}
-    for name in ("corp-tool", "acme-buildtool"):
-        refused = dpip("resolve", name, **environ)
-        assert refused.returncode == 1
-        assert f"the page of {name} cannot be read: it is private" in refused.stderr
     upstream.switches.max_age = 600
-    for _ in range(2):
-        found = dpip("resolve", "public", **environ)
-        assert found.stdout.startswith("public==0.9"), found.stderr
-    assert asked_for(upstream, "corp") == asked_for(upstream, "acme") == []
+    environ = {"DPIP_INDEX_URL": upstream.url, "DPIP_CACHE_DIR": str(tmp_path / "cache")}
+    # The resolver's own cache gets the stranger's page.
+    assert "corp-tool==99.0" in dpip("resolve", "public", **environ).stdout
+    assert dpip("rules", "route", "set", "corp-*", "private").returncode == 0
+    upstream.requests.clear()
+    for words in ([], ["--offline"]):
+        refused = dpip("resolve", "corp-tool", *words, DPIP_PORT="0", **environ)
+        assert (refused.returncode, refused.stdout) == (1, "")
+        assert "because it has a route" in refused.stderr
+    found = dpip("resolve", "public", DPIP_PORT="0", **environ)
+    assert found.stdout.startswith("public==0.9"), found.stderr
+    assert asked_for(upstream, "corp") == []
     assert dpip("rules", "route", "set", "public", "private").returncode == 0
     upstream.requests.clear()
-    again = dpip("resolve", "public", **environ)
+    again = dpip("resolve", "public", DPIP_PORT="0", **environ)
     assert (again.returncode, again.stdout, upstream.requests) == (1, "", [])
+    assert dpip("node", "stop").returncode == 0
 
 
 @pytest.mark.parametrize("named_in", ["option", "requirements.txt", "pyproject.toml"])
@@ -172,28 +159,19 @@ def test_routes_hold_for_a_resolve_that_names_the_public_index(
     assert asked_for(upstream, "corp") == []
 
 
-def test_a_resolve_says_that_the_node_does_not_use_its_proxy(
-    running: AnyNode, upstream: FixtureIndex, tmp_path: Path
-) -> None:
-    assert dpip("rules", "route", "set", "corp-*", "private").returncode == 0
-    words = ("acme-nested", "-i", upstream.url, "--proxy", "http://127.0.0.1:9")
-    code, _, err = resolve(tmp_path, *words)
-    assert (code, err.count("ignores --proxy and --cert")) == (0, 1), err
-
-
 def test_files_of_one_name_have_their_own_requirements(
     running: AnyNode, upstream: FixtureIndex, tmp_path: Path
 ) -> None:
     upstream.add("twin", wheel("twin", "1.0", requires=["stray"]))
     upstream.add("stray", wheel("stray", "1.0"))
-    for words in ([], ["--node", running.url]):
+    for words in ([], ["-i", running.simple]):
         code, out, err = resolve(tmp_path, "twin", *words)
         assert (code, versions(out)) == (0, ["stray==1.0", "twin==1.0"]), err
     assert dpip("rules", "route", "set", "twin", "private").returncode == 0
     secret = token(running)
     assert upload(running, secret, wheel("fresh", "1.0"))[0] == 200
     assert upload(running, secret, wheel("twin", "1.0", requires=["fresh"]))[0] == 200
-    for words in ([], ["--node", running.url], ["--node", running.url, "--no-cache"]):
+    for words in ([], ["-i", running.simple], ["-i", running.simple, "--no-cache"]):
         code, out, err = resolve(tmp_path, "twin", *words)
         assert (code, versions(out)) == (0, ["fresh==1.0", "twin==1.0"]), err
 
@@ -225,24 +203,9 @@ def test_uploaded_release_is_resolved_at_once(running: AnyNode, tmp_path: Path) 
     secret = token(running)
     for minor in range(3):
         assert upload(running, secret, wheel("acme", f"1.{minor}"))[0] == 200
-        for words in (["acme"], [f"acme>=0.{minor}"], ["acme", "--node", running.url]):
+        for words in (["acme"], [f"acme>=0.{minor}"], ["acme", "-i", running.simple]):
             assert resolve(tmp_path, *words)[1].startswith(f"acme==1.{minor}")
-        [page] = closure(running, f"acme!=9.{minor}")
-        assert page["versions"][0] == f"1.{minor}"
 
 
 def versions(lock: str) -> list[str]:
     return sorted(line.split()[0] for line in lock.splitlines() if "==" in line)
-
-
-def closure(running: AnyNode, requirement: str) -> list[dict[str, Any]]:
-    """Ask a node for a closure, as a form on a web page can; return the projects in it."""
-    environment = closures.closure_request(ResolveRequest((), current_target())).environment
-    body = {"requirements": [requirement], "environment": msgspec.to_builtins(environment)}
-    headers = {"Content-Type": "application/json"}
-    request = urllib.request.Request(
-        running.url + closures.PATH, json.dumps(body).encode(), headers
-    )
-    with urllib.request.urlopen(request, timeout=30) as response:
-        answer = json.loads(gzip.decompress(response.read()))
-    return [{"name": name, "versions": versions} for name, versions, *_ in answer["projects"]]

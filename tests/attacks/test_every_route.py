@@ -25,9 +25,7 @@ PATHS = {
     "packages": ["SHA256/FILE"],
     "pypi": ["NAME/json"],
     "upstream": ["HOST/simple/NAME/", "HOST/packages/FILE", "HOST/pypi/NAME/json"],
-    "extra": ["HEX/simple/NAME/", "HEX/files/SHA256/FILE"],
     "integrity": ["SHA256/FILE"],
-    "resolve": ["v1/closure"],
     "legacy": ["FILE"],
     "osv": ["v1/vulns/NAME"],
     "ipfs": ["ROOT", "ROOT?format=raw", "ROOT?format=car", "f01551220SHA256"],
@@ -72,7 +70,6 @@ def paths_to(file: Archive, root: str, index: FixtureIndex) -> list[str]:
         "SHA256": file.sha256,
         "FILE": file.filename,
         "HOST": index.origin.removeprefix("http://"),
-        "HEX": index.url.encode().hex(),
     }
     found = [f"/{route}/{rest}".replace("//", "/") for route in PATHS for rest in PATHS[route]]
     for word, value in words.items():
@@ -103,7 +100,7 @@ def test_no_route_serves_a_blocked_or_a_private_file(tmp_path: Path) -> None:
         ask(f"{running.url}/files/{BLOCKED.sha256}/{BLOCKED.filename}")
         with opened(tmp_path) as archives:
             roots = {file: str(archives.add(file.sha256).root) for file in (BLOCKED, PRIVATE)}
-        assert serving | {"upstream", "extra"} <= leaks(BLOCKED, BLOCKED.content, **owner)
+        assert serving | {"upstream"} <= leaks(BLOCKED, BLOCKED.content, **owner)
         assert serving <= leaks(PRIVATE, PRIVATE.content, **owner)
 
         assert not leaks(PRIVATE, PRIVATE.content, PRIVATE.metadata, PRIVATE.filename.encode())

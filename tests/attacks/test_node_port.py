@@ -28,7 +28,7 @@ from dpip.http.transport import Transport, get
 from dpip.ipc.admin import Admin
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import RunningNode
-from dpip.ipc.relay_protocol import extra_path
+from dpip.ipc.relay_protocol import plan_headers
 
 pytestmark = pytest.mark.process
 INDEX = "http://index.invalid"
@@ -107,21 +107,26 @@ def test_a_listener_that_is_not_the_node_gets_no_secret(
     assert not [each for each in received if b"authorization" in each.lower() or b"lamp" in each]
 
 
+def is_relayed(running: AnyNode, **login: str) -> bool:
+    """Return whether the node takes a client for the proxy of its owner."""
+    return b"has_rules" in ask(f"{running.url}/upstream/", **plan_headers([]), **login)[1]
+
+
 def test_the_token_of_plain_tools_only_reads_private_packages(running: AnyNode) -> None:
     assert upload(running, token(running), wheel("acme", "1.0"))[0] == 200
-    owner, login = Owner(running.home), f"{running.url}{extra_path(f'{INDEX}/')}/login"
+    owner = Owner(running.home)
     reader = f"Bearer {owner.reader_token()}"
     assert ask(f"{running.simple}acme/")[0] == 404
     assert ask(f"{running.simple}acme/", authorization=reader)[0] == 200
-    assert ask(login, authorization=reader)[0] == 404
-    assert ask(login, authorization=f"Bearer {owner.token()}")[0] == 200
+    assert not is_relayed(running, authorization=reader)
+    assert is_relayed(running, authorization=f"Bearer {owner.token()}")
 
 
 def test_the_cookie_of_the_web_page_is_not_the_owners_token(running: AnyNode) -> None:
     owner = Owner(running.home)
     cookie = f"dpip-{urlsplit(running.url).port}={owner.redeem(owner.ticket())}"
     assert b"token-in-the-path" in ask(f"{running.url}/healthz", cookie=cookie)[1]
-    assert ask(f"{running.url}{extra_path(f'{INDEX}/')}/login", cookie=cookie)[0] == 404
+    assert not is_relayed(running, cookie=cookie)
 
 
 def test_only_the_owner_learns_the_url_of_upstream(running: AnyNode) -> None:

@@ -53,19 +53,16 @@ def test_only_the_owner_can_read_the_secret(running: AnyNode) -> None:
     assert stat.S_IMODE((running.home / "owner.key").stat().st_mode) == 0o600
 
 
-def test_nodes_of_others_get_no_secret(running: AnyNode) -> None:
+def test_other_indexes_get_no_secret(running: AnyNode) -> None:
     """Only the home's own node is asked with the token for reading."""
     token = Owner(running.home).token()
     with FixtureIndex() as other:
         other.add("demo", wheel("demo", "1.0"))
-        url = other.url.removesuffix("/simple/")
-        for words in (["--node", url], ["-i", other.url], ["--node", url, "-i", other.url]):
-            as_owner(running, "resolve", "demo", "--no-cache", *words)
-            assert any(seen.method == "POST" for seen in other.requests) == ("--node" in words)
-            for seen in other.requests:
-                assert "authorization" not in seen.headers
-                assert token not in f"{seen.path} {seen.headers}"
-            other.requests.clear()
+        assert as_owner(running, "resolve", "demo", "--no-cache", "-i", other.url).returncode == 0
+        assert other.requests
+        for seen in other.requests:
+            assert "authorization" not in seen.headers
+            assert token not in f"{seen.path} {seen.headers}"
 
 
 def test_a_link_opens_the_page_once(running: AnyNode) -> None:

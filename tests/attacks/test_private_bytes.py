@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import gzip
 import io
-import json
 import urllib.error
 import urllib.request
 import zipfile
@@ -12,7 +10,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 from tests.node.nodes import AnyNode, dpip, node, node_process
 from tests.node.uploading import token, upload
@@ -21,9 +18,6 @@ from tests.waiting import until
 
 from dpip.ipfs.cid import CID, RAW
 from dpip.ipfs.traverse import walk
-from dpip.resolution.closure import protocol
-from dpip.resolution.markers.environment import current_target
-from dpip.resolution.search.request import ResolveRequest
 from dpip.store.content_store import maintain, opened
 
 pytestmark = pytest.mark.process
@@ -53,10 +47,9 @@ def ask(running: AnyNode, path: str, body: bytes | None = None) -> tuple[int, by
 
 
 def resolved(running: AnyNode, name: str) -> str:
-    """Return what a node answers to the question for the closure of a project."""
-    environment = protocol.closure_request(ResolveRequest((), current_target())).environment
-    question = {"requirements": [name], "environment": msgspec.to_builtins(environment)}
-    return gzip.decompress(ask(running, protocol.PATH, json.dumps(question).encode())[1]).decode()
+    """Return what a resolver in another home learns about a project from a node."""
+    done = dpip("resolve", "--no-cache", "-i", running.simple, name)
+    return done.stdout + done.stderr
 
 
 def test_an_index_publishes_no_private_file_by_listing_its_hash(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import aclosing
 from dataclasses import replace
 from typing import Any
@@ -15,6 +16,7 @@ from tests.team.office import GOOD, Office, in_office
 from dpip.http.urls import may_hold_token, without_urls
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import this_process
+from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.mirror.sync.due import SyncItem
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.node.lifecycle import Node
@@ -66,6 +68,9 @@ class Callers:
             "stranger": {"via": "proxy"},
             "stranger as dpip's proxy": {"via": "proxy", "dpip-relay": "{}"},
             "reader by address": {},
+            "reader as dpip's own command": {
+                RELAY: json.dumps(RelayContext("http", is_own_command=True))
+            },
             "token holder": {"via": "proxy", "authorization": f"Bearer {token}"},
         }
 
@@ -77,16 +82,11 @@ class Callers:
 
     async def leaks(self, headers: dict[str, str]) -> set[str]:
         """Return the requests whose answers have the secret."""
-        requests: list[tuple[str, Any]] = [
-            ("/simple/", None),
-            ("/upstream/lock/simple/demo/", None),
-        ]
+        paths = ["/simple/", "/upstream/lock/simple/demo/", "/upstream/lock/simple/acme/"]
         for file in (GOOD, ROUTED):
             name = file.filename.partition("-")[0]
-            paths = [*paths_to(file, "x", self.office.index), f"/simple/{name}-other/"]
-            requests += [(path, None) for path in paths]
-            requests.append(("/resolve/v1/origins", [(file.sha256, file.filename)]))
-        return {path for path, body in requests if SECRET in await self.ask(path, headers, body)}
+            paths += [*paths_to(file, "x", self.office.index), f"/simple/{name}-other/"]
+        return {path for path in paths if SECRET in await self.ask(path, headers)}
 
 
 @in_office()
@@ -112,7 +112,6 @@ async def test_no_answer_shows_the_url_of_an_index_to_others(office: Office) -> 
         "/healthz/",
         "/mirror/",
         "/network/",
-        "/resolve/v1/origins",
     }
     admin = Owner(callers.node.settings.home).admin_token(*this_process())
     route = {"pattern": "lamp", "source": f"ftp://index.example/{SECRET}/"}

@@ -4,26 +4,20 @@ from __future__ import annotations
 
 import base64
 import http.client
-import io
-import tarfile
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 from tests.node.nodes import AnyNode, dpip, node
 from tests.node.test_ipfs_content import RECORD
-from tests.simple.fixture_index import Archive, FixtureIndex, wheel
+from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip.ipfs.names import ipns
 from dpip.ipfs.names.keys import PrivateKey
-from dpip.resolution.closure import protocol
-from dpip.resolution.markers.environment import current_target
-from dpip.resolution.search.request import ResolveRequest
 
 pytestmark = pytest.mark.process
 
@@ -54,46 +48,6 @@ def ask(
         connection.close()
 
 
-BACKEND = """
-import pathlib
-
-def prepare_metadata_for_build_wheel(directory, config_settings=None):
-    pathlib.Path(MARK).touch()
-    folder = pathlib.Path(directory, NAME + "-1.0.dist-info")
-    folder.mkdir()
-    text = f"Metadata-Version: 2.1\\nName: {NAME}\\nVersion: 1.0\\n"
-    (folder / "METADATA").write_text(text)
-    return folder.name
-
-def build_wheel(directory, config_settings=None, metadata_directory=None):
-    raise SystemExit(1)
-"""
-PROJECT = """
-[build-system]
-requires = []
-build-backend = "backend"
-backend-path = ["."]
-[project]
-name = "NAME"
-dynamic = ["version", "dependencies"]
-"""
-
-
-def sdist_that_writes(name: str, mark: Path) -> Archive:
-    """Make a source archive that has to be built; its backend leaves a file."""
-    members = {
-        "pyproject.toml": PROJECT.replace("NAME", name),
-        "backend.py": f"NAME, MARK = {name!r}, {str(mark)!r}\n{BACKEND}",
-    }
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:gz") as archive:
-        for member, text in members.items():
-            entry = tarfile.TarInfo(f"{name}-1.0/{member}")
-            entry.size = len(text)
-            archive.addfile(entry, io.BytesIO(text.encode()))
-    return Archive(f"{name}-1.0.tar.gz", packed.getvalue())
-
-
 def node_with_private_package(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[AnyNode]:
@@ -105,8 +59,6 @@ def node_with_private_package(
         node(folder / "home", "--index-url", index.url) as found,
     ):
         index.add("demo", wheel("demo", "1.0"))
-        for name in ("trap", "tool"):
-            index.add(name, sdist_that_writes(name, folder / name))
         company.add("acme-tool", PRIVATE)
         home = {"DPIP_HOME": str(found.home)}
         assert dpip("rules", "route", "set", "acme-*", company.url, **home).returncode == 0
@@ -115,11 +67,6 @@ def node_with_private_package(
 
 
 running = pytest.fixture(scope="module")(node_with_private_package)
-
-
-def question(name: str) -> bytes:
-    environment = protocol.closure_request(ResolveRequest((), current_target())).environment
-    return msgspec.json.encode({"requirements": [name], "environment": environment})
 
 
 @pytest.mark.parametrize(
@@ -134,16 +81,10 @@ def question(name: str) -> bytes:
     ],
     ids=str,
 )
-def test_no_resolve_request_makes_a_node_build(running: AnyNode, headers: dict[str, str]) -> None:
-    found = ask(running.url, protocol.PATH, method="POST", body=question("trap"), **headers)
-    assert found.status == (200 if not headers else 421 if "Host" in headers else 403)
-    assert not (running.home.parent / "trap").exists()
-
-
-def test_the_owner_still_gets_an_answer_for_what_has_to_be_built(running: AnyNode) -> None:
-    found = dpip("resolve", "tool", "--node", running.url, "--index-url", running.simple)
-    assert "tool==1.0" in found.stdout, found.stderr
-    assert (running.home.parent / "tool").exists(), "the client builds, and not the node"
+def test_no_other_site_can_post_to_a_node(running: AnyNode, headers: dict[str, str]) -> None:
+    found = ask(running.url, "/legacy/", method="POST", body=b"", **headers)
+    assert found.status == (421 if "Host" in headers else 403)
+    assert (b"uploads require a token" in found.body) == (not headers), "only that one is read"
 
 
 PATHS = ["/simple/acme-tool/", f"/files/{PRIVATE.sha256}/{PRIVATE.filename}"]

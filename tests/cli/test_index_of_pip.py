@@ -84,7 +84,7 @@ def test_resolve_has_what_an_install_has_stored(company: FixtureIndex) -> None:
     assert dpip("download", "--no-cache-dir", "lamp", **pip).returncode == 0
     lock = resolved("--format", "pylock", "lamp", **pip)
     assert f'url = "{company.origin}/packages/' in lock
-    assert ("secret" in lock, "/extra/" in lock) == (False, False)
+    assert "secret" not in lock
     company.stop()
     assert resolved("lamp", **pip) == "lamp==1.0"
     assert resolved("--offline", "lamp", **pip) == "lamp==1.0"

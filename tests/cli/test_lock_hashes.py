@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import re
 import subprocess
 import sys
@@ -110,9 +111,9 @@ def test_a_dead_link_is_left_out(index: Folder, capsys: pytest.CaptureFixture[st
 def test_pip_and_uv_install_the_locks_that_were_made_through_a_node(
     index: Folder, tmp_path: Path
 ) -> None:
-    with node(tmp_path / "home", "--index-url", index.url) as running:
+    with node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url):
         for output in OUTPUTS[:2]:
-            assert lock(output, "--node", running.url) == 0
+            assert lock(output) == 0
             assert hashes(output) == hashes_of(*FILES)
     uv = [str(programs.require("uv")), "pip", "install", "--no-cache", "--python", sys.executable]
     for number, tool in enumerate([uv, [sys.executable, "-m", "pip", "install"]]):

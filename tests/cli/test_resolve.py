@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import json
+import os
 import tomllib
 from pathlib import Path
 
@@ -81,13 +82,13 @@ def test_an_excluded_package_is_neither_resolved_nor_requested(
 
 
 def test_a_node_does_not_request_an_excluded_package(
-    index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with index, node(tmp_path / "home", "--index-url", index.url) as process:
-        assert run("app", "--node", process.url, "--exclude", "lib") == 0
+    with index, node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url):
+        assert run("app", "--exclude", "lib") == 0
         out, err = capsys.readouterr()
         assert pins(out) == {"app": "1.0"}
-        assert not err, "the node's answer was used"
+        assert not err
         assert not index.count("/simple/lib")
 
 

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import gzip
 import json
+import os
 import subprocess
 import sys
 import tomllib
 import zipfile
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from pathlib import Path
-from urllib.request import Request, urlopen
 
 import pytest
 from tests import programs
-from tests.node.nodes import node
+from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 
 from dpip.cli import main
@@ -72,8 +72,17 @@ def test_the_output_is_that_of_uv(index: FixtureIndex, resolve: Resolve, words: 
     assert ours == theirs.stdout
 
 
-def test_hashes_are_those_of_all_files_also_through_a_node(
-    index: FixtureIndex, resolve: Resolve, tmp_path: Path
+def way_to(index: FixtureIndex, *, through_node: bool) -> AbstractContextManager[object]:
+    """Run the home's node, if wanted. With a rule, it is also used for an index that is named."""
+    if not through_node:
+        return nullcontext()
+    assert dpip("rules", "route", "set", "acme", "private").returncode == 0
+    return node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url)
+
+
+@pytest.mark.parametrize("through_node", [False, True])
+def test_hashes_are_those_of_all_files(
+    index: FixtureIndex, resolve: Resolve, *, through_node: bool
 ) -> None:
     """A file with the hashes of one platform would look tampered with on every other."""
     pure = wheel("fast", "1.0")
@@ -88,23 +97,22 @@ def test_hashes_are_those_of_all_files_also_through_a_node(
     ]
     index.add("fast", *files, sdist("fast", "1.0"))
     words = ["fast", "--python-version", "3.12", "--python-platform", "linux"]
-    with index, node(tmp_path / "home", "--index-url", index.url) as process:
-        for more in ([], ["--node", process.url]):
-            assert resolve(*words, *more) == "fast==1.0\n"
-            text = resolve(*words, *more, "--generate-hashes")
-            assert all(each.sha256 in text for each in index.projects["fast"])
-            (package,) = tomllib.loads(resolve(*words, *more, "--format", "pylock"))["packages"]
-            assert [each["name"] for each in package["wheels"]] == sorted(f.filename for f in files)
+    with index, way_to(index, through_node=through_node):
+        assert resolve(*words) == "fast==1.0\n"
+        text = resolve(*words, "--generate-hashes")
+        assert all(each.sha256 in text for each in index.projects["fast"])
+        (package,) = tomllib.loads(resolve(*words, "--format", "pylock"))["packages"]
+        assert [each["name"] for each in package["wheels"]] == sorted(f.filename for f in files)
 
 
 @pytest.mark.parametrize("name", ["lock.txt", "pylock.toml", "lock.json"])
 @pytest.mark.parametrize("through_node", [False, True])
 def test_pins_in_the_output_file_are_kept(
-    index: FixtureIndex, resolve: Resolve, tmp_path: Path, name: str, *, through_node: bool
+    index: FixtureIndex, resolve: Resolve, name: str, *, through_node: bool
 ) -> None:
-    out, home = Path(name), tmp_path / "home"
-    with index, node(home, "--index-url", index.url) as process:
-        words = ["app", "-o", name, *(["--node", process.url] if through_node else [])]
+    out = Path(name)
+    with index, way_to(index, through_node=through_node):
+        words = ["app", "-o", name]
         resolve(*words)
         before = out.read_text()
         index.add("app", wheel("app", "1.1", requires=["lib"]))
@@ -245,7 +253,7 @@ def test_locks_name_the_index_of_the_files_not_the_node(
         assert {each["url"].rpartition("/")[0] for each in files} == {f"{index.origin}/packages"}
 
 
-def test_only_readers_are_told_which_other_index_has_a_package(
+def test_a_lock_names_the_index_of_a_route(
     index: FixtureIndex, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ours = FixtureIndex()
@@ -254,20 +262,14 @@ def test_only_readers_are_told_which_other_index_has_a_package(
     monkeypatch.setenv("DPIP_HOME", str(home))
     with index, ours:
         assert main.main(["rules", "route", "set", "ours", ours.url]) == 0
-        with node(home, "--index-url", index.url) as process:
+        with node(home, "--index-url", index.url):
             assert main.main(["resolve", "ours", "app", "-o", "pylock.toml"]) == 0
             packages = tomllib.loads(Path("pylock.toml").read_text())["packages"]
             assert {each["name"]: each["index"] for each in packages} == {
                 "app": index.url, "lib": index.url, "ours": ours.url,
             }  # fmt: skip
-            wheels = [ours.projects["ours"][0], index.projects["app"][0]]
-            body = json.dumps([[each.sha256, each.filename] for each in wheels]).encode()
-            # Behind a proxy, the address of a client is unknown.
-            request = Request(f"{process.url}/resolve/v1/origins", body, {"Via": "1.1 proxy"})
-            with urlopen(request) as response:
-                hidden, public = json.loads(gzip.decompress(response.read()))
-            assert hidden is None
-            assert public == [f"{index.origin}/packages/{wheels[1].filename}", index.url]
+            [url] = (each["wheels"][0]["url"] for each in packages if each["name"] == "ours")
+            assert url == f"{ours.origin}/packages/ours-1.0-py3-none-any.whl"
 
 
 def test_an_empty_pylock_has_the_required_key(index: FixtureIndex, resolve: Resolve) -> None:

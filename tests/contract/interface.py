@@ -55,7 +55,6 @@ PATHS = [
     "/legacy/",
     "/pypi/warm/json",
     "/packages/nowhere/warm-2.0-py3-none-any.whl",
-    "/resolve",
     "/open",
     "/koi-net/rids/fetch",
     "/integrity/warm/2.0/warm-2.0-py3-none-any.whl/provenance",

@@ -72,7 +72,7 @@ def test_resolve_downloads_and_hashes_files_listed_without_hashes(
         done = dpip(*words, "--index-url", plain)
     else:
         with node(tmp_path / "home", "--index-url", plain) as running:
-            done = dpip(*words, "--node", running.url)
+            done = dpip(*words, DPIP_HOME=str(running.home))
     assert done.returncode == 0, done.stderr
     for archive in (APP, LIB):
         assert (into / archive.filename).read_bytes() == archive.content

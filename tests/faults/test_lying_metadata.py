@@ -51,7 +51,7 @@ def test_metadata_of_the_downloaded_wheel_replaces_a_wrong_metadata_file(
         index.add("lib", LIB)
         with node(tmp_path / "home", "--index-url", index.url) as running:
             file = f"{running.url}/files/{HONEST.sha256}/{HONEST.filename}"
-            assert "lib" not in dpip("resolve", "app", "--node", running.url, *cache).stdout
+            assert "lib" not in dpip("resolve", "app", "-i", running.simple, *cache).stdout
             _, body, etag, caching = get(f"{file}.metadata")
             assert (body, caching) == (LIE, "no-cache")
             assert get(f"{file}.metadata", etag)[0] == 304
@@ -80,12 +80,11 @@ def test_corrected_metadata_reaches_resolvers_and_pages(tmp_path: Path) -> None:
         index.add("app", Archive(HONEST.filename, HONEST.content, LIE))
         index.add("lib", LIB)
         with node(tmp_path / "home", "--index-url", index.url) as running:
-            assert "lib" not in dpip("resolve", "app", "--node", running.url, *cache).stdout
+            assert "lib" not in dpip("resolve", "app", "-i", running.simple, *cache).stdout
             get(f"{running.url}/files/{HONEST.sha256}/{HONEST.filename}")
             # The node compares the two after it has sent the wheel.
             running.wait_until_idle()
             [file] = json.loads(get(f"{running.simple}app/")[1])["files"]
             assert file["core-metadata"] is not True
-            for places in (("--node", running.url), ("--index-url", running.simple)):
-                done = dpip("resolve", "app>=1", *places, *cache)
-                assert "lib==2.0" in done.stdout, done.stderr
+            done = dpip("resolve", "app>=1", "-i", running.simple, "--refresh", *cache)
+            assert "lib==2.0" in done.stdout, done.stderr

@@ -102,22 +102,6 @@ def test_unchanged_page_is_not_rendered(mirror: Mirror) -> None:
     assert mirror.index.asked["thing"] == 3
 
 
-def test_validator_of_a_fresh_page(mirror: Mirror) -> None:
-    mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
-
-    async def story() -> None:
-        page = await mirror.pages().page("thing")
-        restarted = mirror.pages()
-        assert await restarted.validator("thing") == page.etag
-        assert restarted.cached("thing") is None, "the page was not read"
-        assert await restarted.validator("other") is None
-        mirror.clock.time += 301
-        assert await restarted.validator("thing") is None, "upstream must be asked"
-
-    asyncio.run(story())
-    assert mirror.index.asked["thing"] == 1
-
-
 def test_stale_page_is_served_while_upstream_is_down(mirror: Mirror) -> None:
     mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
     pages = mirror.pages()

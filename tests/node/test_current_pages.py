@@ -247,9 +247,7 @@ def test_resolve_agrees_with_what_installs(tmp_path: Path, index: FixtureIndex) 
         assert resolved("--offline") == "demo==1.0"
         assert len(index.requests) == asked
         index.add("demo", wheel("demo", "3.0"))
-        assert resolved() == "demo==2.0"
-        # A confirmation is shared for two seconds.
-        until(lambda: resolved("--refresh") == "demo==3.0")
+        assert resolved() == "demo==3.0"
     index.stop()
     with node(home, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0"):
         assert resolved("--no-cache") == "demo==1.0"

@@ -18,6 +18,7 @@ from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
 from dpip.client.project_indexes import NamedIndex, extra_indexes
+from dpip.home import Home
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root
@@ -99,13 +100,17 @@ def test_prefetch_and_gc_include_extra_indexes(project: Place, extra: FixtureInd
         project.run(*DPIP, "prefetch", "--check")
 
 
+def stored_wheels() -> list[str]:
+    folder = Home(Path(os.environ["DPIP_HOME"])).whole_archives
+    return sorted(path.name for path in folder.rglob("*.whl"))
+
+
 @pytest.mark.process
 def test_prefetch_follows_a_source_without_a_lock_file(project: Place, extra: FixtureIndex) -> None:
     text = PYPROJECT + SOURCES["uv"].replace("URL", extra.url)
     (project.folder / "pyproject.toml").write_text(text)
-    assert (
-        SPECIAL.filename in json.loads(project.run(*DPIP, "prefetch", "--json", **DIRECT))["files"]
-    )
+    project.run(*DPIP, "prefetch", **DIRECT)
+    assert SPECIAL.filename in stored_wheels()
     assert project.index.count("/simple/demo") == 0
     assert extra.count("/simple/needed") == 0
 
@@ -116,9 +121,8 @@ def test_prefetch_uses_the_extra_index_of_pip_with_its_credentials(
 ) -> None:
     extra.switches.credentials = ("me", "s3cret")
     (project.folder / "requirements.txt").write_text("demo\n")
-    words = (*DPIP, "prefetch", "--json", "requirements.txt")
-    printed = project.run(*words, PIP_EXTRA_INDEX_URL=extra.url, **DIRECT)
-    assert json.loads(printed)["files"] == [SPECIAL.filename, "needed-2.0-py3-none-any.whl"]
+    project.run(*DPIP, "prefetch", "requirements.txt", PIP_EXTRA_INDEX_URL=extra.url, **DIRECT)
+    assert stored_wheels() == [SPECIAL.filename, "needed-2.0-py3-none-any.whl"]
     assert project.index.count("/simple/demo") == 0
 
 
@@ -158,16 +162,12 @@ def test_an_extra_index_is_for_its_owner_and_never_gets_private_names(
         listed = {RELAY: json.dumps(RelayContext("http", indexes=(extra.url,)))}
         for path in (
             "/simple/demo/",
-            f"/extra/{extra.url.encode().hex()}/simple/demo/",
             f"/upstream/{extra.url.removeprefix('http://')}demo/",
             f"/files/{SPECIAL.sha256}/{SPECIAL.filename}",
             f"/ipfs/f01551220{SPECIAL.sha256}",
         ):
             with transport.send(Request(running.url + path, listed)) as response:
                 assert response.status != 200 or b"cpu" not in response.read(2**20), path
-        login = f"{running.url}/extra/{extra.url.encode().hex()}/login"
-        with transport.send(Request(login)) as response:
-            assert response.status == 404
         transport.close()
         assert extra.requests == []
 
@@ -185,6 +185,19 @@ def test_a_403_means_not_found_only_on_indexes_known_for_it(
     monkeypatch.setattr("dpip.simple.client.upstream.DENIES_UNKNOWN_NAMES", (extra.url,))
     with pytest.raises(ProjectNotFound):
         asyncio.run(fetch())
+
+
+def test_the_resolver_goes_on_after_a_403_only_of_indexes_known_for_it(
+    extra: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    extra.switches.status = 403
+    with FixtureIndex() as index:
+        index.add("demo", wheel("demo", "1.0"))
+        words = ("resolve", "--no-cache", "demo", "-i", index.url, "--extra-index-url", extra.url)
+        assert "status 403" in dpip(*words).stderr
+        known = "dpip.resolution.fetch.project_pages.DENIES_UNKNOWN_NAMES"
+        monkeypatch.setattr(known, (extra.url,))
+        assert dpip(*words).stdout.startswith("demo==1.0")
 
 
 def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import gzip
 import json
 import subprocess
 import sys
@@ -15,7 +14,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
-import msgspec
 import pytest
 from tests import programs
 from tests.node.nodes import AnyNode, dpip, node
@@ -27,9 +25,6 @@ from dpip.index.files.restricted_files import PrivateFiles
 from dpip.ipfs.cid import CID, RAW
 from dpip.node.access.access_control import Readers
 from dpip.node.access.private_packages import BlockAccessControl
-from dpip.resolution.closure import protocol
-from dpip.resolution.markers.environment import current_target
-from dpip.resolution.search.request import ResolveRequest
 from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
@@ -124,8 +119,6 @@ def upload(running: AnyNode, folder: Path, size: int = 0) -> tuple[Archive, str]
 def test_only_readers_see_private_names(running: AnyNode, tmp_path: Path) -> None:
     made, token = upload(running, tmp_path)
     allowed = basic("__token__", token)
-    environment = protocol.closure_request(ResolveRequest((), current_target())).environment
-    wanted = msgspec.json.encode({"requirements": ["acme-tool"], "environment": environment})
     page = f"{running.simple}acme-tool/"
     assert status(page, allowed)[0] == 200
     assert status(page)[0] == 404
@@ -135,11 +128,6 @@ def test_only_readers_see_private_names(running: AnyNode, tmp_path: Path) -> Non
     assert status(f"{running.url}/pypi/acme-tool/json", allowed)[0] == 200
     assert b"acme" not in status(running.simple)[1]
     assert b"acme" in status(running.simple, allowed)[1]
-    asked = running.url + protocol.PATH
-    assert made.sha256.encode() in gzip.decompress(status(asked, allowed, wanted)[1])
-    code, answer = status(asked, data=wanted)
-    assert code == 200
-    assert made.sha256.encode() not in gzip.decompress(answer)
 
 
 def blocks_of(home: Path, archive: Archive) -> list[CID]:

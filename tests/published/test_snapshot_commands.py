@@ -101,7 +101,8 @@ def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_
         add_releases(index)
         project = locked_project(tmp_path / "project", PROJECT, index.variables)
         with node(tmp_path / "home", port=0, **index.variables):
-            made = publish(tmp_path / "home", "-r", project / "uv.lock", "-o", file)
+            words = ("-r", project / "uv.lock", "-o", file)
+            made = publish(tmp_path / "home", *words, **index.variables)
     assert made["files"] == [
         "demo-1.1-py3-none-any.whl",
         "needed-2.0-py3-none-any.whl",

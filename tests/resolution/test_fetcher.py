@@ -30,7 +30,7 @@ class Jittery:
     def __init__(self, inner: Transport, seed: int) -> None:
         self._inner = inner
         self._random = random.Random(seed)
-        self.is_at_store = inner.is_at_store
+        self.only_cached = inner.only_cached
 
     def send(self, request: Request) -> Response:
         time.sleep(self._random.random() * 0.01)

@@ -16,6 +16,7 @@ import subprocess
 import tempfile
 import threading
 import time
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
@@ -84,7 +85,7 @@ def through_node(
     URLs.
     """
     places = [origin(index) for index in indexes]
-    proxied = _by_origin(extra, places)
+    proxied = by_origin(extra, places)
     places += proxied
     hosts = {host for _, host, _ in places}
     if has_routes:
@@ -124,11 +125,7 @@ def through_node(
             expects_tools=is_package_tool or has_rules,
         )
 
-    try:
-        # In /tmp, another user could put their own certificates where ours have been.
-        folder, proxy, remove = _in_new_folder(directory, prepare)
-    except (DiskFull, HomeNotWritable):
-        folder, proxy, remove = _in_new_folder(None, prepare)
+    folder, proxy, remove = in_new_folder(directory, prepare)
     with serving(proxy, remove):
         changed = proxy_variables(proxy.url, [*places, *map(origin, uncached)], environ)
         changed |= {name: str(folder / f"{name}.pem") for name in bundles}
@@ -143,13 +140,23 @@ def through_node(
         yield {**environ, **changed, OUTSIDE: json.dumps(before)}
 
 
-def _in_new_folder(
-    parent: Path | None, prepare: Callable[[Path], Proxy]
+def in_new_folder(
+    parent: Path, prepare: Callable[[Path], Proxy]
 ) -> tuple[Path, Proxy, Callable[[], None]]:
-    """Return a folder in `parent` or /tmp, its proxy, and the function that removes it.
+    """Return a folder in `parent` or else /tmp, its proxy, and the function that removes it.
 
     Raises DiskFull, HomeNotWritable and the errors of `prepare`.
     """
+    try:
+        # In /tmp, another user could put their own certificates where ours have been.
+        return _in_folder_below(parent, prepare)
+    except (DiskFull, HomeNotWritable):
+        return _in_folder_below(None, prepare)
+
+
+def _in_folder_below(
+    parent: Path | None, prepare: Callable[[Path], Proxy]
+) -> tuple[Path, Proxy, Callable[[], None]]:
     with (
         disk_errors(parent or Path(os.environ.get("TMPDIR") or "/tmp")),
         contextlib.ExitStack() as stack,
@@ -181,7 +188,15 @@ def _trusted(variable: str, own: str, certificate: Path) -> bytes:
         raise UsageError(message, hint=f"correct or unset {variable}") from None
 
 
-def _by_origin(
+def with_file_hosts(
+    indexes: Sequence[NamedIndex], origins: Mapping[str, Sequence[str]]
+) -> list[NamedIndex]:
+    """Add where indexes have their files. The proxy's certificate must name these hosts."""
+    more = (replace(each, file_origin=at) for each in indexes for at in origins.get(each.url, ()))
+    return [*indexes, *more]
+
+
+def by_origin(
     extra: Sequence[NamedIndex], upstream: Collection[Origin]
 ) -> dict[Origin, ProxiedIndexes]:
     """Group extra indexes by the hosts of their pages and files."""

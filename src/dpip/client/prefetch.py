@@ -2,43 +2,40 @@
 
 `Planner` chooses the files that pip, uv, poetry and pdm would install. With a node it reads the
 pages of the index; without one it sees only what the home has, as an offline node does. The node
-downloads the files, so that its peers, routes and rules apply as always.
+downloads the files, so that its peers, routes and rules apply as always. It is asked as the tools
+will ask it (`own_proxy.py`), so it stores each page where they will look for it.
 """
 
 from __future__ import annotations
 
 import json
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import filterfalse, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 from msgspec.structs import replace
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import Version
 
 from dpip.cache_directory import default_directory
-from dpip.client import control
 from dpip.client.build_needs import BuildNeeds
+from dpip.client.own_proxy import HomeNode, own_proxy
 from dpip.client.stored_packages import (
-    UPSTREAM,
+    OWN,
+    IndexOrder,
     StoredPackages,
     extra_indexes_of,
-    index_named_in,
-    path_on_node,
     stored_packages,
 )
 from dpip.errors import DpipError
-from dpip.http.connection_settings import ConnectionSettings
-from dpip.http.credentials import basic
-from dpip.http.errors import HttpFailure
-from dpip.http.transport import Request, Transport
-from dpip.http.urls import index_root
-from dpip.ipc.owner import Owner, with_token
-from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, OTHER_SOURCES
+from dpip.http.pip_config import connection_settings
+from dpip.http.transport import Request
+from dpip.http.urls import index_root, split_credentials
 from dpip.resolution.fetch.cache import ResolveCache
 from dpip.resolution.fetcher import in_parallel
 from dpip.resolution.formats.read_locks import LockedPackage
@@ -59,16 +56,18 @@ from dpip.resolution.search.result import Solution
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
+    from dpip.client.own_proxy import OwnProxy
     from dpip.client.projects import InstallTask, Needs
     from dpip.http.transport import Response
     from dpip.resolution.markers.environment import Target
-    from dpip.resolution.search.facts import PackageSource
-    from dpip.resolution.search.result import Pin
+    from dpip.resolution.search.result import Impossible, Pin
+    from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
 
     ShowProgress = Callable[[int, int], Any]
+    ShowDownloads = Callable[[int, int, str], Any]
 
 MAX_LINES = 1000
 """Number of requirements that are solved one by one if they have no solution together."""
@@ -141,17 +140,19 @@ class Planner:
                 if wheels := [file for file in files if file.kind == "wheel"]:
                     yield min(wheels, key=lambda file: file.upload_time or 0)
 
-    def _indexes(
-        self, needs: Needs, locked_to: str = "", *, solved: bool = False
-    ) -> tuple[str, ...]:
-        """Return the indexes to ask, in order. Any that has no store stands for upstream."""
-        known = self._stored.indexes
-        if root := index_root(locked_to):
-            return (root if root in known else UPSTREAM,)
+    def _indexes(self, needs: Needs, locked_to: str = "", *, solved: bool = False) -> IndexOrder:
+        """Return the indexes to ask."""
+        stored = self._stored
+        if index_root(locked_to):
+            return IndexOrder((stored.index_at(locked_to),))
         named = (*needs.indexes, *(needs.build_indexes if solved else ()))
-        last = needs.default_index if needs.default_index in known else UPSTREAM
-        order = (*dict.fromkeys(url for url in named if url in known and url != last), last)
-        return (*order, OTHER_SOURCES) if needs.is_for_pip and last != UPSTREAM else order
+        last = stored.index_at(needs.default_index)
+        relayed = [url for url in named if url in stored.relayed]
+        if last == OWN:
+            # It stands for upstream, which must not be asked before the other indexes as well.
+            last = next(filter(stored.indexes.is_upstream, relayed), OWN)
+        first = dict.fromkeys(url for url in relayed if url != last)
+        return IndexOrder((*first, last), has_other_sources=needs.is_for_pip and last != OWN)
 
     def _newer_than_linked(
         self, task: InstallTask, formats: FormatControl
@@ -171,33 +172,38 @@ class Planner:
                     yield (to_request(Inputs([given], excluded=others), task.target),)
                     break
 
-    def _unanswered(self, names: Sequence[str], indexes: tuple[str, ...]) -> Iterator[str]:
+    def _unanswered(self, names: Sequence[str], indexes: IndexOrder) -> Iterator[str]:
         """Yield a doubt for each index of which an answer that a tool may ask for is not stored.
 
         uv fails if an index does not answer, even if that could only have said "not found".
         """
         # For a routed name, the node answers without asking the tool's indexes.
         names = [name for name in names if self._stored.routes.source_of(name) == DEFAULT_SOURCE]
-        if OTHER_SOURCES in indexes:
-            names = list(filterfalse(self._stored.indexes[UPSTREAM].has_other_source, names))
-        *extra, last = (index for index in indexes if index != OTHER_SOURCES)
+        if self._node is not None:
+            self._node.wait_for_pages()
+        if indexes.has_other_sources:
+            names = list(filterfalse(self._stored.indexes.own.has_other_source, names))
+        *extra, last = indexes.urls
         # The tools differ in the order of the extra indexes, so any of them may be the first.
         for index in extra:
             yield from self._ask(index, names)
         # The last one is often public, and need not learn the names that another index has.
-        stores = [self._stored.indexes[index] for index in extra]
-        yield from self._ask(last, [x for x in names if not any(s.has_page(x) for s in stores)])
+        for index in extra:
+            names = [name for name in names if not self._stored.has_page(index, name)]
+        yield from self._ask(last, names)
 
     def _ask(self, index: str, names: Sequence[str]) -> Iterator[str]:
         """Let the node store the answers of an index; yield a doubt if any is still lacking."""
-        lacks_answer = partial(filterfalse, self._stored.indexes[index].has_answer)
-        if self._node is not None:
-            names = list(lacks_answer(names))
+        lacks_answer = partial(filterfalse, partial(self._stored.has_answer, index))
+        names = list(lacks_answer(names))
+        if self._node is not None and names:
             self._node.resolver((index,)).facts.prefetch(names)
             for name in names:
                 self._node.page(name, (index,))
+            self._node.wait_for_pages()
         if lacking := ", ".join(lacks_answer(names)):
-            yield f"the answer of {index or 'the index'} about {lacking} is not stored"
+            shown = "the index" if index == OWN else index
+            yield f"the answer of {shown} about {lacking} is not stored"
 
     def _pages(
         self, packages: Sequence[LockedPackage], needs: Needs
@@ -206,12 +212,12 @@ class Planner:
         indexes = {each: self._indexes(needs, each.index) for each in packages if not each.url}
         if self._node is not None:
             for package, each in indexes.items():
-                self._node.resolver(each).facts.prefetch([package.name])
+                self._node.resolver(each.urls).facts.prefetch([package.name])
         for package in packages:
             if package.url:
                 page: ProjectPage | UnavailableFact = self._stored.direct(package.url)
             elif self._node is not None:
-                page = self._node.page(package.name, indexes[package])
+                page = self._node.page(package.name, indexes[package].urls)
             else:
                 index = self._stored.only(indexes[package]).for_project(package.name)
                 page = index.listed(package.name)
@@ -230,7 +236,7 @@ class Planner:
         return (task.needs.build_request(found.requires, task.target),)
 
     def _add_solution(
-        self, alternatives: Sequence[ResolveRequest], indexes: tuple[str, ...], plan: Plan
+        self, alternatives: Sequence[ResolveRequest], indexes: IndexOrder, plan: Plan
     ) -> list[Pin]:
         """Add the files for requirements: for all together, else for each part.
 
@@ -250,7 +256,7 @@ class Planner:
         plan.problems[:] = dict.fromkeys([*plan.problems, *reasons])
         return pins
 
-    def _by_line(self, request: ResolveRequest, indexes: tuple[str, ...]) -> list[Solution | str]:
+    def _by_line(self, request: ResolveRequest, indexes: IndexOrder) -> list[Solution | str]:
         """Return why some requirements have no solution, and the solutions of the others."""
         if not 1 < len(request.requirements) <= MAX_LINES:
             return []
@@ -265,24 +271,29 @@ class Planner:
         together = self._solve(replace(request, requirements=tuple(good)), indexes)
         return alone if isinstance(together, str) else [*failed, together]
 
-    def _through_node(self, source: PackageSource) -> PackageSource:
-        """Return a source with the URL at which the node serves its index."""
-        root = index_root(source.index) or UPSTREAM
-        path = path_on_node(root if root in self._stored.indexes else UPSTREAM)
-        return replace(source, index=self._node.url + path if self._node else path)
+    def _solve_through(
+        self, node: PrefetchClient, request: ResolveRequest, indexes: IndexOrder
+    ) -> Solution | Impossible:
+        """Solve with the pages that the node sends. Raises DpipError."""
+        named = tuple(self._stored.index_at(source.index) for source in request.sources)
+        sources = tuple(
+            replace(source, index=node.url_of(index)) if source.index else source
+            for source, index in zip(request.sources, named, strict=True)
+        )
+        resolver = node.resolver(indexes.urls, sources=named)
+        return resolver.solve(replace(request, sources=sources), with_hints=False)
 
-    def _solve(self, request: ResolveRequest, indexes: tuple[str, ...]) -> Solution | str:
+    def _solve(self, request: ResolveRequest, indexes: IndexOrder) -> Solution | str:
         """Return the solution, or why there is none. Results are cached."""
         # Tasks for the same environment share their target.
         key = repr(replace(request, target=None)), indexes, id(request.target)
-        request = replace(request, sources=tuple(map(self._through_node, request.sources)))
         if key not in self._solved:
             try:
                 if self._node is None:
                     stored = self._stored.only(indexes)
                     found = run_session(request, stored, _no_fetch, with_hints=False)
                 else:
-                    found = self._node.resolver(indexes).solve(request, with_hints=False)
+                    found = self._solve_through(self._node, request, indexes)
                 solved = found if isinstance(found, Solution) else found.explanation.lines[-1]
             except DpipError as error:
                 solved = _explained(error)
@@ -332,9 +343,7 @@ def _choose(
 
 
 def _explained(error: DpipError) -> str:
-    """Return an error in one line, with an extra index in place of its path on the node."""
-    if isinstance(error, HttpFailure) and (index := index_named_in(str(error.context["url"]))):
-        return f"{index} does not answer, or needs credentials in .netrc"
+    """Return an error in one line."""
     return " ".join(error.message.split())
 
 
@@ -347,41 +356,64 @@ def _no_fetch(_needed: FactRequest) -> None:
 
 
 class PrefetchClient:
-    """Requests to the home's node, as its owner.
+    """Requests through the home's node. Indexes are named as in `stored_packages.py`.
 
-    `reading` and `loading` show progress: they get the total and the finished part, of requests and
-    of bytes.
+    `logins` are user names and passwords by index. `reading` and `loading` show progress: they get
+    the total and the finished part, of requests and of bytes.
     """
 
     def __init__(
-        self, home: Path, url: str, reading: ShowProgress, loading: Callable[[int, int, str], Any]
+        self,
+        node: HomeNode,
+        proxy: OwnProxy,
+        logins: Mapping[str, tuple[str, str]],
+        reading: ShowProgress,
+        loading: ShowDownloads,
     ) -> None:
-        self.home = home
-        self.url = url
-        self._as_owner = with_token(url, Owner(home).token())
+        self._node = node
+        self._proxy = proxy
+        self._logins = logins
         self._reading = reading
         self._loading = loading
-        self._transport = Transport([self._as_owner], ConnectionSettings())
-        self._resolvers: dict[tuple[str, ...], Resolver] = {}
+        self._resolvers: dict[tuple[tuple[str, ...], ...], Resolver] = {}
 
     def close(self) -> None:
         """Close all connections."""
         for resolver in self._resolvers.values():
             resolver.close()
-        self._transport.close()
 
-    def resolver(self, indexes: tuple[str, ...]) -> Resolver:
-        """Return a resolver that reads indexes through the node, and builds nothing."""
-        if indexes not in self._resolvers:
-            urls = tuple(self._as_owner + path_on_node(index) for index in indexes)
+    def url_of(self, index: str) -> str:
+        """Return the URL at which an index is asked."""
+        return self._node.index_url if index == OWN else index
+
+    def _with_login(self, index: str) -> str:
+        if index not in self._logins:
+            return self.url_of(index)
+        user, password = (quote(part, safe="") for part in self._logins[index])
+        return index.replace("://", f"://{user}:{password}@", 1)
+
+    def resolver(self, indexes: tuple[str, ...], sources: tuple[str, ...] = ()) -> Resolver:
+        """Return a resolver that reads indexes through the node, and builds nothing.
+
+        It has the logins of these and of `sources` only: it sends a login to all of its host.
+        """
+        if (indexes, sources) not in self._resolvers:
             config = IndexConfig(
-                urls, refresh=True, connection=ConnectionSettings(), may_build=False
+                tuple(map(self._with_login, indexes)),
+                logins=tuple(map(self._with_login, sources)),
+                refresh=True,
+                connection=self._proxy.connection,
+                may_build=False,
             )
             # A cache of its own would hide from the node which pages are needed.
-            self._resolvers[indexes] = Resolver(
+            self._resolvers[indexes, sources] = Resolver(
                 config, ResolveCache(None), Path(default_directory()), time.time(), self._reading
             )
-        return self._resolvers[indexes]
+        return self._resolvers[indexes, sources]
+
+    def wait_for_pages(self) -> None:
+        """Wait until the catalog has the pages that were read."""
+        self._proxy.wait_for_pages()
 
     def page(self, name: str, indexes: tuple[str, ...]) -> ProjectPage | UnavailableFact:
         """Return a project from the first index that has it."""
@@ -393,31 +425,30 @@ class PrefetchClient:
             return UnavailableFact("broken", _explained(error))
         return page
 
-    def log_in(self, index: str, login: tuple[str, str]) -> None:
-        """Give the node a user name and a password for an extra index."""
-        url = self.url + path_on_node(index).replace("/simple/", "/login")
-        self._try(Request(url, {INDEX_AUTHORIZATION: basic(*login)}))
+    def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
+        """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""
+        self._proxy.add_file_hosts(wheels)
+        readers = {file: self.resolver((file.index,)).metadata for file in wheels}
 
-    def store_metadata(self, wheels: Iterable[CandidateFile]) -> None:
-        """Let the node store the metadata of wheels, as far as it can."""
-        requests = (Request(f"{file.url}.metadata") for file in wheels)
-        in_parallel([partial(self._try, request) for request in requests], MAX_TRANSFERS)
+        def read(file: CandidateFile) -> None:
+            # Installs do not need these wheels.
+            with suppress(DpipError):
+                readers[file].read(file)
 
-    def _try(self, request: Request) -> None:
-        """Send a request for its effect. If that is missing, a later step reports it."""
-        with suppress(DpipError), self._transport.send(request) as response:
-            response.read(MAX_ERROR)
+        in_parallel([partial(read, file) for file in wheels], MAX_TRANSFERS)
 
     def download(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, str]:
         """Let the node download files; return the errors."""
         total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
+        self._proxy.add_file_hosts(files)
+        transports = {file: self.resolver((file.index,)).transport for file in files}
 
         def fetch(file: CandidateFile) -> str:
             error = ""
             for _ in range(ATTEMPTS):
                 done[file] = 0
                 try:
-                    with self._transport.send(Request(file.url)) as response:
+                    with transports[file].send(Request(file.url)) as response:
                         if response.status != 200:
                             return _reason(response)
                         for chunk in response.chunks():
@@ -438,7 +469,7 @@ def _reason(response: Response) -> str:
     try:
         return str(json.loads(response.read(MAX_ERROR))["message"])
     except (ValueError, LookupError, TypeError, DpipError):
-        return f"the node responded with status {response.status}"
+        return f"{response.url} responded with status {response.status}"
 
 
 @dataclass(slots=True)
@@ -458,25 +489,36 @@ class PrefetchResult:
 
 def prefetch(
     tasks: Sequence[InstallTask],
-    node: PrefetchClient,
+    settings: Settings,
+    reading: ShowProgress,
+    loading: ShowDownloads,
     *,
-    with_extra: bool,
     dry_run: bool = False,
     keep: Callable[[Sequence[Plan]], None] = lambda _: None,
 ) -> PrefetchResult:
     """Fetch the missing files of projects. What fails is reported, and does not stop the rest.
 
-    Without `with_extra`, everything is looked up on upstream. `keep` gets the plan of each task
-    before its files are downloaded.
+    Without `cache_extra_indexes`, everything is looked up on upstream. `keep` gets the plan of each
+    task before its files are downloaded. For `reading` and `loading`, see `PrefetchClient`.
     """
-    upstream = [*control.indexes(node.home, node.url)["urls"], f"{node.url}/simple/"]
-    extra = extra_indexes_of(tasks, lambda url: with_extra and url not in map(index_root, upstream))
+    node = HomeNode(settings)
+    upstream, known = index_root(node.upstream_url), node.answers_for()
+
+    def is_relayed(url: str) -> bool:
+        # For the others that it knows, such as the public index, the node's own index stands in.
+        return url == upstream or (settings.cache_extra_indexes and url not in known)
+
+    relayed = extra_indexes_of(tasks, is_relayed)
     logins = {url: login for task in tasks for url, login in task.needs.logins.items()}
-    for url in logins.keys() & extra:
-        node.log_in(url, logins[url])
+    if upstream and (login := split_credentials(node.upstream_url)[1]):
+        logins.setdefault(upstream, login)
     result, failed = PrefetchResult(), dict[CandidateFile, str]()
-    with stored_packages(node.home, extra) as stored:
-        planner = Planner(stored, node)
+    with (
+        own_proxy(node, connection_settings(), relayed) as proxy,
+        closing(PrefetchClient(node, proxy, logins, reading, loading)) as client,
+        stored_packages(settings.home, relayed, upstream) as stored,
+    ):
+        planner = Planner(stored, client)
         # What a build needs is known only when its source archive is here.
         while True:
             plans = [planner.plan(task) for task in tasks]
@@ -486,10 +528,10 @@ def prefetch(
             missing = stored.missing(_by_name(files.values()))
             if dry_run or not missing:
                 break
-            of_upstream = [file for file in missing if index_named_in(file.index) == UPSTREAM]
-            result.imported += stored.indexes[UPSTREAM].import_cached(of_upstream)
+            own = stored.indexes.own
+            result.imported += own.import_cached([x for x in missing if stored.for_file(x) is own])
             missing = stored.missing(missing)
-            errors = node.download(missing)
+            errors = client.download(missing)
             failed |= dict.fromkeys(stored.missing(missing), "the node could not store it") | errors
             result.files += [file for file in missing if file not in failed]
         result.needed = [
@@ -499,7 +541,7 @@ def prefetch(
             result.files = missing
         else:
             # `uv add` and `poetry add` resolve for all environments.
-            node.store_metadata(
+            client.store_metadata(
                 {file for task in tasks for file in planner.other_wheels(task.needs)}
             )
     result.plans = plans

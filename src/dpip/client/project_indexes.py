@@ -16,6 +16,7 @@ from dpip.client.command_files import option_values, project_folder, read_files
 from dpip.errors import UsageError
 from dpip.http.pip_config import settings_on
 from dpip.http.urls import index_root
+from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.resolution.formats.lock_summary import indexes_in
 from dpip.resolution.formats.toml_document import TomlDocument, script_metadata
 from dpip.resolution.project.files import ProjectFiles
@@ -27,8 +28,6 @@ if TYPE_CHECKING:
 
 
 MAX_INDEXES = 32
-INDEX_FOR_LOCKS = "/upstream/lock/simple/"
-"""Path of a node's index whose links are those of upstream, for plain `pip lock`."""
 _VARIABLES = (
     *("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "PDM_PYPI_URL", "PIPENV_PYPI_MIRROR"),
     *("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX"),

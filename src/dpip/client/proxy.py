@@ -47,7 +47,7 @@ from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart,
 from dpip.client.proxy_report import ProxyReport
 from dpip.errors import DpipError
 from dpip.http.credentials import basic
-from dpip.http.urls import index_root, origin
+from dpip.http.urls import ONLY_CACHED, index_root, origin
 from dpip.ipc.admin import connect
 from dpip.ipc.relay_protocol import (
     FOLLOWED_PROJECT,
@@ -95,6 +95,8 @@ class NodeAccess(NamedTuple):
     """When a single install began. Pages that upstream has confirmed since then are current."""
     connect: Callable[[], socket.socket | None] | None = None
     """Replaces connecting to `url`, see `NodeLink.connect`."""
+    is_own_command: bool = False
+    """Whether the only client is dpip itself, see `own_proxy.py`."""
 
 
 class OtherHosts(NamedTuple):
@@ -137,6 +139,7 @@ class Proxy:
         expects_tools: bool = True,
     ) -> None:
         self.node = node
+        self.certificate = certificate
         self.extra = extra or {}
         self.indexes = {*map(origin, (node.url, *indexes)), *self.extra}
         self.asked: set[str] = set()
@@ -193,7 +196,7 @@ class Proxy:
     def is_tool(self, client: socket.socket, request: ProxiedRequest) -> bool:
         """Return whether a request comes from a Python package tool."""
         agent = request.header(b"user-agent")
-        if _TOOL_AGENT.match(agent):
+        if self.node.is_own_command or _TOOL_AGENT.match(agent):
             return True
         if _is_git(request):
             # Not by its process: poetry has a git client of its own.
@@ -378,6 +381,10 @@ class _Requests:
                     proxy.note_page(_url(place) + path)
                 return self._relay(request, response.data)
             self._close()
+        if proxy.node.is_own_command and request.header(b"cache-control") == ONLY_CACHED.encode():
+            # With --offline, no host may be asked.
+            self._client.sendall(own_response(504, "not stored"))
+            return False
         sent = _for_host(place, path, request, settings)
         try:
             response = self._ask((place, settings), sent, only_reads=request.only_reads)
@@ -510,7 +517,14 @@ def _for_node(
         # `copy` is atomic, and other threads may add indexes.
         timeout, asked = proxy.settings.timeout, tuple(proxy.asked.copy())
         context = RelayContext(
-            place[0], settings, tuple(urls), explicit, node.started, timeout, asked
+            place[0],
+            settings,
+            tuple(urls),
+            explicit,
+            node.started,
+            timeout,
+            asked,
+            node.is_own_command,
         )
         added[RELAY] = json.dumps(context)
         if login := request.header(b"authorization"):

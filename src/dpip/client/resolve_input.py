@@ -12,31 +12,24 @@ from urllib.parse import urlsplit
 import msgspec
 
 from dpip import settings
-from dpip.client import control
-from dpip.client.node_indexes import NodeIndexes
 from dpip.client.target_environment import target_python
-from dpip.client.team import ensure_current
 from dpip.errors import DpipError, UsageError
 from dpip.guard import routing_table
 from dpip.home import Home
 from dpip.http import pip_config
-from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.pip_config import (
     connection_settings,
     environment_python,
     extra_index_urls,
     find_links,
-    is_on_node,
-    is_upstream,
-    lacks_connection,
-    pip_index,
     upstream_of,
 )
 from dpip.http.transport import Transport, get
-from dpip.http.urls import without_credentials
-from dpip.ipc.owner import Owner, readable_url, with_token
+from dpip.http.urls import index_root, without_credentials
+from dpip.ipc.owner import Owner, readable_url
 from dpip.ipc.process import read_record
 from dpip.resolution.fetch.find_links import local_path
+from dpip.resolution.fetch.project_pages import ProxyKind
 from dpip.resolution.formats import pyproject, requirement, requirements_txt
 from dpip.resolution.markers.environment import target
 from dpip.resolution.project.files import ProjectFiles
@@ -47,15 +40,16 @@ from dpip.resolution.search.request import ALL
 from dpip.resolution.search.sources import sources_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Iterable
 
+    from dpip.client.own_proxy import HomeNode
     from dpip.client.resolve_options import ResolveOptions
+    from dpip.http.connection_settings import ConnectionSettings
     from dpip.resolution.formats.requirements_txt import Inputs
     from dpip.resolution.markers.environment import Target
     from dpip.resolution.metadata.isolated_build import BuildOptions
     from dpip.resolution.search.request import ResolveRequest, UserRequirement
     from dpip.settings import Settings
-    from dpip.simple.routing import Routes
 
 
 class CommandInputs(msgspec.Struct, frozen=True):
@@ -63,15 +57,10 @@ class CommandInputs(msgspec.Struct, frozen=True):
 
     inputs: Inputs
     places: IndexConfig
-    node: str | None
-    """The node to ask first. That of the home is not used if the user names an index."""
-    indexes: tuple[str, ...]
-    """The indexes by their own URLs, while `places` may have their paths on the home's node."""
-
-    @property
-    def file_node(self) -> str | None:
-        """The node whose URLs the files of a solution may have."""
-        return self.node or self.places.home_node or None
+    node: HomeNode | None
+    """The node through which the indexes are read."""
+    uses_upstream: bool
+    """Whether the last index is the node's upstream, because the command names none."""
 
     def names(self) -> list[str]:
         """Return the projects whose pages on the default indexes are needed in any case."""
@@ -104,17 +93,11 @@ def read(options: ResolveOptions, where: DefaultIndex) -> CommandInputs:
         _check_python(options, path, requires_python)
     for line in dict.fromkeys(inputs.warnings):
         options.warn(line)
-    node = options.node if inputs.index_url or inputs.no_index else where.node
-    named = _places(options, inputs, where, node)
-    if options.node:
-        return CommandInputs(inputs, named, node, named.indexes)
-    cached_by = None if inputs.index_url or inputs.no_index else where.cached_by
-    places = _through_node(
-        named, node, options.warn, has_sources=_may_have_sources(inputs), cached_by=cached_by
-    )
-    if places.home_node and (options.proxy or options.cert) and not options.offline:
-        options.warn("the node applies your rules, and ignores --proxy and --cert")
-    return CommandInputs(inputs, places, node, named.indexes)
+    places = _places(options, inputs, where)
+    is_default = not (options.index_url or options.no_index or inputs.index_url or inputs.no_index)
+    node, proxy = _way_to_indexes(options, inputs, places, where if is_default else None)
+    uses_upstream = node is not None and is_default and where.is_upstream
+    return CommandInputs(inputs, msgspec.structs.replace(places, proxy=proxy), node, uses_upstream)
 
 
 def request(words: CommandInputs, options: ResolveOptions) -> ResolveRequest:
@@ -259,10 +242,7 @@ def _with_options(connection: ConnectionSettings, options: ResolveOptions) -> Co
     return connection
 
 
-def _places(
-    options: ResolveOptions, inputs: Inputs, where: DefaultIndex, node: str | None
-) -> IndexConfig:
-    routes = None
+def _places(options: ResolveOptions, inputs: Inputs, where: DefaultIndex) -> IndexConfig:
     main = options.index_url or inputs.index_url
     without = options.no_index or inputs.no_index
     extra = [*options.extra_index_url, *inputs.extra_index_urls]
@@ -271,9 +251,6 @@ def _places(
         main = where.index_url
         extra += where.extra_index_urls
         find_links += where.find_links
-        has_others = extra or _may_have_sources(inputs)
-        routes = _home_routes() if node and has_others else where.routes
-    connection = _without_proxy(where.connection, node)
     indexes = () if without else (*extra, *([main] if main else []))
     if not indexes and not find_links:
         raise UsageError("no index configured", hint="use --index-url")
@@ -281,76 +258,46 @@ def _places(
         indexes=tuple(map(_checked_url, indexes)),
         find_links=tuple(find_links),
         offline=options.offline,
-        # Revalidating with a local node is cheap.
         refresh=options.refresh,
-        revalidate=node is not None and not options.offline,
-        connection=connection.trusting((*options.trusted_host, *inputs.trusted_hosts)),
-        routes=routes,
-        last_is_node=node is not None,
+        connection=where.connection.trusting((*options.trusted_host, *inputs.trusted_hosts)),
         builds=_builds(options, inputs),
         no_sources=tuple(inputs.no_sources),
         logins=tuple(inputs.logins),
     )
 
 
-def _through_node(
-    places: IndexConfig,
-    node: str | None,
-    warn: Callable[[str], object],
-    *,
-    has_sources: bool,
-    cached_by: str | None,
-) -> IndexConfig:
-    """Read other indexes through the home's node too, if it has rules, or offline its store.
+def _way_to_indexes(
+    options: ResolveOptions, inputs: Inputs, places: IndexConfig, default: DefaultIndex | None
+) -> tuple[HomeNode | None, ProxyKind]:
+    """Return the node through which the indexes are read, if any, and what it does.
 
-    `node` is that node if it is the last index, `cached_by` if it only caches that one.
-    `has_sources`: a package may have an index of its own. Raises UsageError, and the errors of
-    starting the node.
+    `default` is None if the command names its index. Raises UsageError, and the errors of starting
+    the node.
     """
-    loaded = settings.load()
-    others = places.indexes[:-1] if node or cached_by else places.indexes
-    has_others = has_sources or bool(others)
-    # The resolver applies routes only to the default index. For any other, the node has to.
-    has_rules = (has_others or bool(cached_by)) and (
-        _needs_node(loaded) or (places.routes is None and routing_table.has_rules(loaded.home))
-    )
-    has_stored = has_others and places.offline and Home(loaded.home).catalog.is_file()
-    if not (has_rules or has_stored or cached_by):
-        return msgspec.structs.replace(places, home_node=node or "")
-    if not (url := node or cached_by or _optional_node(loaded, warn, is_needed=has_rules)):
-        return places
-    logins = (*places.indexes, *places.logins)
-    on_node = NodeIndexes(loaded, url, logins, has_rules=has_rules, offline=places.offline)
-    last = (
-        on_node.urls_of_default(places.indexes[-1]) if cached_by else places.indexes[len(others) :]
-    )
-    indexes = [each for index in others for each in on_node.urls_of(index)]
-    return msgspec.structs.replace(
-        places,
-        indexes=(*indexes, *last),
-        logins=(on_node.as_owner, *logins),
-        through=on_node,
-        home_node=url,
-        revalidate=not places.offline,
-        connection=_without_proxy(places.connection or ConnectionSettings(), url),
-    )
-
-
-def _may_have_sources(inputs: Inputs) -> bool:
+    direct = None, ProxyKind.PLAIN
     # A project that is not read yet may have sources, too.
-    return bool(inputs.sources) or any(each.requirement.url for each in inputs.requirements)
-
-
-def _without_proxy(connection: ConnectionSettings, node: str | None) -> ConnectionSettings:
-    """Exempt a node of this machine from the proxy, which cannot reach it."""
-    host = urlsplit(node or "").hostname or ""
-    if host in {"localhost", "::1"} or host.startswith("127."):
-        return connection._replace(no_proxy=f"{connection.no_proxy},{host}")
-    return connection
-
-
-def _home_routes() -> Routes:
-    return routing_table.routes_at(settings.load().home)
+    has_urls = any(each.requirement.url for each in inputs.requirements)
+    if not (places.indexes or inputs.sources or has_urls):
+        return direct
+    loaded = settings.load()
+    # An index that the command names needs the node only for its rules, or offline for its store.
+    node = default.node if default else _optional_node(loaded, options, for_store=options.offline)
+    if node is None:
+        return direct
+    has_rules = _has_rules(loaded)
+    if not loaded.cache_extra_indexes:
+        urls = [*places.indexes, *(source.index for source in inputs.sources if source.index)]
+        known = node.answers_for()
+        extra = [url for url in urls if index_root(url) not in known]
+        if extra and not has_rules:
+            return direct
+        # With routes alone, the node is used all the same: it keeps private names from the index.
+        if extra and _withholds_files(loaded):
+            raise UsageError(
+                f"the rules of this home do not apply to {without_credentials(extra[0])}",
+                hint="run `dpip config unset cache_extra_indexes`",
+            )
+    return node, ProxyKind.FILTER if has_rules else ProxyKind.CACHE
 
 
 def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
@@ -386,22 +333,21 @@ def _checked_url(url: str) -> str:
     return url
 
 
-# The default index: that of `--node`, else the configured one (`index_url`), else pip's; through
-# the home's node if there is one. pip's extra indexes, --find-links and connections are kept.
+# The default index: the configured one (`index_url`), else pip's, or what the home's node has in
+# its place. pip's extra indexes, --find-links and connections are kept.
 
 
 class DefaultIndex(NamedTuple):
     """The index that is used if the command line names none."""
 
     index_url: str | None
-    node: str | None
     connection: ConnectionSettings
     extra_index_urls: tuple[str, ...] = ()
     find_links: tuple[str, ...] = ()
-    routes: Routes | None = None
-    """The routing table of the home, if no node applies it."""
-    cached_by: str | None = None
-    """The home's node, if the index is read through it but is not its upstream."""
+    node: HomeNode | None = None
+    """The home's node, if it has anything to offer."""
+    is_upstream: bool = False
+    """Whether the index is that node's upstream."""
 
 
 def default_index(options: ResolveOptions) -> DefaultIndex:
@@ -410,63 +356,43 @@ def default_index(options: ResolveOptions) -> DefaultIndex:
     Starts the node if the home has stored packages or rules. Raises PipMissing, HomeNotWritable and
     the errors of starting a node.
     """
+    connection = _with_options(connection_settings(), options)
     if options.index_url or options.no_index:
-        where = DefaultIndex(options.index_url, options.node, connection_settings())
-    else:
-        where = _index_of(options.node) if options.node else _configured_index(options)
-    return where._replace(connection=_with_options(where.connection, options))
-
-
-def _index_of(node: str) -> DefaultIndex:
-    return DefaultIndex(f"{node.rstrip('/')}/simple/", node, connection_settings())
-
-
-def _configured_index(options: ResolveOptions) -> DefaultIndex:
+        return DefaultIndex(options.index_url, connection)
     loaded = settings.load()
     extra, links = extra_index_urls(loaded.url, os.environ), find_links(os.environ)
-    # The node would not use these connection settings.
-    direct = bool(options.proxy or options.cert)
-    node = _optional_node(loaded, options.warn) if not direct or _needs_node(loaded) else None
-    if node:
-        # A node that started by itself ignores pip's variables; any other has another shell's.
-        upstream = control.admin(loaded.home).get("upstream")
-        named = loaded.index_url or pip_index("", os.environ) or ""
-        if lacks_connection(upstream, named or upstream["url"]) and not _needs_node(loaded):
-            node = None
-        elif loaded.index_url or is_on_node(named, node) or is_upstream(loaded.url, upstream):
-            return _index_of(node)._replace(extra_index_urls=extra, find_links=links)
-    found = upstream_of(loaded)
-    where = DefaultIndex(found.index_url, None, found.connection, extra, links)
-    if node and loaded.cache_extra_indexes:
-        return where._replace(cached_by=node)
-    return where._replace(routes=_home_routes())
+    node = _optional_node(loaded, options, for_store=True)
+    # A node that started by itself ignores pip's variables; any other has another shell's.
+    if node is not None and node.has_default_index():
+        return DefaultIndex(node.upstream_url, connection, extra, links, node, is_upstream=True)
+    return DefaultIndex(upstream_of(loaded).index_url, connection, extra, links, node)
 
 
 def _optional_node(
-    loaded: Settings, warn: Callable[[str], object], *, is_needed: bool = False
-) -> str | None:
-    """Return the URL of the home's node, started if the home has anything to offer, else None."""
-    is_needed = is_needed or read_record(loaded.home) is not None or _needs_node(loaded)
-    if not (is_needed or Home(loaded.home).catalog.is_file()):
+    loaded: Settings, options: ResolveOptions, *, for_store: bool
+) -> HomeNode | None:
+    """Return the home's node if it has rules; with `for_store`, also if it may have packages."""
+    is_needed = _has_rules(loaded) or (for_store and read_record(loaded.home) is not None)
+    if not (is_needed or (for_store and Home(loaded.home).catalog.is_file())):
         return None
+    from dpip.client.own_proxy import HomeNode  # noqa: PLC0415 - slow, and a resolve may need none
+
     try:
-        # A running one may have been started with the variables of another command.
-        url = ensure_current(loaded).url
+        return HomeNode(loaded)
     except DpipError as error:
         if is_needed:
             raise
-        warn(f"stored packages are not used: {error.message}")
+        options.warn(f"stored packages are not used: {error.message}")
         return None
-    # Only the owner learns upstream's URLs. Without a token, a login from netrc would be sent, too.
-    return with_token(url, Owner(loaded.home).token())
 
 
-def _needs_node(loaded: Settings) -> bool:
-    """Return whether a home has a cooldown, blocks, followed indexes or a mirror's rules.
+def _has_rules(loaded: Settings) -> bool:
+    """Return whether a home has routes or any other rules. Only its node applies them."""
+    return _withholds_files(loaded) or routing_table.has_rules(loaded.home)
 
-    Routes are not among them: the resolver applies them itself, and so keeps its own cache and
-    connection settings.
-    """
+
+def _withholds_files(loaded: Settings) -> bool:
+    """Return whether a home has a cooldown, blocks, followed indexes or a mirror's rules."""
     return (
         bool(loaded.followed_indexes)
         or routing_table.is_guarded(loaded)

@@ -49,7 +49,6 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     trusted_host: Sequence[str] = ()
     proxy: str | None = None
     cert: str | None = None
-    node: str | None = None
 
     python_version: str | None = None
     python_platform: str | None = None

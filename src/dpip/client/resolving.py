@@ -1,33 +1,33 @@
 """The steps of a resolve, which `dpip resolve`, `dpip pack` and the Python API share.
 
-`resolve_input.py` reads what is asked. The functions here answer it, with the home's node if it has
-something to offer, and leave the output to their caller.
+`resolve_input.py` reads what is asked. The functions here answer it, through the home's node if it
+has something to offer, and leave the output to their caller.
 """
 
 from __future__ import annotations
 
 import os
 import time
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from dpip.cache_directory import FILE_NAME, default_directory
 from dpip.client.target_environment import target_version
-from dpip.resolution.closure import client
-from dpip.resolution.closure.origins import find_origins, with_origins
+from dpip.http.errors import HttpFailure
 from dpip.resolution.fetch.cache import ResolveCache
 from dpip.resolution.resolver import Resolver
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from dpip.client.resolve_input import CommandInputs
     from dpip.client.resolve_options import ResolveOptions
-    from dpip.http.errors import HttpFailure
-    from dpip.resolution.closure.client import ResolveResult
+    from dpip.resolution.search.facts import CandidateFile
     from dpip.resolution.search.report import Explanation
-    from dpip.resolution.search.request import ResolveRequest
-    from dpip.resolution.search.result import Solution
+    from dpip.resolution.search.result import Pin, Solution
 
 
 def default_python(*, universal: bool = False) -> str | None:
@@ -42,65 +42,59 @@ def cache_directory(options: ResolveOptions) -> Path:
     return Path(options.cache_dir or default_directory()).expanduser()
 
 
+@contextmanager
 def open_resolver(
     words: CommandInputs,
     options: ResolveOptions,
     progress: Callable[[int, int], object] = lambda _requested, _received: None,
-) -> Resolver:
-    """Return a resolver for the indexes of `words`. Close it after use."""
-    directory = cache_directory(options)
-    cache = ResolveCache(None if options.no_cache else directory / FILE_NAME, warn=options.warn)
-    return Resolver(words.places, cache, directory, time.time(), progress)
+) -> Iterator[Resolver]:
+    """Yield a resolver for the indexes of `words`, behind the command's proxy if there is a node.
 
-
-def solve(
-    resolver: Resolver,
-    words: CommandInputs,
-    options: ResolveOptions,
-    make_request: Callable[[], ResolveRequest],
-    *,
-    node_max_age: float = 0.0,
-    on_conflict: Callable[[Explanation], object] = lambda _first: None,
-) -> tuple[ResolveRequest, ResolveResult]:
-    """Return the request and its result. Raises DpipError if an index fails.
-
-    The first pages are requested before `make_request` is called, which takes time. For the other
-    arguments see `closure.client.resolve`.
+    If an index fails, the error gets the reason that the node knows as its hint.
     """
-    # A node answers from its pages. To refresh them, they have to be requested.
-    node = None if options.refresh else words.node
+    places, directory, began = words.places, cache_directory(options), time.time()
+    with ExitStack() as stack:
+        if words.node is not None:
+            from dpip.client.own_proxy import own_proxy  # noqa: PLC0415 - slow
+
+            assert places.connection is not None, "`resolve_input` has set it"
+            indexes = [*places.indexes, *(source.index for source in words.inputs.sources)]
+            proxy = own_proxy(words.node, places.connection, indexes, offline=places.offline)
+            places = replace(places, connection=stack.enter_context(proxy).connection)
+        cache = ResolveCache(None if options.no_cache else directory / FILE_NAME, warn=options.warn)
+        try:
+            yield stack.enter_context(closing(Resolver(places, cache, directory, began, progress)))
+        except HttpFailure as error:
+            if words.node is not None:
+                from dpip.client.failure import failure_reason  # noqa: PLC0415 - rarely needed
+
+                error.hint = failure_reason((), began) or error.hint
+            raise
+
+
+def with_true_indexes(solution: Solution, words: CommandInputs) -> Solution:
+    """Return a solution whose files name the index they are from, not the one that was asked."""
+    node = words.node
     if node is None:
-        resolver.facts.prefetch(words.names())
-    request = make_request()
-    return request, client.resolve(
-        resolver, request, node, words.names(),
-        node_max_age=node_max_age, warn=options.warn, on_conflict=on_conflict,
-    )  # fmt: skip
-
-
-def with_upstream_urls(resolver: Resolver, words: CommandInputs, solution: Solution) -> Solution:
-    """Return a solution whose files have the URLs that work without the node, if there are any."""
-    if words.file_node is None:
         return solution
-    files = (file for pin in solution.pins for file in pin.files)
-    return with_origins(solution, find_origins(resolver, words.file_node, files))
+
+    def corrected(pin: Pin, file: CandidateFile) -> CandidateFile:
+        return replace(file, index=node.index_of(pin.name, file)) if file.index else file
+
+    pins = (
+        replace(
+            pin,
+            file=corrected(pin, pin.file),
+            files=tuple(corrected(pin, file) for file in pin.files),
+        )
+        for pin in solution.pins
+    )
+    return replace(solution, pins=tuple(pins))
 
 
-def add_reason(
-    error: HttpFailure, resolver: Resolver, words: CommandInputs, options: ResolveOptions
-) -> None:
-    """Replace the hint of an error with the reason that the home's node knows, if any."""
-    if words.file_node and not options.node:
-        from dpip.client.failure import failure_reason  # noqa: PLC0415 - rarely needed
-
-        error.hint = failure_reason((), resolver.now) or error.hint
-
-
-def reason_of_node(
-    explanation: Explanation, resolver: Resolver, words: CommandInputs, options: ResolveOptions
-) -> str:
+def reason_of_node(explanation: Explanation, resolver: Resolver, words: CommandInputs) -> str:
     """Return why the home's node lacks or withholds what a failed resolve needs; may be empty."""
-    if words.file_node is None or options.node:
+    if words.node is None:
         return ""
     from dpip.client.failure import no_solution_reason  # noqa: PLC0415 - rarely needed
 

@@ -30,7 +30,7 @@ from dpip.client.plain_tools import (
     plain_uv,
     proxy_problem,
 )
-from dpip.client.project_indexes import INDEX_FOR_LOCKS, read_toml, table, uv_documents, uv_file
+from dpip.client.project_indexes import read_toml, table, uv_documents, uv_file
 from dpip.client.target_environment import is_ours
 from dpip.config_lines import add, add_line, add_more, restore
 from dpip.errors import UsageError
@@ -43,6 +43,7 @@ from dpip.http.pip_config import (
     public_index,
 )
 from dpip.http.urls import index_root
+from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.system.places import PIP_FILE, environment_program
 from dpip.system.programs import find_program
 

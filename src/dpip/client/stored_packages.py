@@ -1,17 +1,17 @@
 """The packages that a home has, read as an index: what `prefetch.py` plans with.
 
-Each extra index has pages of its own. An index is named by its URL, upstream by `UPSTREAM`; a file
-tells its index by the path at which the node serves that index.
+Each extra index has pages of its own. An index is named by its URL, and the node's own index by
+`OWN`. One URL may have pages in several places, see `StoredIndexes`.
 """
 
 from __future__ import annotations
 
 import os
-import re
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
-from functools import lru_cache
-from typing import TYPE_CHECKING
+from functools import cached_property, lru_cache
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import urljoin
 
 from dpip.client import control
 from dpip.client.build_needs import BUILD_FILES, BuildNeeds, build_needs
@@ -22,10 +22,15 @@ from dpip.guard.catalogs import Guards
 from dpip.guard.policy import Guard, GuardPolicy
 from dpip.guard.routing_table import routes_at
 from dpip.guard.rules import NoticeKind
-from dpip.http.pip_config import PipMissing, pip_index, public_index, user_environment
-from dpip.http.urls import index_root, origin, without_credentials
+from dpip.http.pip_config import (
+    PipMissing,
+    connection_settings,
+    pip_index,
+    public_index,
+    user_environment,
+)
+from dpip.http.urls import index_root, location_of, origin, without_credentials
 from dpip.ipc.process import read_record
-from dpip.ipc.relay_protocol import OTHER_SOURCES, extra_path
 from dpip.ipfs.errors import InvalidArchive
 from dpip.resolution.errors import BadMetadata
 from dpip.resolution.fetch import page_parser
@@ -41,6 +46,7 @@ from dpip.resolution.search.facts import (
 from dpip.simple.archive_metadata import read_source
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.file_records import UNVERIFIED
 from dpip.store.content_store import ipfs_errors, opened
 from dpip.store.databases import Databases
 
@@ -49,6 +55,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.client.projects import InstallTask
+    from dpip.http.connection_settings import ConnectionSettings
     from dpip.ipfs.disk.archives import Archives
     from dpip.resolution.fetch.page_parser import ParsedPage
     from dpip.resolution.search.facts import Dependencies
@@ -59,22 +66,21 @@ if TYPE_CHECKING:
 
 MAX_PAGES = 300
 """Number of parsed pages that are kept in memory."""
-UPSTREAM = ""
+OWN = "http://node.invalid/simple/"
+"""In place of a URL: the node's own index. All stored pages have their links below this host."""
+_STORED_FILES = urljoin(OWN, "/files/")
 _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
-_EXTRA_PATH = re.compile(r"/extra/([0-9a-f]+)/simple")
 
 
-def path_on_node(index: str) -> str:
-    """Return the path at which a node serves an index."""
-    if index == OTHER_SOURCES:
-        return f"{OTHER_SOURCES}/simple/"
-    return "/simple/" if index == UPSTREAM else f"{extra_path(index)}/simple/"
+class IndexOrder(NamedTuple):
+    """The indexes that a tool asks, in order."""
+
+    urls: tuple[str, ...]
+    has_other_sources: bool = False
+    """Whether the node answers for the names with another source, whichever index is asked."""
 
 
-def index_named_in(text: str) -> str:
-    """Return the index whose path on a node is in a text."""
-    found = _EXTRA_PATH.search(text)
-    return bytes.fromhex(found[1]).decode() if found else UPSTREAM
+_ONLY_OWN = IndexOrder((OWN,))
 
 
 class StoredIndex:
@@ -83,11 +89,8 @@ class StoredIndex:
     def __init__(
         self, index: str, catalog: Catalog, archives: Archives, guard: Guard | None = None
     ) -> None:
-        self.upstream: StoredIndex | None = None
-        """The node's own index, if that has pages of the same URL, from the node's own login."""
         self._index = index
         self._guard = guard
-        self._base = f"http://node.invalid{path_on_node(index)}"
         self._catalog = catalog
         self._archives = archives
         catalog.check_against(archives.has)
@@ -96,11 +99,11 @@ class StoredIndex:
 
     def has(self, file: CandidateFile) -> bool:
         """Return whether a file is stored."""
-        return bool(self._catalog.stored_keys([_key(file.url)]))
+        return bool(self._catalog.stored_keys([self._key_of(file)]))
 
     def why_not(self, file: CandidateFile) -> str:
         """Return why an offline node would not serve a file; "" if it would."""
-        return self._why_not(_key(file.url), file.filename)
+        return self._why_not(self._key_of(file), file.filename)
 
     def why_not_named(self, filename: str) -> list[str]:
         """Return `why_not` for each file of this name."""
@@ -116,17 +119,19 @@ class StoredIndex:
 
     def record(self, file: CandidateFile) -> FileRecord | None:
         """Return what the catalog knows of a file."""
-        return self._catalog.file(_key(file.url), file.filename)
+        return self._catalog.file(self._key_of(file), file.filename)
 
-    def answering(self, name: str) -> StoredIndex:
-        """Return this index or `upstream`: as the relay does in an outage, take the newest page."""
-        theirs = self.upstream and self.upstream.page_record(name)
-        if not (self.upstream and theirs and theirs.is_from(self._index)):
-            return self
-        ours = self.page_record(name)
-        records = [(ours, self)] if ours else []
-        records.append((theirs, self.upstream))
-        return max(records, key=lambda pair: (not pair[0].absent, pair[0].confirmed_at))[1]
+    def _key_of(self, file: CandidateFile) -> str:
+        """Return the key of a file from a stored page, or from the page that the node relayed."""
+        if file.sha256:
+            return file.sha256
+        name, url = project_from_filename(file.filename) or "", location_of(file.url)
+        listed = self._catalog.files_named(name, file.filename, listed=False)
+        for each in listed:
+            # The link is that of the index, or one that the node has made.
+            if location_of(each.url) == url or f"/files/{each.key}/" in url:
+                return each.key
+        return ""
 
     def page_record(self, name: str) -> PageRecord | None:
         """Return the last answer of this index about a project."""
@@ -142,10 +147,6 @@ class StoredIndex:
         if record is not None and record.source != DEFAULT_SOURCE:
             return True
         return any(url.startswith("ipfs://") for url in self._catalog.file_urls(name).values())
-
-    def has_answer(self, name: str) -> bool:
-        """Return whether the page of a project is stored, or that the index has none."""
-        return self.answering(name).page_record(name) is not None
 
     def import_cached(self, files: Collection[CandidateFile]) -> list[str]:
         """Import the files that pip's cache has; return their names."""
@@ -169,7 +170,7 @@ class StoredIndex:
             withheld = {x.filename: x.message for x in notices if x.kind is not NoticeKind.ALLOWED}
             present = [rows[key] for key in rows if key in stored]
             if offered := [row for row in present if row.filename not in withheld]:
-                found = page_parser.group(offered, name, self._base, self._base)
+                found = page_parser.group(offered, name, OWN, self._index)
                 self._projects[name] = page_parser.project(found)
             elif present:
                 self._projects[name] = UnavailableFact("offline", withheld[present[-1].filename])
@@ -181,7 +182,7 @@ class StoredIndex:
         stored = self._catalog.page(name)
         if stored is None:
             return None
-        return page_parser.parse(stored.json, "application/json", name, self._base, self._base)
+        return page_parser.parse(stored.json, "application/json", name, OWN, self._index)
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
@@ -193,7 +194,7 @@ class StoredIndex:
             return UnavailableFact("broken", error.message)
 
     def _metadata(self, file: CandidateFile) -> bytes:
-        stored = self._catalog.metadata(_key(file.url)) if file.kind == "wheel" else None
+        stored = self._catalog.metadata(self._key_of(file)) if file.kind == "wheel" else None
         if stored is not None:
             return stored
         with self._opened(file) as path:
@@ -225,31 +226,121 @@ class StoredIndex:
                 yield path
 
 
+class StoredIndexes:
+    """Opens what a home has of indexes, and finds the page that the relay has for a URL.
+
+    `upstream` are the URLs whose pages may be in the node's own index. With `guards`, what their
+    rules withhold does not count.
+    """
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        archives: Archives,
+        upstream: Collection[str | None],
+        guards: Guards | None = None,
+    ) -> None:
+        self._catalog = catalog
+        self._archives = archives
+        self._upstream = upstream
+        self._guards = guards
+        self.own = StoredIndex(OWN, catalog, archives, guards.main if guards else None)
+        self._open = {OWN: self.own}
+
+    def get(self, key: str) -> StoredIndex:
+        """Return the pages under one key of the catalog, or those of OWN."""
+        if key not in self._open:
+            guard = self._guards.of(key) if self._guards else None
+            self._open[key] = StoredIndex(key, self._catalog.for_index(key), self._archives, guard)
+        return self._open[key]
+
+    def places(self, url: str) -> list[StoredIndex]:
+        """Return where the relay may have stored the pages of a URL."""
+        if url == OWN:
+            return [self.own]
+        found = [self.get(url)]
+        if url.startswith("https:") and self._connection.is_trusted(url):
+            found.append(self.get(url + UNVERIFIED))
+        # Pages of upstream are there if they came with the node's own login.
+        return [*found, self.own] if self.is_upstream(url) else found
+
+    def is_upstream(self, url: str) -> bool:
+        """Return whether the node's own index may have the pages of a URL."""
+        return url in self._upstream
+
+    @cached_property
+    def _connection(self) -> ConnectionSettings:
+        return connection_settings()
+
+    def answering(self, url: str, name: str) -> StoredIndex:
+        """Return the place with the answer of an index about a project, after a redirect."""
+        found = self._newest(url, name)
+        record = found.page_record(name)
+        if record is None or not record.location:
+            return found
+        # Some servers send tools on to the public index for the names that they lack.
+        page = urljoin(f"{url}{name}/", record.location)
+        target = index_root(page.removesuffix("/").rpartition("/")[0])
+        return self._newest(target, name) if target else found
+
+    def _newest(self, url: str, name: str) -> StoredIndex:
+        """As the relay does in an outage, prefer a page to a refusal, and then the newest."""
+        places = self.places(url)
+        if self.own in places and self.own.has_other_source(name):
+            return self.own
+        records = [(record, each) for each in places if (record := each.page_record(name))]
+        # The node's own index may still have the page of an earlier upstream.
+        records = [pair for pair in records if url == OWN or pair[0].is_from(url)]
+        if not records:
+            return places[0]
+        return max(records, key=lambda pair: (not pair[0].absent, pair[0].confirmed_at))[1]
+
+
 @dataclass(frozen=True, slots=True)
 class StoredPackages:
     """The packages in a home, as an offline node offers them: `Facts` for the solver.
 
-    A project comes from its source, or else from the first index in `order` that has it.
+    A project comes from its source, or else from the first index in `order` that has it. The node's
+    own index answers for all URLs that are not `relayed`.
     """
 
-    indexes: dict[str, StoredIndex]
+    indexes: StoredIndexes
+    relayed: frozenset[str]
     routes: Routes
-    order: tuple[str, ...] = (UPSTREAM,)
+    order: IndexOrder = _ONLY_OWN
 
-    def only(self, indexes: Iterable[str]) -> StoredPackages:
-        """Return the packages of some indexes, in this order."""
-        return StoredPackages(self.indexes, self.routes, tuple(indexes))
+    def only(self, order: IndexOrder) -> StoredPackages:
+        """Return the packages of some indexes."""
+        return StoredPackages(self.indexes, self.relayed, self.routes, order)
+
+    def index_at(self, url: str) -> str:
+        """Return the index that answers for a URL: that URL without its login, or OWN."""
+        root = index_root(url)
+        return root if root in self.relayed else OWN
+
+    def has_answer(self, index: str, name: str) -> bool:
+        """Return whether an index's page of a project is stored, or that it has none."""
+        return self.indexes.answering(index, name).page_record(name) is not None
+
+    def has_page(self, index: str, name: str) -> bool:
+        """Return whether an index's page of a project is stored."""
+        return self.indexes.answering(index, name).has_page(name)
 
     def for_file(self, file: CandidateFile) -> StoredIndex:
-        """Return the index that lists a file."""
-        return self.indexes[index_named_in(file.index)]
+        """Return the place whose page lists a file."""
+        if file.url.startswith(_STORED_FILES):
+            return self.indexes.get(file.index)
+        name, own = project_from_filename(file.filename) or "", self.indexes.own
+        if own.has_other_source(name) and own.record(file):
+            # The node has answered in the place of the index that was asked.
+            return own
+        return self.indexes.answering(self.index_at(file.index), name)
 
     def for_project(self, name: str) -> StoredIndex:
         """Return the first index that has a project, else the last one."""
-        if OTHER_SOURCES in self.order and self.indexes[UPSTREAM].has_other_source(name):
-            return self.indexes[UPSTREAM]
-        order = (self.indexes[index] for index in self.order if index != OTHER_SOURCES)
-        *first, last = (index.answering(name) for index in order)
+        if self.order.has_other_sources and self.indexes.own.has_other_source(name):
+            return self.indexes.own
+        *first, last = (self.indexes.answering(index, name) for index in self.order.urls)
         return next((index for index in first if index.has_page(name)), last)
 
     def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
@@ -258,14 +349,16 @@ class StoredPackages:
 
     def why_not_named(self, filename: str) -> str:
         """Return why an offline node would serve no file of this name; "" if it would."""
-        reasons = [why for index in self.indexes.values() for why in index.why_not_named(filename)]
+        places = (place for url in (OWN, *self.relayed) for place in self.indexes.places(url))
+        reasons = [why for place in places for why in place.why_not_named(filename)]
         return min(reasons, default=f"{filename} is not stored")
 
     def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project with the files that are stored."""
         name, source = split_page_key(key)
-        index = self.indexes[index_named_in(source)] if source else self.for_project(name)
-        return index.answering(name).project(name)
+        if source:
+            return self.indexes.answering(self.index_at(source), name).project(name)
+        return self.for_project(name).project(name)
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
@@ -277,13 +370,13 @@ class StoredPackages:
 
 
 @contextmanager
-def stored_packages(home: Path, extra: Iterable[str]) -> Iterator[StoredPackages]:
-    """Open the stores of upstream and extra indexes. Raises HomeNotWritable and StoreDamaged."""
+def stored_packages(
+    home: Path, relayed: Iterable[str], upstream: str | None
+) -> Iterator[StoredPackages]:
+    """Open what a running node stores. Raises HomeNotWritable and StoreDamaged."""
     with opened(home) as archives, Databases(home) as databases:
-        catalog = databases.catalog
-        views = {UPSTREAM: catalog} | {url: catalog.for_index(url) for url in extra}
-        indexes = {url: StoredIndex(url, view, archives) for url, view in views.items()}
-        yield StoredPackages(indexes, routes_at(home))
+        indexes = StoredIndexes(databases.catalog, archives, {upstream})
+        yield StoredPackages(indexes, frozenset(relayed), routes_at(home))
 
 
 @contextmanager
@@ -296,7 +389,8 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
         closing(GuardPolicy(settings, databases.state)) as policy,
     ):
         catalog = databases.catalog
-        known, upstream = catalog.indexes(), _urls_of_upstream(settings, catalog)
+        known = {key.removesuffix(UNVERIFIED) for key in catalog.indexes()}
+        upstream = _urls_of_upstream(settings, catalog)
         record = read_record(home)
         ports = {settings.port, origin(record.url)[2] if record else None}
         named = {url for task in tasks for url in task.needs.extra_index_urls}
@@ -310,11 +404,8 @@ def offline_packages(tasks: Sequence[InstallTask], settings: Settings) -> Iterat
             tasks, lambda url: url in known or not (url in upstream or is_node(url))
         )
         guards = Guards(Guard(policy, catalog, routes.source_of, lambda: settings.index_url or ""))
-        indexes = {UPSTREAM: StoredIndex(UPSTREAM, catalog, archives, guards.main)}
-        for url in extra:
-            indexes[url] = StoredIndex(url, catalog.for_index(url), archives, guards.of(url))
-            indexes[url].upstream = indexes[UPSTREAM] if url in upstream else None
-        yield StoredPackages(indexes, routes)
+        indexes = StoredIndexes(catalog, archives, upstream, guards)
+        yield StoredPackages(indexes, frozenset(extra), routes)
 
 
 def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:

@@ -26,7 +26,6 @@ from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
 from dpip.ipfs.unixfs.dag import children, get
 from dpip.simple.render import with_content
-from dpip.simple.routing import SupportsValidator
 from dpip.simple.server.asgi import send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX, NEEDS_HASH, requested_file
 from dpip.store.catalog.tombstones import QUARANTINED
@@ -96,15 +95,6 @@ class GuardedPages:
     async def only_stored(self, name: str) -> StoredPage:
         """Return a page with the files that are stored here."""
         return await self.apply(await self._pages.only_stored(name))
-
-    async def validator(self, name: str) -> str | None:
-        """Return the validator that `page` would have, if that is known without reading it."""
-        pages = self._pages
-        etag = await pages.validator(name) if isinstance(pages, SupportsValidator) else None
-        if etag is None or not self._policy.has_rules:
-            return etag
-        view = self._view(name, etag)
-        return None if view is None else (view.page or view).etag
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the project list."""

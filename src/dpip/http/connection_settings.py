@@ -7,7 +7,7 @@ import ipaddress
 import os
 import ssl
 import threading
-from functools import cache
+from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -127,7 +127,8 @@ def _matches(rule: str, host: str, port: int) -> bool:
     return is_named and only_port in {"", str(port)}
 
 
-@cache
+# The proxy of each resolve has a certificate of its own, and a program may resolve many times.
+@lru_cache(32)
 def _context(
     certificates: tuple[str, ...], client_certificate: str, is_trusted: bool, /
 ) -> ssl.SSLContext:

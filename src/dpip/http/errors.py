@@ -35,5 +35,12 @@ class BadAnswer(DpipError):
     side = "theirs"
 
 
+class NotOffline(DpipError):
+    """dpip is offline, but a required file is not in the cache."""
+
+    slug = "not-stored"
+    default_hint = "run once without --offline"
+
+
 class PrivateAddress(Exception):
     """An index at a public address leads to a private one."""

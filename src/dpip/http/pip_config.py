@@ -206,15 +206,19 @@ def is_of_one_command(own_url: str) -> bool:
     return pip_index(own_url, os.environ) != pip_index(own_url, user_environment(os.environ))
 
 
-def is_upstream(own_url: str, node: Mapping[str, Any]) -> bool:
-    """Return whether a node has pip's index as its upstream, or one that the user put in its place.
+def is_upstream(settings: Settings, node_url: str, node: Mapping[str, Any]) -> bool:
+    """Return whether a node's upstream is the index of a command that names none.
 
-    `node` is its answer to the admin question "upstream".
+    That is `upstream_of`, or an index that the user has put in its place. `node` is the answer of
+    the node at `node_url` to the admin question "upstream".
     """
-    if node["index_url"] and not is_of_one_command(own_url):
+    if settings.index_url or is_on_node(pip_index("", os.environ) or "", node_url):
+        return True
+    if node["index_url"] and not is_of_one_command(settings.url):
+        # The node was started with --index-url.
         return True
     try:
-        ours, theirs = pip_indexes(own_url).index_url, node["url"]
+        ours, theirs = upstream_of(settings).index_url, node["url"]
     except PipMissing:
         return True  # without pip, there is no other index to prefer
     # With another login, an index may show other packages.

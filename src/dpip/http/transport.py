@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import http.client
 import io
-import lzma
 import ssl
 import threading
 import time
@@ -23,11 +22,12 @@ from msgspec.structs import replace
 
 from dpip.http.connection_settings import ConnectionSettings, from_environment
 from dpip.http.credentials import Credentials
-from dpip.http.errors import BadAnswer, HttpFailure, Unreachable
+from dpip.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
 from dpip.http.host_lookup import HostLookup
 from dpip.http.node_proof import owner_token_in, require_proof
 from dpip.http.urls import (
     MAX_REDIRECTS,
+    ONLY_CACHED,
     REDIRECTS,
     USER_AGENT,
     origin,
@@ -40,8 +40,6 @@ if TYPE_CHECKING:
 
 Origin = tuple[str, str, int]
 CHUNK = 256 * 1024
-XZ_MEMORY = 32 * 2**20
-"""Memory limit for xz decompression in bytes. Responses of nodes need 9 MiB."""
 RETRY_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 """Status codes of temporary errors."""
 PAUSE = 0.25
@@ -59,16 +57,14 @@ class Request(msgspec.Struct, frozen=True):
     url: str
     headers: Mapping[str, str] = msgspec.field(default_factory=dict)
     method: str = "GET"
-    body: bytes | None = None
 
 
 class Transport:
     """Sends requests. Thread-safe; call `close` after use.
 
     Credentials in `index_urls` are used for all requests to the same host. `attempts` is the
-    maximum number of tries after temporary errors. The server at the URL `store` is asked only for
-    what it has stored (`only-if-cached`). `log_in` is called with a URL that has answered 401; if
-    it returns true, the request is sent once more as it is, and the keyring is not asked.
+    maximum number of tries after temporary errors. With `only_cached`, the proxy in `settings` is a
+    cache, and is asked only for what it has.
     """
 
     def __init__(
@@ -79,31 +75,27 @@ class Transport:
         timeout: float = 30.0,
         attempts: int = 4,
         use_keyring: bool = True,
-        store: str = "",
-        log_in: Callable[[str], bool] | None = None,
+        only_cached: bool = False,
     ) -> None:
-        self._log_in = log_in
-        self._store = store and f"{without_credentials(store)}/"
+        self.only_cached = only_cached
         self._settings = from_environment() if settings is None else settings
         self._credentials = Credentials(index_urls, use_keyring=use_keyring)
         self._timeout = timeout
-        self._attempts = attempts
+        # A cache that lacks something will still lack it in a moment.
+        self._attempts = 1 if only_cached else attempts
         self._hosts = HostLookup()
         self._idle: dict[Origin, list[_Connection]] = {}
         self._lock = threading.Lock()
         self._is_closed = False
 
-    def is_at_store(self, url: str) -> bool:
-        """Return whether a URL is at `store`, so that it can be requested offline."""
-        return bool(self._store) and without_credentials(url).startswith(self._store)
-
     def send(self, request: Request) -> Response:
         """Return the response after redirects, whatever its status. The body is not read yet.
 
-        Raises Unreachable if there is no response (connection refused, timeout, TLS error).
+        Raises Unreachable if there is no response (connection refused, timeout, TLS error), and
+        NotOffline if the cache has none.
         """
-        if self.is_at_store(request.url):
-            headers = {**request.headers, "Cache-Control": "only-if-cached"}
+        if self.only_cached:
+            headers = {**request.headers, "Cache-Control": ONLY_CACHED}
             request = replace(request, headers=headers)
         for _ in range(MAX_REDIRECTS):
             try:
@@ -112,14 +104,14 @@ class Transport:
                 # The error message of urllib may contain a password.
                 shown = request.url.rpartition("@")[2]
                 raise Unreachable(f"{shown!r} is not a valid URL", permanent=True) from None
+            if self.only_cached and response.status == 504:
+                response.close()
+                raise NotOffline(f"{response.url} is not in the cache, and dpip is offline")
             target = response.headers.get("location")
             if response.status not in REDIRECTS or not target:
                 return response
             response.close()
-            url = redirected(response.url, target)
-            if response.status in {301, 302, 303} and request.method == "POST":
-                request = Request(url, request.headers)
-            request = replace(request, url=url)
+            request = replace(request, url=redirected(response.url, target))
         raise BadAnswer(f"{without_credentials(request.url)}: more than {MAX_REDIRECTS} redirects")
 
     def close(self) -> None:
@@ -145,9 +137,8 @@ class Transport:
         response = self._send_with_retries(request, known)
         if response.status != 401:
             return response
-        if self._log_in is not None and self._log_in(request.url):
-            found = known
-        elif (found := self._credentials.ask_keyring(request.url)) in {None, known}:
+        found = self._credentials.ask_keyring(request.url)
+        if found in {None, known}:
             return response
         response.close()
         return self._send_with_retries(request, found)
@@ -210,7 +201,7 @@ class Transport:
             require_proof(connection.sock, token)
             # A connection that is opened anew would lack the proof.
             connection.is_own_node, connection.auto_open = True, False
-        connection.request(request.method, target, body=request.body, headers=headers)
+        connection.request(request.method, target, headers=headers)
         return Response(request.url, connection.getresponse(), connection, self)
 
     def _connect(self, place: Origin, url: str) -> _Connection:
@@ -320,9 +311,9 @@ class Response:
         encoding = self.headers.get("content-encoding", "identity").strip().lower()
         if encoding in {"", "identity"}:
             return iter(read, b"")
-        if encoding not in {"gzip", "x-gzip", "deflate", "xz"}:
+        if encoding not in {"gzip", "x-gzip", "deflate"}:
             raise BadAnswer(f"{self.url}: unknown Content-Encoding {encoding!r}")
-        return (_unpacked if encoding == "xz" else _inflated)(self.url, read)
+        return _inflated(self.url, read)
 
     def _joined(self, chunks: Iterable[bytes], limit: int | None) -> bytes:
         body = io.BytesIO()
@@ -359,21 +350,6 @@ def _inflated(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
         raise BadAnswer(f"{url}: broken compression: {error}") from None
     if not inflate.eof:
         raise BadAnswer(f"{url}: the compressed response is truncated")
-
-
-def _unpacked(url: str, read: Callable[[], bytes]) -> Iterator[bytes]:
-    """Decompress xz in chunks of limited size, with limited memory."""
-    unpack = lzma.LZMADecompressor(format=lzma.FORMAT_XZ, memlimit=XZ_MEMORY)
-    try:
-        while not unpack.eof:
-            raw = read() if unpack.needs_input else b""
-            if unpack.needs_input and not raw:
-                raise BadAnswer(f"{url}: the compressed response is truncated")
-            yield unpack.decompress(raw, CHUNK)
-    except lzma.LZMAError as error:
-        raise BadAnswer(f"{url}: broken compression: {error}") from None
-    while read():
-        """Discard trailing data, so that the connection can be reused."""
 
 
 def get(transport: Transport, url: str, headers: Mapping[str, str], limit: int) -> bytes:

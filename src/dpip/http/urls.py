@@ -16,6 +16,10 @@ _HOST_NAME = re.compile(rf"(?!.{{254}})(?:{_LABEL}\.)*(?!\d+$){_LABEL}")
 """One invalid name in the proxy's certificate would make tools reject it for all hosts."""
 USER_AGENT = f"dpip/{__version__} pip/compatible"
 """Some indexes, such as devpi, have pages only for clients that they know as installers."""
+ONLY_CACHED = "only-if-cached"
+"""With this `Cache-Control`, a cache answers by itself, or with 504 (RFC 9111, 5.2.1.7)."""
+DENIES_UNKNOWN_NAMES = ("https://download.pytorch.org/",)
+"""Indexes that answer 403 instead of 404. uv makes the same exception."""
 MAX_REDIRECTS = 10
 _URL_IN_TEXT = re.compile(r"""\b\w+://(?:[^\s/]*@)?(?P<host>[\w.-]*)\S*(?<![.,:;'")])""")
 _LONGEST_MESSAGE = 1000

@@ -22,18 +22,8 @@ ROUTED = "dpip-routed"
 """Header with the name of a project whose route has kept the tool's index from being asked."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
-
-
-OTHER_SOURCES = "/extra/other-sources"
-"""Path of a node's index of the names that must not be requested from the index of a tool.
-
-Those are private and routed names, and those of a closed followed index.
-"""
-
-
-def extra_path(index: str) -> str:
-    """Return the path below which a node serves an index, given by its `index_root`."""
-    return f"/extra/{index.encode().hex()}"
+INDEX_FOR_LOCKS = "/upstream/lock/simple/"
+"""Path of a node's index whose links are those of upstream, for plain `pip lock`."""
 
 
 class RelayContext(NamedTuple):
@@ -44,6 +34,10 @@ class RelayContext(NamedTuple):
     install began, in seconds since the epoch: a page confirmed since then is current. `timeout`
     is for how many seconds the user has told the tool to wait for data, or 0. `asked` are the
     indexes from which the command has got pages.
+
+    `is_own_command`: the client is `dpip resolve`, `pack` or `prefetch`. Unlike other tools that
+    write lock files, they get names with another source from any index that they ask, because they
+    write down the true source.
     """
 
     scheme: str
@@ -53,6 +47,7 @@ class RelayContext(NamedTuple):
     started: float | None = None
     timeout: float = 0.0
     asked: tuple[str, ...] = ()
+    is_own_command: bool = False
 
 
 def plan_headers(indexes: Iterable[str]) -> dict[str, str]:

@@ -333,7 +333,8 @@ def _has_same_index(settings: Settings, node: RunningNode, upstream: dict[str, A
     if node.variables is None and not is_of_one_command(settings.url):
         # The user has started the node with its upstream, and this command names no other.
         return True
-    return is_upstream(settings.url, upstream) and not lacks_connection(upstream, upstream["url"])
+    is_same = is_upstream(settings, node.url, upstream)
+    return is_same and not lacks_connection(upstream, upstream["url"])
 
 
 @contextlib.asynccontextmanager

@@ -33,7 +33,6 @@ from dpip.node.admin.mirror_sync import NodeSync
 from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_changes, team_questions
 from dpip.node.admin.settings import Launch, LiveSettings
 from dpip.node.endpoints.as_upstream import UpstreamHosts
-from dpip.node.endpoints.extra_indexes import ExtraIndexes
 from dpip.node.endpoints.guard_questions import GuardApplication
 from dpip.node.endpoints.packages import PackageApplications
 from dpip.node.endpoints.relay import Relay
@@ -130,7 +129,6 @@ class _PackageParts:
 
     applications: PackageApplications
     serve_files: Application
-    indexes: CachedIndexes
     relay: Relay
 
     def upstream(self, view: View) -> Application:
@@ -225,9 +223,7 @@ def _routes(
         Route("packages", Access.PROJECTS, lambda _: PackagesApplication(packages.serve_files)),
         Route("pypi", Access.PROJECTS, lambda view: LegacyJsonApplication(view.pages)),
         Route("upstream", Access.PROJECTS, packages.upstream),
-        Route("extra", Access.OWNER, lambda _: ExtraIndexes(core.index, packages.indexes)),
         Route("integrity", Access.FILE_FACTS, built.attestations),
-        Route("resolve", Access.PROJECTS, built.closures),
         Route("legacy", Access.OWN_LOGIN, built.uploads),
         Route("osv", Access.ANYONE, lambda _: AuditApplication(core.guarding.policy)),
         # IPFS
@@ -413,7 +409,7 @@ def _build_packages(core: _CoreParts, downloads: _DownloadParts, policy: Policy)
         is_owner=policy.is_owner,
         counted=partial(counting_hits, traffic=core.traffic),
     )
-    return _PackageParts(applications, serve_files, indexes, relay)
+    return _PackageParts(applications, serve_files, relay)
 
 
 def _build_monitoring(

@@ -28,7 +28,7 @@ from dpip.simple.client.upstream import ACCEPT, Upstream
 from dpip.simple.repository import NoResponse, NotStored, UpstreamUnavailable
 from dpip.simple.server.asgi import header
 from dpip.simple.server.file_responses import METADATA_SUFFIX
-from dpip.simple.server.page_responses import REFRESH
+from dpip.simple.server.page_responses import ONLY_STORED, REFRESH
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -110,6 +110,11 @@ class ToolRequest:
         """Whether the tool forbids caches to answer without asking the host."""
         directives = (header(self.scope, b"cache-control") or "").lower().split(",")
         return bool(self.page_url) or not REFRESH.isdisjoint(map(str.strip, directives))
+
+    @property
+    def wants_stored(self) -> bool:
+        """Whether the tool forbids asking the host, as `dpip resolve --offline` does."""
+        return header(self.scope, b"cache-control") == ONLY_STORED
 
     @property
     def authorization(self) -> str | None:
@@ -195,11 +200,15 @@ class Hosts:
         """Return whether the host has answered a moment ago."""
         return time.monotonic() - self._host(request).answered_at < RECENTLY
 
+    def is_offline(self, request: ToolRequest) -> bool:
+        """Return whether the node is offline, or the tool is."""
+        return self._settings.offline or request.wants_stored
+
     def is_down(self, request: ToolRequest) -> bool:
-        """Return whether the node is offline, or the host has failed to respond a moment ago."""
+        """Return whether the host must not be asked, or has failed to respond a moment ago."""
         host = self._host(request)
         has_failed = host.down_since is not None and time.monotonic() - host.failed_at < RECENTLY
-        return self._settings.offline or has_failed
+        return self.is_offline(request) or has_failed
 
     async def is_unreachable(self, request: ToolRequest) -> bool:
         """Return whether the host, or the proxy for it, accepts no new connection."""

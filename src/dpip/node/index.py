@@ -16,7 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from dpip.guard.routing_table import RoutingTable
-from dpip.http.urls import index_root, may_hold_token, without_credentials
+from dpip.http.urls import index_root
 from dpip.index.files.restricted_files import PrivateFiles
 from dpip.index.pages.available import AvailableFiles
 from dpip.index.pages.freshness import FreshnessPolicy
@@ -26,7 +26,6 @@ from dpip.index.pages.uploads import PrivateUploads
 from dpip.index.upstream import ConfiguredUpstream
 from dpip.mirror.filtered_upstream import FilteredUpstream
 from dpip.published.followed import open_followed_indexes
-from dpip.resolution.closure.protocol import Origin
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, RoutedPages
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.owner_files import ReaderFiles
@@ -228,7 +227,7 @@ class Index:
         """Return the pages of an index that is not part of the node's own."""
         if url not in self._extra:
             client, catalog = self.client(url), self._stored.catalog.for_index(url)
-            self._extra[url] = self._pages_of(client, client, catalog, passes_refusals=True)
+            self._extra[url] = self._pages_of(client, client, catalog)
         return self._extra[url]
 
     def available_files(self, catalog: Catalog) -> AvailableFiles:
@@ -245,26 +244,6 @@ class Index:
         """Return whether the stored page of a project may come from a closed index."""
         urls = self._stored.catalog.file_urls(name).values() if self._closed_since else ()
         return any(url.startswith("ipfs://") for url in urls)
-
-    def origin(
-        self, key: str, filename: str, *, for_reader: bool, for_owner: bool
-    ) -> Origin | None:
-        """Return where a file comes from, by its key and name; None for private packages.
-
-        Only readers may know what comes from another index than upstream, and only the owner the
-        URLs of an index that may have a token in its path.
-        """
-        record = self._stored.catalog.file(key, filename)
-        if record is None or not record.url.startswith(("http://", "https://")):
-            return None
-        upstream: ConfiguredUpstream | TeamIndex | None = self.upstream
-        if self.is_private(record.project):
-            upstream = self._index_of(record.project) if for_reader else None
-        if upstream is None:
-            return None
-        if not for_owner and may_hold_token(upstream.url, upstream.url):
-            return None
-        return Origin(without_credentials(record.url), upstream.url)
 
     async def leaves(self, url: str) -> list[Extent]:
         """Return the leaves of the CID of the file at a URL; none if the CID is unknown."""

@@ -39,13 +39,6 @@ class BuildFailed(DpipError):
     """Whether the same archive would fail again on this machine."""
 
 
-class NotOffline(DpipError):
-    """dpip is offline, but a required file is not in the cache."""
-
-    slug = "not-stored"
-    default_hint = "run once without --offline"
-
-
 class CannotWrite(DpipError):
     """A file cannot be written: the disk is full, or the directory is not writable."""
 

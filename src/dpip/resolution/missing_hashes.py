@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dpip.http.errors import HttpFailure
-from dpip.resolution.errors import CannotWrite, NotOffline
+from dpip.http.errors import HttpFailure, NotOffline
+from dpip.resolution.errors import CannotWrite
 from dpip.resolution.fetch.downloads import MAX_TRANSFERS
 from dpip.resolution.fetcher import in_parallel
 

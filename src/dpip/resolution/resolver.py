@@ -1,4 +1,4 @@
-"""The resolver: fetches facts from indexes or a node, and runs the solver on them.
+"""The resolver: fetches facts from indexes, and runs the solver on them.
 
 `Resolver` connects the search, which does no I/O, with the modules that fetch pages, metadata and
 files. It also resolves the requirements of isolated builds, see `BuildRequirements`.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from functools import cached_property
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -17,7 +17,7 @@ from dpip.http.transport import Transport
 from dpip.resolution.errors import BuildFailed
 from dpip.resolution.fetch.downloads import Downloads
 from dpip.resolution.fetch.find_links import FindLinks, is_on_disk
-from dpip.resolution.fetch.project_pages import IndexClient, SharedPages
+from dpip.resolution.fetch.project_pages import IndexClient, ProxyKind, SharedPages
 from dpip.resolution.fetcher import FactFetcher
 from dpip.resolution.markers.environment import current_target
 from dpip.resolution.metadata import records
@@ -46,18 +46,6 @@ if TYPE_CHECKING:
     from dpip.simple.routing import Routes
 
 
-class IndexCache(Protocol):
-    """A server through which indexes are read: the home's node."""
-
-    def urls_of(self, index: str) -> tuple[str, ...]:
-        """Return the URLs to ask in place of an index, in order. Raises DpipError."""
-        ...
-
-    def log_in(self, url: str) -> bool:
-        """Find a login after a 401; return whether the URL is below one from `urls_of`."""
-        ...
-
-
 class IndexConfig(msgspec.Struct, frozen=True):
     """Indexes in order of priority, and how to reach them. URLs may contain credentials."""
 
@@ -66,16 +54,12 @@ class IndexConfig(msgspec.Struct, frozen=True):
     offline: bool = False
     refresh: bool = False
     """Check all pages with the index, also those that caches in between have."""
-    revalidate: bool = False
-    """Check all pages that are cached here."""
     connection: ConnectionSettings | None = None
     """Connection settings; None: those of the environment."""
+    proxy: ProxyKind = ProxyKind.PLAIN
+    """What the proxy in `connection` does."""
     routes: Routes | None = None
-    """Routing table of a node: projects routed elsewhere are never requested from the indexes."""
-    last_is_node: bool = False
-    """Whether the last index is a node, which is asked for projects routed elsewhere."""
-    home_node: str = ""
-    """URL of the home's node, if it serves any of the indexes. Offline, it sends what it has."""
+    """Projects that are routed elsewhere are never requested from the indexes."""
     may_build: bool = True
     """Whether code of source archives may run to find out their dependencies."""
     builds: BuildOptions | None = None
@@ -83,8 +67,6 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """Names, or ":all:", for which the sources in directories and repositories are ignored."""
     logins: tuple[str, ...] = ()
     """URLs with the credentials for their hosts, besides those in `indexes`."""
-    through: IndexCache | None = None
-    """What the indexes of sources are read through; `indexes` have its URLs already."""
     commits: tuple[tuple[str, str], ...] = ()
     """URLs of repositories, each with the commit to read in place of its revision."""
 
@@ -110,12 +92,10 @@ class Resolver:
         self.now = now
         self._directory = directory
         self._built: dict[str, Path] = {}
-        store = config.home_node if config.offline else ""
         self.transport = Transport(
             (*config.indexes, *config.logins),
             config.connection,
-            store=store,
-            log_in=config.through.log_in if config.through else None,
+            only_cached=config.offline and config.proxy is not ProxyKind.PLAIN,
         )
         self._progress = progress
 
@@ -208,10 +188,8 @@ class Resolver:
             find_links=self._find_links(),
             offline=self.config.offline,
             refresh=self.config.refresh,
-            revalidate=self.config.revalidate,
             routes=self.config.routes,
-            last_is_node=self.config.last_is_node,
-            source_urls=self.config.through.urls_of if self.config.through else lambda url: (url,),
+            proxy=self.config.proxy,
         )
 
     def _find_links(self) -> FindLinks | None:

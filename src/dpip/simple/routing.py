@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass, field, replace
 from heapq import heapify, heappop, heapreplace
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol
 
 from dpip.errors import UsageError
 from dpip.simple.model import is_valid_name
@@ -103,15 +103,6 @@ class ProjectLister(Protocol):
         ...
 
 
-@runtime_checkable
-class SupportsValidator(Protocol):
-    """A PageSource that can return a page's validator without loading the page."""
-
-    async def validator(self, name: str) -> str | None:
-        """Return the validator, or None if `page` must be called."""
-        ...
-
-
 class RoutedPages:
     """A PageSource that uses the routed source for each project.
 
@@ -139,11 +130,6 @@ class RoutedPages:
     async def only_stored(self, name: str) -> StoredPage:
         """Return the page with the files that are stored here."""
         return await self._source(name).only_stored(name)
-
-    async def validator(self, name: str) -> str | None:
-        """Return the validator from the project's source, if known without loading the page."""
-        source = self._source(name)
-        return await source.validator(name) if isinstance(source, SupportsValidator) else None
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Yield all projects, each from its own source."""

@@ -22,6 +22,7 @@ from dpip.cli.commands.config import apply, change
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.errors import UsageError
+from dpip.http.pip_config import upstream_of
 from dpip.http.urls import index_root
 from dpip.mirror import mirror
 from dpip.mirror.published_index import head_status
@@ -172,7 +173,7 @@ def _init(config: Settings, args: argparse.Namespace) -> int:
     for line in inputs.warnings:
         sys.stderr.write(f"warning: {line}, so it is not mirrored\n")
     for url in dict.fromkeys(inputs.other_indexes):
-        if index_root(url) != index_root(config.index_url or ""):
+        if index_root(url) != index_root(upstream_of(config).index_url):
             sys.stderr.write(
                 f"warning: the requirements name the index {url}, but a mirror takes all packages"
                 " from its upstream; choose that with --index-url\n"

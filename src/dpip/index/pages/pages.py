@@ -71,7 +71,6 @@ class Pages:
     those of another index than that at `index_url`, if it returns one.
     `has_changed` returns whether upstream has announced a new page that has not arrived yet.
     `is_followed` returns whether the source has followed indexes: they are read offline, too.
-    With `passes_refusals`, a refused login is an error even if the page is stored.
     """
 
     def __init__(
@@ -91,13 +90,11 @@ class Pages:
         prepare: Callable[[], Awaitable[None]] | None = None,
         valid_since: float = 0.0,
         index_url: Callable[[], str] = str,
-        passes_refusals: bool = False,
     ) -> None:
         self._upstream = upstream
         self._source = source
         self._catalog = catalog
         self._index_url = index_url
-        self._passes_refusals = passes_refusals
         self.policy = policy
         self._now = now
         self._timeouts = timeouts
@@ -179,15 +176,6 @@ class Pages:
                 )
             case FreshnessDecision.ASK:
                 return await self._request(name, known)
-
-    async def validator(self, name: str) -> str | None:
-        """Return a fresh page's ETag without reading the page; None if `page` must be called."""
-        if (page := self.cached(name)) is not None:
-            return page.etag
-        known = self._state(name)
-        if decide(known, self._now(), self._current_policy()) is not FreshnessDecision.FRESH:
-            return None
-        return self._catalog.validator(name)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the project list of the source, or the stored names if it is unavailable."""
@@ -393,7 +381,7 @@ class Pages:
         """Return whether an error is a refusal that the client must see, and not an outage."""
         if not isinstance(error, AccessDenied):
             return False
-        return self._passes_refusals or (error.status == 403 and not self._state(name).stored)
+        return error.status == 403 and not self._state(name).stored
 
     async def _before_response(
         self, name: str, task: asyncio.Task[StoredPage], answers: int

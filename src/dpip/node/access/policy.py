@@ -44,11 +44,10 @@ class Access(enum.Enum):
     FILES = "as FILE_FACTS, and a blocked file is refused"
     BLOCKS = "blocks of private files exist only for readers, those of blocked files for nobody"
     PEERS = "only for requests that a known node has signed"
-    OWNER = "only for the owner's token"
     ADMIN = "only for commands of the owner, with the token for this process"
 
 
-_PACKAGES = frozenset({Access.PROJECTS, Access.FILE_FACTS, Access.FILES, Access.OWNER})
+_PACKAGES = frozenset({Access.PROJECTS, Access.FILE_FACTS, Access.FILES})
 _CONTENT = frozenset({Access.PROJECTS, Access.FILE_FACTS, Access.FILES, Access.BLOCKS})
 _NEEDS_LOGIN = "the packages of this node need a login"
 
@@ -93,10 +92,9 @@ class Policy:
         self._guarding = guarding
         self._callers: dict[Access, Callable[[Scope], bool]] = {
             Access.PEERS: access.is_peer,
-            Access.OWNER: partial(has_token, owner),
             Access.ADMIN: partial(is_admin, owner),
         }
-        self.is_owner = self._callers[Access.OWNER]
+        self.is_owner = partial(has_token, owner)
         self._forget: list[Callable[[], None]] = []
 
         def guarded(blocks: Blockstore) -> Blockstore:
@@ -163,7 +161,7 @@ class Policy:
                 return self._guarding.content.wrap(blocks, self._clear_caches)
             case Access.PEERS:
                 return _only_for(self._callers[access], public)
-            case Access.OWNER | Access.ADMIN:
+            case Access.ADMIN:
                 return _only_for(self._callers[access], full)
 
     def _for_admitted(self, application: Application) -> Application:

@@ -305,10 +305,6 @@ class PublicPages:
             raise type(error)(message, hint=error.hint, retry_after=error.retry_after) from None
         raise ProjectNotFound(f"there is no project {name!r}")
 
-    async def validator(self, name: str) -> str | None:
-        """Return the validator that `page` would have, if that is known without reading it."""
-        return None if self._hidden(name) else await self._pages.validator(name)
-
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the projects that are not hidden."""
         async for entry in self._pages.projects():

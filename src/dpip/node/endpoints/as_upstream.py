@@ -12,7 +12,8 @@ The answers have the same sources as those under `/simple/` and `/files/`, so th
 Whatever is no request for packages gets the status 421: the proxy then asks the host itself.
 
 A lock file must not say that a private name comes from the public index, where it may belong to a
-stranger. So only tools that write no lock file see private packages here.
+stranger. So only tools that write no lock file see private packages here, and dpip's own commands,
+which write down their true source.
 
 A file that only a followed index has gets a URL on the host of its page, below `FOLLOWED_FILES`.
 Unlike one of this node, that works for everybody who follows the index and uses `dpip run`.
@@ -28,12 +29,17 @@ from urllib.parse import quote, unquote, urlsplit
 
 import msgspec
 
-from dpip.client.project_indexes import INDEX_FOR_LOCKS
 from dpip.errors import DpipError
 from dpip.guard.rules import PackageBlocked
 from dpip.http.pip_config import PipMissing, public_index
-from dpip.http.urls import index_root, location_of, may_hold_token
-from dpip.ipc.relay_protocol import FOLLOWED_PROJECT, PASS_THROUGH, RELAY, RelayContext
+from dpip.http.urls import index_root, location_of, may_hold_token, without_credentials
+from dpip.ipc.relay_protocol import (
+    FOLLOWED_PROJECT,
+    INDEX_FOR_LOCKS,
+    PASS_THROUGH,
+    RELAY,
+    RelayContext,
+)
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import version_in
@@ -44,7 +50,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.asgi import base_path, header, send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX
 from dpip.simple.server.legacy_json import LegacyJsonApplication
-from dpip.simple.server.page_responses import PageResponses
+from dpip.simple.server.page_responses import ONLY_STORED, PageResponses
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Container, Iterable
@@ -61,6 +67,8 @@ if TYPE_CHECKING:
 PREFIX = "/upstream/"
 STAND_IN = "dpip.stand_in"
 """Key in the scope of a request that snapshots answer for its host, with `stand_in_files`."""
+OWN_COMMAND = "dpip.own_command"
+"""Key in the scope: `RelayContext.is_own_command`, if the request is really the owner's."""
 _THROUGH_PROXY = RELAY.encode()
 _PAGE = re.compile(r"(?:.*/)?simple/([^/]*/?)")
 _JSON = re.compile(r"(?:.*/)?(pypi/[^/]+(?:/[^/]+)?/json)")
@@ -312,7 +320,10 @@ class AsUpstream:
             raise NotForPackages(f"{location[:200]!r} is no package")
         record = None if self._is_private(name) else self._find(scope, name, location)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
-        for read_page in (self._pages.page, self._pages.confirmed):
+        readers = [self._pages.page, self._pages.confirmed]
+        if header(scope, b"cache-control") == ONLY_STORED:
+            readers = [self._pages.only_stored]
+        for read_page in readers:
             if record is None:
                 with contextlib.suppress(ProjectNotFound):
                     await read_page(name)
@@ -370,7 +381,7 @@ class AsUpstream:
             if through_proxy and _started(scope) is None and not _UV_INSTALLS.match(agent):
                 followed = {name for name, url in urls.items() if url.startswith("ipfs://")}
                 scope[FOLLOWED_PROJECT] = page.name if followed else ""
-            if len(canonical.keys() | followed) < len(urls) and not writes_no_lock(scope):
+            if len(canonical.keys() | followed) < len(urls) and not takes_any_source(scope):
                 self._pass_on(scope, page.name)
             if not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
                 # As for private files below: uv refuses links to a mirror with paths of its own.
@@ -382,6 +393,10 @@ class AsUpstream:
             elif not through_proxy and _UV_RESOLVES.match(agent) and not canonical:
                 _refuse_other_paths(page.name, urls.values())
             urls = self._without_tokens(scope, page.name, urls | canonical)
+        elif scope.get(OWN_COMMAND):
+            # Its lock files name the index of a route, or the team's. Uploads have no such URL.
+            listed = self._catalog.file_urls(page.name)
+            urls = {name: without_credentials(url) for name, url in listed.items()}
         elif not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
             base = f"{_prefix(scope)}{self._hosts.public.files}/packages"
@@ -457,6 +472,11 @@ def _prefix(scope: Scope) -> str:
 def writes_no_lock(scope: Scope) -> bool:
     """Return whether the client of a request is known to write no lock file."""
     return _WRITES_NO_LOCK.match(header(scope, b"user-agent") or "") is not None
+
+
+def takes_any_source(scope: Scope) -> bool:
+    """Return whether a client may get a project from another source than the index it has asked."""
+    return bool(scope.get(OWN_COMMAND)) or writes_no_lock(scope)
 
 
 def _followed_url(scope: Scope, served: str) -> str:

@@ -1,4 +1,4 @@
-"""The applications for package tools: pages, files, uploads, attestations, and resolvers' facts."""
+"""The applications for package tools: pages, files, uploads and attestations."""
 
 from __future__ import annotations
 
@@ -6,10 +6,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.client.project_indexes import INDEX_FOR_LOCKS
+from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.node.endpoints.as_upstream import AsUpstream
 from dpip.node.endpoints.stored_files import StoredFiles, counting_hits
-from dpip.resolution.closure.server import ClosureApplication
 from dpip.simple.server.integrity import IntegrityApplication
 from dpip.simple.server.server import SimpleApplication
 from dpip.simple.server.upload import UploadServer
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
     from dpip.node.endpoints.as_upstream import UpstreamHosts
     from dpip.node.http.mounts import Application
     from dpip.node.index import Index
-    from dpip.resolution.closure.protocol import Origin
     from dpip.settings import Settings
     from dpip.simple.server.asgi import Scope
     from dpip.store.stores import Stores
@@ -101,20 +99,6 @@ class PackageApplications:
         """Build `/integrity/`."""
         of_uploads = self.stored.private.attestations if view.is_reader else lambda _: None
         return IntegrityApplication(of_uploads, self.provenances.get)
-
-    def closures(self, view: View) -> Application:
-        """Build `/resolve/`. It has no builder: a node never runs code from an index."""
-
-        def origin(scope: Scope, key: str, filename: str) -> Origin | None:
-            is_owner = self.is_owner(scope)
-            return self.index.origin(key, filename, for_reader=view.is_reader, for_owner=is_owner)
-
-        return ClosureApplication(
-            pages=view.pages,
-            files=view.files,
-            validator=view.pages.validator,
-            origin=origin,
-        )
 
     def _is_unrestricted(self) -> bool:
         # A rule that hides a file also holds for its host.

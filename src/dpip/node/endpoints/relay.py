@@ -37,17 +37,19 @@ import msgspec
 from dpip.errors import DpipError
 from dpip.guard.rules import PackageBlocked
 from dpip.http.urls import index_root, location_of, origin
+from dpip.index.pages.available import AvailableFiles
 from dpip.index.pages.storing import store_page
 from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, RelayContext
 from dpip.node.endpoints.as_upstream import (
     FOLLOWED_FILES,
+    OWN_COMMAND,
     PREFIX,
     SAMPLE,
     STAND_IN,
     NotForPackages,
     origins_of_files,
     project_in_json_api,
-    writes_no_lock,
+    takes_any_source,
 )
 from dpip.node.endpoints.file_claims import FileDecision, PageClaim, WantedFile, decide
 from dpip.node.endpoints.from_snapshots import stand_in_files
@@ -80,7 +82,7 @@ from dpip.simple.server.asgi import header, send_error
 from dpip.simple.server.file_responses import METADATA_SUFFIX
 from dpip.simple.server.page_responses import naming_outage
 from dpip.store.catalog.catalog import PageRecord
-from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -95,8 +97,6 @@ if TYPE_CHECKING:
     from dpip.simple.server.asgi import Message, Receive, Scope, Send
     from dpip.store.catalog.file_records import FileRecord
 
-UNVERIFIED = "#unverified"
-"""Added to the URL of an index whose certificate is not checked: anybody may have answered."""
 MAX_FILE_HOSTS = 8
 _NOT_FOUND = frozenset({404, 410})
 
@@ -178,6 +178,7 @@ class Relay:
             # The node may have been restarted while a tool runs.
             await self._upstream_hosts.load()
             request = ToolRequest(scope, msgspec.json.decode(context, type=RelayContext))
+            scope[OWN_COMMAND] = request.context.is_own_command
             if scope["path"] == PREFIX:
                 await send_json(send, 200, await self._plan(request.context))
             else:
@@ -263,7 +264,7 @@ class Relay:
             raise NotForPackages(f"{location[:200]!r} is neither a page nor a package")
         elif await self._may_ask(request, page.root, page.name):
             await self._page(request, page, naming_withheld(send, page.cache.guard, page.name))
-        elif writes_no_lock(request.scope) or self._is_default(page.root):
+        elif takes_any_source(request.scope) or self._is_default(page.root):
             # As if the tool had asked the node's own index.
             path = f"{PREFIX}{location_of(self._index.upstream.root)}{page.name}/"
             send = naming_withheld(send, self._guards.main, page.name)
@@ -309,6 +310,9 @@ class Relay:
             self._index.is_private(name) and not request.context.indexes
         ):
             return True
+        if self._index.is_private(name) and request.context.is_own_command:
+            # Its page came from the node's own index, unless the command uses its source itself.
+            return index_root(self._index.routes().source_of(name)) not in request.context.indexes
         # Other indexes may have their files on the same host.
         is_theirs = any(request.url.startswith(url) for url in request.context.indexes)
         return not is_theirs and hosts.replaces_file(location)
@@ -334,7 +338,7 @@ class Relay:
         except UpstreamUnavailable as error:
             if await self._send_stored(request, page, send):
                 return
-            if self._settings.offline:
+            if self._hosts.is_offline(request):
                 message = f"project {page.name!r} is not stored, and the node is offline"
                 hint = "offline, only projects that were requested before can be installed"
                 raise ProjectNotFound(message, hint=hint) from None
@@ -356,7 +360,7 @@ class Relay:
 
         Raises UpstreamUnavailable and UpstreamInvalid.
         """
-        if self._settings.offline:
+        if self._hosts.is_offline(request):
             raise NotStored("the node is offline")
         await self._writes.finish(page.name)
         record = page.record() if request.url == page.url else None
@@ -486,6 +490,9 @@ class Relay:
             if project is None:
                 return False
             available = self._index.available_files(catalog)
+            if request.wants_stored:
+                # The files of peers do not count.
+                available = AvailableFiles(catalog, time.time)
             response = await rewritten(request, page.cache, project, stored, outage=available)
         await send_response(request, send, response, page.name, is_stale=True)
         return True
@@ -509,7 +516,8 @@ class Relay:
             if listed := await self._listed(request, name):
                 break
         if listed is None:
-            if self._settings.offline:
+            # A tool that is offline itself gets 504 from its proxy, as from any cache.
+            if self._settings.offline and not request.wants_stored:
                 raise NotStored(f"{request.filename} is not stored, and the node is offline")
             if self._index.is_private(name) and self._upstream_hosts.is_public(request.location):
                 raise FileNotFound(f"{name!r} has another source than the public index")
@@ -530,6 +538,13 @@ class Relay:
             else:
                 return
         await self._send_file(request, found, receive, send)
+
+    def _is_at_hand(self, request: ToolRequest, file: FileRecord, decision: FileDecision) -> bool:
+        """Return whether a request for a file can be answered without asking anybody."""
+        catalog = self._indexes.get(file.index_url).catalog
+        if request.filename.endswith(METADATA_SUFFIX) and catalog.metadata(file.key) is not None:
+            return True
+        return decision is FileDecision.USE and catalog.is_stored(file.sha256)
 
     def _has_other_login(self, request: ToolRequest, file: FileRecord) -> bool:
         """Return whether a tool may get a file of the node's own index that the node would not."""
@@ -581,7 +596,7 @@ class Relay:
         cache = self._indexes.get(file.index_url)
         # Others can read the node's own index, so it must not get what needs the tool's login.
         as_node = self._has_other_login(request, file)
-        asks_host = file.sidecar or not self._hosts.is_down(request)
+        asks_host = not request.wants_stored and (file.sidecar or not self._hosts.is_down(request))
         files = cache.files.for_file(
             file,
             self._index.files if as_node else self._hosts.files(request),
@@ -628,6 +643,8 @@ class Relay:
         for file in files:
             if _without_query(file.url) == wanted:
                 decision = decide(self._claim(file), self._wanted(request))
+                if request.wants_stored and not self._is_at_hand(request, file, decision):
+                    continue
                 if decision is not FileDecision.IGNORE:
                     return file, decision
         return None

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.http.errors import HttpFailure, Unreachable
+from dpip.http.errors import HttpFailure, NotOffline, Unreachable
 from dpip.http.transport import CHUNK, Request
 from dpip.http.urls import without_credentials
-from dpip.resolution.errors import HashMismatch, NotOffline
+from dpip.resolution.errors import HashMismatch
 from dpip.resolution.fetch.find_links import local_path
 from dpip.system.files import replace
 from dpip.system.locks import writing
@@ -96,7 +96,7 @@ class Downloads:
             return cached, digest
         if digest is None:
             return self.add(self._fetch_unknown(url, filename), filename)
-        self._check_online(url, filename)
+        self._check_online(filename)
         target = self.path(digest, filename)
         fetch(self._transport, url, target, digest)
         return target, digest
@@ -121,13 +121,13 @@ class Downloads:
 
     def _fetch_unknown(self, url: str, filename: str) -> Path:
         """Download a file whose hash is not known, under a temporary name."""
-        self._check_online(url, filename)
+        self._check_online(filename)
         part = self._directory / f"{os.urandom(8).hex()}.part"
         fetch(self._transport, url, part, None)
         return part
 
-    def _check_online(self, url: str, filename: str) -> None:
-        if self._offline and not self._transport.is_at_store(url):
+    def _check_online(self, filename: str) -> None:
+        if self._offline and not self._transport.only_cached:
             raise NotOffline(f"{filename} is not in the cache, and dpip is offline")
 
     def _local(self, url: str, digest: str | None) -> tuple[Path, str]:

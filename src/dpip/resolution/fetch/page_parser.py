@@ -7,7 +7,6 @@ encoded until they are needed.
 
 from __future__ import annotations
 
-from abc import abstractmethod
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, overload
@@ -27,42 +26,6 @@ if TYPE_CHECKING:
     from packaging.version import Version
 
     from dpip.simple.model import File
-
-
-class FilesByVersion(Sequence["tuple[CandidateFile, ...]"]):
-    """The files of each version of a project, read on first access by a subclass."""
-
-    __slots__ = ("_count", "_kept")
-
-    def __init__(self, count: int) -> None:
-        self._count = count
-        self._kept: dict[int, tuple[CandidateFile, ...]] = {}
-
-    @abstractmethod
-    def read(self, number: int) -> tuple[CandidateFile, ...]:
-        """Return the files of a version. Called once for each version."""
-
-    def __len__(self) -> int:
-        return self._count
-
-    @overload
-    def __getitem__(self, at: int) -> tuple[CandidateFile, ...]: ...
-
-    @overload
-    def __getitem__(self, at: slice) -> list[tuple[CandidateFile, ...]]: ...
-
-    def __getitem__(
-        self, at: int | slice
-    ) -> tuple[CandidateFile, ...] | list[tuple[CandidateFile, ...]]:
-        if isinstance(at, slice):
-            return [self[number] for number in range(*at.indices(self._count))]
-        found = self._kept.get(at)
-        if found is None:
-            number = at if at >= 0 else at + self._count
-            if not 0 <= number < self._count:
-                raise IndexError(at)
-            found = self._kept[number] = self.read(number)
-        return found
 
 
 class FileRow(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
@@ -166,16 +129,39 @@ def project(page: ParsedPage) -> ProjectPage:
     return ProjectPage(page.name, tuple(page.versions), PageFiles(page))
 
 
-class PageFiles(FilesByVersion):
+class PageFiles(Sequence["tuple[CandidateFile, ...]"]):
     """The files of a page, decoded one version at a time."""
 
-    __slots__ = ("_page",)
+    __slots__ = ("_count", "_kept", "_page")
 
     def __init__(self, page: ParsedPage) -> None:
-        super().__init__(len(page.files))
         self._page = page
+        self._count = len(page.files)
+        self._kept: dict[int, tuple[CandidateFile, ...]] = {}
 
-    def read(self, number: int) -> tuple[CandidateFile, ...]:
+    def __len__(self) -> int:
+        return self._count
+
+    @overload
+    def __getitem__(self, at: int) -> tuple[CandidateFile, ...]: ...
+
+    @overload
+    def __getitem__(self, at: slice) -> list[tuple[CandidateFile, ...]]: ...
+
+    def __getitem__(
+        self, at: int | slice
+    ) -> tuple[CandidateFile, ...] | list[tuple[CandidateFile, ...]]:
+        if isinstance(at, slice):
+            return [self[number] for number in range(*at.indices(self._count))]
+        found = self._kept.get(at)
+        if found is None:
+            number = at if at >= 0 else at + self._count
+            if not 0 <= number < self._count:
+                raise IndexError(at)
+            found = self._kept[number] = self._read(number)
+        return found
+
+    def _read(self, number: int) -> tuple[CandidateFile, ...]:
         """Decode the rows of one version."""
         rows = _decode_rows(self._page.files[number])
         return tuple(candidate(row, self._page) for row in rows)

@@ -3,12 +3,13 @@
 Freshness follows the server's Cache-Control (RFC 9111); without it, each run revalidates the page.
 With several indexes, a project belongs to the first index that has it, extra indexes before the
 main one. So nobody can replace a private package by publishing its name elsewhere (dependency
-confusion). Names that a routing table routes elsewhere are requested only from a node. Files from
+confusion). Names that a routing table routes elsewhere are not requested at all. Files from
 --find-links are added. A `page_key` with an index is looked up there, and nowhere else.
 """
 
 from __future__ import annotations
 
+import enum
 import threading
 from hashlib import sha256
 from math import inf
@@ -16,9 +17,9 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from dpip.cache_directory import MAX_LIFETIME, is_fresh
-from dpip.http.errors import HttpFailure
+from dpip.http.errors import HttpFailure, NotOffline
 from dpip.http.transport import Request
-from dpip.http.urls import without_credentials
+from dpip.http.urls import DENIES_UNKNOWN_NAMES, without_credentials
 from dpip.resolution.fetch import page_parser
 from dpip.resolution.fetch.cache import CachedPage
 from dpip.resolution.fetch.page_parser import absolute_url
@@ -26,7 +27,7 @@ from dpip.resolution.search.facts import ProjectPage, UnavailableFact, split_pag
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Iterable, Mapping
 
     from dpip.http.transport import Response, Transport
     from dpip.resolution.fetch.cache import ResolveCache
@@ -43,15 +44,23 @@ _PARSING = threading.Semaphore(1)
 """Pages are decompressed and parsed one at a time: threads would only use more memory."""
 NOT_FOUND = b""
 """Digest and record of a page that does not exist, which is cached too."""
-PRIVATE = "it is private or routed elsewhere, and needs the node (`dpip node start`)"
+_ABSENT = CachedPage(None, None, 0, NOT_FOUND, NOT_FOUND)
+PRIVATE = "it is private, or routed to another index"
+
+
+class ProxyKind(enum.Enum):
+    """What the proxy between the resolver and the indexes does."""
+
+    PLAIN = "there is none, or it only forwards"
+    CACHE = "it keeps pages and files, and has them offline"
+    FILTER = "it is a cache that also withholds releases, so only its own pages count"
 
 
 class IndexClient:
     """Reads project pages from all indexes. Thread-safe.
 
     `urls` are in order of priority and may contain credentials. `now` is used as the current time
-    for the whole run, in seconds since the epoch. `source_urls` returns the URLs to ask in place of
-    the index in a `page_key`.
+    for the whole run, in seconds since the epoch.
     """
 
     def __init__(
@@ -64,34 +73,30 @@ class IndexClient:
         find_links: FindLinks | None = None,
         offline: bool = False,
         refresh: bool = False,
-        revalidate: bool = False,
         routes: Routes | None = None,
-        last_is_node: bool = False,
-        source_urls: Callable[[str], tuple[str, ...]] = lambda url: (url,),
+        proxy: ProxyKind = ProxyKind.PLAIN,
     ) -> None:
-        self._source_urls = source_urls
         self._urls = tuple(url if url.endswith("/") else url + "/" for url in urls)
         self._transport = transport
         self._cache = cache
         self._now = now
         self._find_links = find_links
         self._offline = offline
-        self._revalidate = refresh or revalidate
+        self._refresh = refresh
+        self._proxy = proxy
         self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if refresh else _HEADERS
         self._routes = routes
-        self._for_routed = self._urls[-1:] if last_is_node else ()
         self._lock = threading.Lock()
         self.fresh_until = inf
         """When the first of the pages that were read expires, in seconds since the epoch."""
 
     def cached(self, key: str) -> ProjectPage | UnavailableFact | None:
         """Return a project if all pages that it depends on are fresh in the cache, else None."""
-        if self._revalidate:
+        if self._refresh or self._proxy is not ProxyKind.PLAIN:
             return None
         name, source = split_page_key(key)
         for index in self._indexes_for(name, source):
-            url = page_url(index, name)
-            cached = self._cached_page(url)
+            cached = self._cache.page(without_credentials(page_url(index, name)))
             if cached is None or not (self._offline or is_fresh(cached.fresh_until, self._now)):
                 return None
             self._note_expiry(cached)
@@ -116,8 +121,8 @@ class IndexClient:
 
     def _indexes_for(self, name: str, source: str) -> tuple[str, ...]:
         if self._is_routed_elsewhere(name):
-            return self._for_routed
-        return self._source_urls(f"{source.rstrip('/')}/") if source else self._urls
+            return ()
+        return (f"{source.rstrip('/')}/",) if source else self._urls
 
     def _is_routed_elsewhere(self, name: str) -> bool:
         return self._routes is not None and self._routes.source_of(name) != DEFAULT_SOURCE
@@ -129,7 +134,7 @@ class IndexClient:
         if self._find_links is not None and not source:
             page = self._find_links.add_to(page, name)
         if page is None:
-            if self._is_routed_elsewhere(name) and not self._for_routed:
+            if self._is_routed_elsewhere(name):
                 return UnavailableFact("refused", PRIVATE)
             if self._offline:
                 return UnavailableFact("offline", "it is not in the cache, and dpip is offline")
@@ -138,37 +143,53 @@ class IndexClient:
             return UnavailableFact("not-found", f"no index has a project {name}")
         return page_parser.project(page)
 
-    def _cached_page(self, url: str) -> CachedPage | None:
-        # Offline, the node's page lists only what is stored, so it is not the page in the cache.
-        is_other = self._transport.is_at_store(url)
-        return None if is_other else self._cache.page(without_credentials(url))
-
     def _current(self, index: str, name: str) -> CachedPage | UnavailableFact:
-        url = page_url(index, name)
-        cached = self._cached_page(url)
-        if self._offline and not self._transport.is_at_store(url):
+        if self._proxy is not ProxyKind.PLAIN:
+            return self._from_proxy(index, name)
+        key = without_credentials(page_url(index, name))
+        cached = self._cache.page(key)
+        if self._offline:
             if cached is None:
-                return CachedPage(None, None, 0, NOT_FOUND, NOT_FOUND)
-        elif cached is None or self._revalidate or not is_fresh(cached.fresh_until, self._now):
-            fetched = self._request(index, name, url, cached)
+                return _ABSENT
+        elif cached is None or self._refresh or not is_fresh(cached.fresh_until, self._now):
+            fetched = self._request(index, name, key, cached)
             if isinstance(fetched, UnavailableFact):
                 return fetched
             cached = fetched
         self._note_expiry(cached)
         return cached
 
+    def _from_proxy(self, index: str, name: str) -> CachedPage | UnavailableFact:
+        """Return a page as the proxy has it now: what it withholds may change at any moment."""
+        self.fresh_until = 0.0
+        url = without_credentials(page_url(index, name))
+        # The proxy's page may differ from that of the index, so a run without it must not get it.
+        key = f"proxy {url}"
+        try:
+            found = self._request(index, name, key, self._cache.page(key))
+        except NotOffline:
+            found = _ABSENT
+        is_absent = isinstance(found, CachedPage) and found.record == NOT_FOUND
+        if is_absent and self._offline and self._proxy is ProxyKind.CACHE:
+            # An earlier run may have read the index without the proxy.
+            return self._cache.page(url) or found
+        return found
+
     def _request(
-        self, index: str, name: str, url: str, cached: CachedPage | None
+        self, index: str, name: str, key: str, cached: CachedPage | None
     ) -> CachedPage | UnavailableFact:
+        """Request a page, and cache it under `key`."""
+        url = page_url(index, name)
         bare = without_credentials(url)
         with self._transport.send(
             Request(url, {**self._headers, **_validators(cached)})
         ) as response:
             until = self._now + min(max_age(response.headers), MAX_LIFETIME)
             if response.status == 304 and cached is not None:
-                self._cache.refresh_page(bare, until)
+                self._cache.refresh_page(key, until)
                 return cached._replace(fresh_until=until)
-            if response.status in {404, 410}:
+            is_denied = response.status == 403 and bare.startswith(DENIES_UNKNOWN_NAMES)
+            if response.status in {404, 410} or is_denied:
                 fresh = CachedPage(None, None, until, NOT_FOUND, NOT_FOUND)
             elif response.status in {401, 403}:
                 return UnavailableFact("refused", f"{bare} responded with status {response.status}")
@@ -176,8 +197,7 @@ class IndexClient:
                 raise HttpFailure(bare, response.status)
             else:
                 fresh = _read(response, index, name, until, cached)
-        if not self._transport.is_at_store(url):
-            self._cache.put_page(bare, fresh)
+        self._cache.put_page(key, fresh)
         return fresh
 
     def _note_expiry(self, cached: CachedPage) -> None:

@@ -15,9 +15,9 @@ from urllib.parse import unquote, urlsplit
 from msgspec.structs import replace
 
 from dpip.errors import UsageError
-from dpip.http.errors import BadAnswer, HttpFailure
+from dpip.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.http.urls import without_credentials
-from dpip.resolution.errors import BadMetadata, BuildFailed, HashMismatch, NotOffline
+from dpip.resolution.errors import BadMetadata, BuildFailed, HashMismatch
 from dpip.resolution.fetch.downloads import check_hashes
 from dpip.resolution.fetch.find_links import local_path
 from dpip.resolution.locations import (

@@ -1,4 +1,4 @@
-"""Dependency records: parsed core metadata in the form that is cached and sent.
+"""Dependency records: parsed core metadata in the form that is cached.
 
 Requirements are parsed once, when metadata is first read. Common errors of old metadata are
 repaired. A requirement that is still invalid makes the whole file unusable.
@@ -30,8 +30,8 @@ class _Row(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults
     url: str = ""
 
 
-class DependencyRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Dependencies as they are cached, and sent by nodes."""
+class _Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Dependencies as they are cached."""
 
     name: str
     version: str
@@ -42,7 +42,7 @@ class DependencyRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(DependencyRecord).decode
+_decode = msgspec.msgpack.Decoder(_Record).decode
 
 
 def from_metadata(found: CoreMetadata, where: str) -> Dependencies:
@@ -91,13 +91,8 @@ def parse_requirement(line: str, where: str) -> Requirement:
 
 def encode(dependencies: Dependencies) -> bytes:
     """Return dependencies in the form that is cached."""
-    return _encode(to_record(dependencies))
-
-
-def to_record(dependencies: Dependencies) -> DependencyRecord:
-    """Return dependencies in the form that nodes send."""
     rows = [_Row(r.name, r.specifier, r.extras, r.marker, r.url) for r in dependencies.requires]
-    return DependencyRecord(
+    record = _Record(
         dependencies.name,
         dependencies.version,
         rows,
@@ -105,15 +100,12 @@ def to_record(dependencies: Dependencies) -> DependencyRecord:
         dependencies.requires_python,
         dependencies.repaired,
     )
+    return _encode(record)
 
 
 def decode(data: bytes) -> Dependencies:
     """Read cached dependencies. Raises msgspec.DecodeError."""
-    return from_record(_decode(data))
-
-
-def from_record(record: DependencyRecord) -> Dependencies:
-    """Return the dependencies in a record."""
+    record = _decode(data)
     requires = tuple(
         Requirement(row.name, row.specifier, row.extras, row.marker, row.url)
         for row in record.requires

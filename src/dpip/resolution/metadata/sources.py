@@ -20,12 +20,12 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
-from dpip.http.errors import BadAnswer, HttpFailure, Unreachable
+from dpip.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
 from dpip.http.transport import Request
 from dpip.http.urls import origin, without_credentials
 from dpip.ipfs.archive import zips
 from dpip.ipfs.errors import InvalidArchive
-from dpip.resolution.errors import BadMetadata, BuildFailed, HashMismatch, NotOffline
+from dpip.resolution.errors import BadMetadata, BuildFailed, HashMismatch
 from dpip.resolution.metadata import cached_records, core_metadata, records
 from dpip.resolution.metadata.local_archives import wheel_metadata
 from dpip.resolution.metadata.remote_zip import RangeMode, RemoteFile
@@ -185,7 +185,7 @@ class MetadataReader:
         if cached is not None or file.url.startswith("file:"):
             path = cached or self._downloads.get(file.url, file.filename, file.sha256)[0]
             return identified(wheel_metadata(path, file.filename), file)
-        if self._offline and not self._transport.is_at_store(file.url):
+        if self._offline and not self._transport.only_cached:
             raise NotOffline(f"the metadata of {file.filename} is not cached")
         text = self._metadata_file(file)
         if text is not None:
@@ -209,7 +209,7 @@ class MetadataReader:
                     self._metadata_files.record_missing(host)
                     return None
                 text = response.read(core_metadata.MAX_SIZE)
-        except (BadAnswer, Unreachable):
+        except (BadAnswer, NotOffline, Unreachable):
             return None
         if file.metadata_sha256 not in {"", sha256(text).hexdigest()}:
             self._metadata_files.record_mismatch(host)

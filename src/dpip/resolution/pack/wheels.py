@@ -19,7 +19,6 @@ from urllib.error import HTTPError
 from urllib.parse import urlsplit
 
 from dpip.resolution.bootstrap import download, wheel_install
-from dpip.resolution.closure.origins import find_origins
 from dpip.resolution.errors import BuildFailed
 from dpip.resolution.fetch.downloads import hash_of
 from dpip.resolution.fetcher import in_parallel
@@ -30,7 +29,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from contextlib import AbstractContextManager
 
-    from dpip.resolution.closure.protocol import Origin
     from dpip.resolution.resolver import Resolver
     from dpip.resolution.search.facts import CandidateFile
     from dpip.resolution.search.result import Pin
@@ -61,12 +59,12 @@ class PackedWheel:
 class WheelReader:
     """Downloads, builds or looks into wheels, each once. With `include`, none is linked.
 
-    `node` is the node that was the index, if any: archives name upstream's URLs in place of its.
+    Nor is one whose URL begins with `local_url`: only this machine could download it.
     """
 
-    def __init__(self, resolver: Resolver, node: str | None, *, include: bool) -> None:
+    def __init__(self, resolver: Resolver, *, include: bool, local_url: str | None = None) -> None:
         self._resolver = resolver
-        self._node = node
+        self._local_url = local_url
         self._include = include or resolver.config.offline
         self._client = download.AnonymousClient()
         self._ranges = RunRangeMemory()
@@ -78,15 +76,12 @@ class WheelReader:
     def read(self, pins: Sequence[Pin]) -> list[PackedWheel]:
         """Return the wheel of each pin. Raises CannotPack, and errors of downloads and builds."""
         new = [pin for pin in pins if pin.file not in self._read]
-        origins: dict[str, Origin] = {}
-        if self._node is not None and not self._include:
-            origins = find_origins(self._resolver, self._node, (pin.file for pin in new))
-        in_parallel((partial(self._add, pin, origins) for pin in new), download.MAX_TRANSFERS)
+        in_parallel((partial(self._add, pin) for pin in new), download.MAX_TRANSFERS)
         return [self._read[pin.file] for pin in pins]
 
-    def _add(self, pin: Pin, origins: dict[str, Origin]) -> None:
+    def _add(self, pin: Pin) -> None:
         file, path = pin.file, None
-        url = self._link(pin, origins)
+        url = self._link(pin)
         if url and file.sha256:
             filename, digest = file.filename, file.sha256
             cached = self._resolver.downloads.cached(digest, filename)
@@ -117,16 +112,16 @@ class WheelReader:
                 self._failed[pin.file] = error
         raise self._failed[pin.file]
 
-    def _link(self, pin: Pin, origins: dict[str, Origin]) -> str:
+    def _link(self, pin: Pin) -> str:
         """Return the URL from which anybody can download a pin's wheel, or ""."""
         file = pin.file
         if self._include or pin.url or file.kind != "wheel" or not (file.sha256 and file.index):
             return ""
-        url = origins[file.url].url if file.url in origins else file.url
+        url = file.url
         parts = urlsplit(url)
-        # A query is a signature that expires, or a token. A node alone has its private packages.
-        is_on_node = self._node and parts.netloc == urlsplit(self._node).netloc.rpartition("@")[2]
-        if parts.scheme not in {"http", "https"} or parts.query or parts.username or is_on_node:
+        is_local = self._local_url is not None and url.startswith(self._local_url)
+        # A query is a signature that expires, or a token.
+        if parts.scheme not in {"http", "https"} or parts.query or parts.username or is_local:
             return ""
         key = parts.netloc, pin.name
         if key not in self._is_public:

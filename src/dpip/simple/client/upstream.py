@@ -21,9 +21,9 @@ from msgspec import structs
 
 from dpip.errors import DpipError
 from dpip.http.async_transport import AsyncTransport
-from dpip.http.credentials import FixedLogin, basic
 from dpip.http.errors import BadAnswer
 from dpip.http.urls import (
+    DENIES_UNKNOWN_NAMES,
     MAX_REDIRECTS,
     REDIRECTS,
     index_root,
@@ -68,8 +68,6 @@ TEMPORARY_STATUSES = frozenset(
 )
 """Status codes of temporary errors."""
 
-DENIES_UNKNOWN_NAMES = ("https://download.pytorch.org/",)
-"""Indexes that answer 403 instead of 404. uv makes the same exception."""
 _GZIP = {"Accept-Encoding": "gzip"}
 """Keeps a page compressed, for peers: PyPI's ETag is a hash of the compressed bytes."""
 _OWN_ETAG = 'W/"dpip-'
@@ -180,10 +178,6 @@ class Upstream:
     async def prepare(self) -> None:
         """Load what the first request needs, to make it faster."""
         await self._transport.prepare()
-
-    def log_in(self, user: str, password: str) -> None:
-        """Replace the credentials for the index's host."""
-        self._transport.credentials = FixedLogin(self._root, basic(user, password))
 
     @property
     def authorization(self) -> str | None:

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 OWN_INDEX = ""
 """In place of a URL: the index that the node serves, in which each name has one source."""
+UNVERIFIED = "#unverified"
+"""Added to the URL of an index whose certificate is not checked: anybody may have answered."""
 UNREADABLE = ""
 """Stored instead of a metadata hash if the metadata of a wheel cannot be read reliably."""
 PREFIX_LENGTH = 15

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import sys
-from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip import output
 from dpip.cli.output import Progress
 from dpip.cli.text import printable
-from dpip.client import changes, control, prefetch, projects
+from dpip.client import changes, prefetch, projects
 from dpip.errors import DpipError, UsageError
 from dpip.index.files.restricted_files import PrivateFiles
 from dpip.index.sharing import UpstreamSharing
@@ -126,15 +125,11 @@ def _needed_files(
 
 def _fetch(config: Settings, tasks: list[InstallTask], *, quiet: bool) -> list[FileRecord]:
     """Let the node download what is missing; return all files. Raises IncompleteSnapshot."""
-    node = control.ensure_running(config)
     with (
         Progress("resolving", quiet=quiet) as reading,
         Progress("downloading", unit="B", quiet=quiet) as loading,
-        closing(
-            prefetch.PrefetchClient(config.home, node.url, reading.show, loading.show)
-        ) as client,
     ):
-        fetched = prefetch.prefetch(tasks, client, with_extra=config.cache_extra_indexes)
+        fetched = prefetch.prefetch(tasks, config, reading.show, loading.show)
     if problems := _listed(tasks, fetched.problems):
         raise IncompleteSnapshot(f"the snapshot would be incomplete:{problems}")
     if doubts := _listed(tasks, fetched.doubts):

@@ -177,13 +177,15 @@ def _restart(config: settings.Settings, *, as_json: bool) -> int:
     control.stop(config.home)
     node = start_again()
     if not config.index_url and is_of_one_command(config.url):
-        _warn_of_other_index(config, Admin(config.home, node).get("upstream"))
+        _warn_of_other_index(config, node.url, Admin(config.home, node).get("upstream"))
     print_result({"url": node.url, "pid": node.pid}, f"ready {node.url}", as_json=as_json)
     return 0
 
 
-def _warn_of_other_index(config: settings.Settings, upstream: dict[str, Any]) -> None:
-    if not is_upstream(config.url, upstream):
+def _warn_of_other_index(
+    config: settings.Settings, node_url: str, upstream: dict[str, Any]
+) -> None:
+    if not is_upstream(config, node_url, upstream):
         url = without_credentials(upstream["url"])
         sys.stderr.write(
             f"warning: the node keeps its upstream {url}, while pip has another index here; to"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -57,10 +56,12 @@ def run(args: argparse.Namespace) -> int:
     try:
         with (
             Progress("resolving", quiet=args.quiet, style=args.progress_bar) as progress,
-            closing(resolving.open_resolver(words, options, progress.show)) as engine,
+            resolving.open_resolver(words, options, progress.show) as engine,
         ):
             engine.facts.prefetch(words.names())
-            wheels = WheelReader(engine, words.file_node, include=args.include)
+            # The node alone has its private packages.
+            on_node = f"{words.node.url}/" if words.node else None
+            wheels = WheelReader(engine, include=args.include, local_url=on_node)
             request = partial(_request, options, words)
             planner = PackPlanner(engine, wheels, request, program, pythons)
             plan = planner.plan(platforms, others_if_pure=platforms == [None] and not args.platform)

@@ -12,7 +12,6 @@ import contextlib
 import os
 import sys
 import time
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from dpip.client.node_link import NodeLink
-    from dpip.client.project_indexes import NamedIndex
     from dpip.client.proxy_report import ProxyReport
     from dpip.client.tool_settings import ToolSettings
     from dpip.settings import Settings
@@ -218,7 +216,7 @@ def environment_through_node(
     """
     from dpip import settings
     from dpip.client import control
-    from dpip.client.environment import as_activated, through_node
+    from dpip.client.environment import as_activated, through_node, with_file_hosts
     from dpip.client.node_link import NodeLink
     from dpip.client.processes import package_tool
     from dpip.client.project_indexes import extra_indexes, find_links
@@ -279,7 +277,7 @@ def environment_through_node(
             has_routes=found["has_routes"],
             has_rules=found["has_rules"],
             is_package_tool=bool(package_tool(command)),
-            extra=_with_file_hosts(extra, found["file_origins"]),
+            extra=with_file_hosts(extra, found["file_origins"]),
             uncached=[*direct, *find_links(command, Path.cwd(), own)],
             exempt=direct if is_guarded or found["has_routes"] else None,
         ) as environ,
@@ -307,14 +305,6 @@ def _variables_for_locks(
         if is_lock and without_setup(node_url, upstream, environ)
         else {}
     )
-
-
-def _with_file_hosts(
-    indexes: Sequence[NamedIndex], origins: Mapping[str, Sequence[str]]
-) -> list[NamedIndex]:
-    """Add where indexes have their files. The proxy's certificate must name these hosts."""
-    more = (replace(each, file_origin=at) for each in indexes for at in origins.get(each.url, ()))
-    return [*indexes, *more]
 
 
 def _warn_unguarded(loaded: Settings, urls: Sequence[str]) -> None:

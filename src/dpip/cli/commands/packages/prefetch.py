@@ -209,14 +209,12 @@ def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace)
         )
     reading = Progress("resolving", quiet=args.quiet)
     loading = Progress("downloading", unit="B", quiet=args.quiet)
-    client = prefetch.PrefetchClient(loaded.home, node.url, reading.show, loading.show)
     keep = partial(readiness.keep, loaded.home, tasks, is_final=False)
     try:
         fetched = prefetch.prefetch(
-            tasks, client, with_extra=loaded.cache_extra_indexes, dry_run=args.dry_run, keep=keep
+            tasks, loaded, reading.show, loading.show, dry_run=args.dry_run, keep=keep
         )
     finally:
-        client.close()
         reading.close()
         loading.close()
     if not args.dry_run:

@@ -9,7 +9,6 @@ import json
 import os
 import sys
 import time
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -21,10 +20,9 @@ from dpip.cache_directory import state
 from dpip.cli import arguments, command_cache
 from dpip.cli.output import Progress
 from dpip.cli.streams import print_summary
-from dpip.client import control, resolve_input, resolving
+from dpip.client import resolve_input, resolving
 from dpip.client.resolve_options import ResolveOptions
 from dpip.errors import UsageError
-from dpip.http.errors import HttpFailure
 from dpip.http.urls import without_credentials
 from dpip.output import is_stream
 from dpip.resolution import dates, download_pins, kept_pins
@@ -36,6 +34,7 @@ from dpip.resolution.names import normalize
 from dpip.resolution.project.files import decode
 from dpip.resolution.search.request import UserRequirement
 from dpip.resolution.search.result import Impossible
+from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.system.allocator import use_one_heap
 from dpip.units import counted, format_duration
 
@@ -50,10 +49,6 @@ if TYPE_CHECKING:
     from dpip.resolution.search.result import Solution
 
 FORMATS = ("requirements", "pylock", "json")
-_NODE_MAX_AGE = 60.0
-"""Seconds for which a result from the home's node is reused while the home does not change."""
-_AT_REST = 3.0
-"""Seconds after a change during which the node may still give its old answer."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -108,7 +103,6 @@ def add_question(parser: argparse.ArgumentParser, *, several_targets: bool = Fal
     many("--trusted-host", "HOST", "Do not verify the certificate of HOST")
     add("--proxy", "URL", "Proxy for the indexes, as [user:password@]host:port")
     add("--cert", "FILE", "Also trust the certificate authorities in FILE")
-    add("--node", "URL", "Node that provides all metadata at once")
     _add_choice(parser, several_targets=several_targets)
     add("--cache-dir", "DIR", "Cache directory")
     flag("--no-cache --no-cache-dir", "Disable the cache")
@@ -182,24 +176,22 @@ def run(args: argparse.Namespace) -> int:
     words = resolve_input.read(options, where)
     words = replace(words, places=replace(words.places, commits=earlier.commits()))
     progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
-    with closing(resolving.open_resolver(words, options, progress.show)) as engine:
-        try:
-            with progress:
-                request, (outcome, fresh_until) = resolving.solve(
-                    engine, words, options, partial(_request, words, options, earlier, args),
-                    node_max_age=cacheable.node_max_age(engine.now) if cacheable else 0.0,
-                    on_conflict=partial(_print_conflict, args),
-                )  # fmt: skip
-            if isinstance(outcome, Impossible):
-                _explain(outcome.explanation, args)
-                if reason := resolving.reason_of_node(outcome.explanation, engine, words, options):
-                    sys.stderr.write(f"dpip: {reason}\n")
-                return 1
-            outcome = _as_locked(outcome, earlier, request, engine, args)
-            solution = _with_files(outcome, engine, words, args)
-        except HttpFailure as error:
-            resolving.add_reason(error, engine, words, options)
-            raise
+    with resolving.open_resolver(words, options, progress.show) as engine:
+        with progress:
+            # Making the request takes time, in which the first pages can arrive.
+            engine.facts.prefetch(words.names())
+            request = _request(words, options, earlier, args)
+            outcome = engine.solve(request, on_conflict=partial(_print_conflict, args))
+        if isinstance(outcome, Impossible):
+            _explain(outcome.explanation, args)
+            if reason := resolving.reason_of_node(outcome.explanation, engine, words):
+                sys.stderr.write(f"dpip: {reason}\n")
+            return 1
+        outcome = _as_locked(outcome, earlier, request, engine, args)
+        if args.download:
+            _download(outcome, engine, args)
+    solution = resolving.with_true_indexes(outcome, words)
+    _warn_of_files_on_node(solution, words, args)
     if args.verbose:
         _print_details(solution, words)
     body, lines = rendered(solution, request, words, args)
@@ -216,7 +208,7 @@ def run(args: argparse.Namespace) -> int:
         command_cache.store(
             args.words, str(directory), output=args.output, quiet=args.quiet,
             texts=cacheable.texts, states=cacheable.states,
-            expires_at=float("inf") if options.offline else fresh_until,
+            expires_at=float("inf") if options.offline else engine.indexes.fresh_until,
             warnings=warnings, body=body, summary=summary, kept_pins=bool(earlier.pins),
         )  # fmt: skip
     return 0
@@ -254,11 +246,6 @@ class _CacheableInputs(NamedTuple):
     states: dict[str, str]
     """Size and times of configuration files and folders."""
 
-    def node_max_age(self, now: float) -> float:
-        """Return the seconds for which a result from the node may be reused without asking it."""
-        changed = (int(found.split()[0]) / 1e9 for found in self.states.values() if found)
-        return _NODE_MAX_AGE if now - max(changed, default=now) > _AT_REST else 0.0
-
 
 def _cacheable_inputs(args: argparse.Namespace, where: DefaultIndex) -> _CacheableInputs | None:
     """Return the files that the result depends on; None if it must not be cached."""
@@ -274,8 +261,7 @@ def _cacheable_inputs(args: argparse.Namespace, where: DefaultIndex) -> _Cacheab
     texts = cacheable_texts([*args.requirements, *args.constraint, *args.override])
     if paths is None or texts is None:
         return None
-    if not args.node:
-        paths = [*resolve_input.watched_files(), *paths]
+    paths = [*resolve_input.watched_files(), *paths]
     return _CacheableInputs(texts, {path: state(path) for path in paths})
 
 
@@ -304,7 +290,7 @@ def _request(
 
 
 def _print_details(solution: Solution, words: CommandInputs) -> None:
-    lines = [f"index: {without_credentials(url)}" for url in words.indexes]
+    lines = [f"index: {without_credentials(url)}" for url in words.places.indexes]
     lines += [f"{pin.name}: {without_credentials(pin.file.url)}" for pin in solution.pins]
     sys.stderr.writelines(f"{line}\n" for line in lines)
 
@@ -340,27 +326,26 @@ def _as_locked(
     return kept_pins.with_kept_hashes(solution, earlier, request)
 
 
-def _with_files(
-    outcome: Solution, engine: Resolver, words: CommandInputs, args: argparse.Namespace
-) -> Solution:
-    """Download the files if that was asked for, and return the solution with their final URLs."""
-    if args.download:
-        with Progress("downloading", unit="B", quiet=args.quiet, style=args.progress_bar) as bar:
-            download_pins.download(outcome.pins, Path(args.download), engine.downloads, bar.show)
-        for pin in outcome.pins:
-            if not download_pins.has_file(pin):
-                _warn(args, f"{pin.name} has no file to download")
-    if (node := words.file_node) is not None and args.format != "requirements":
-        outcome = resolving.with_upstream_urls(engine, words, outcome)
-        own = f"{without_credentials(node).rstrip('/')}/files/"
-        local = [pin.name for pin in outcome.pins if pin.file.url.startswith(own)]
-        if local and args.format == "pylock":
-            _warn(
-                args,
-                f"the URLs of {', '.join(local)} work only with the node at {own[:-7]}, as no"
-                " other index has these files; `--format requirements` has no URLs",
-            )
-    return outcome
+def _download(solution: Solution, engine: Resolver, args: argparse.Namespace) -> None:
+    with Progress("downloading", unit="B", quiet=args.quiet, style=args.progress_bar) as bar:
+        download_pins.download(solution.pins, Path(args.download), engine.downloads, bar.show)
+    for pin in solution.pins:
+        if not download_pins.has_file(pin):
+            _warn(args, f"{pin.name} has no file to download")
+
+
+def _warn_of_files_on_node(
+    solution: Solution, words: CommandInputs, args: argparse.Namespace
+) -> None:
+    if words.node is None or args.format != "pylock":
+        return
+    url = words.node.url
+    if local := [pin.name for pin in solution.pins if pin.file.url.startswith(f"{url}/")]:
+        _warn(
+            args,
+            f"the URLs of {', '.join(local)} work only with the node at {url}, as no other index"
+            " has these files; `--format requirements` has no URLs",
+        )
 
 
 def rendered(
@@ -392,9 +377,7 @@ def rendered(
         )
     # With --index-url, the main index of the files was not used.
     with_all = args.emit_index_url or (args.index_url and inputs.index_url)
-    options = portable.index_options(
-        solution, inputs, here, _indexes(words, args) if with_all else ()
-    )
+    options = portable.index_options(solution, inputs, here, _indexes(words) if with_all else ())
     body = lockfile.requirements(
         solution,
         hashes=args.generate_hashes,
@@ -422,14 +405,13 @@ def _emitted(solution: Solution, request: ResolveRequest, args: argparse.Namespa
     return replace(solution, pins=pins)
 
 
-def _indexes(words: CommandInputs, args: argparse.Namespace) -> Sequence[str]:
+def _indexes(words: CommandInputs) -> Sequence[str]:
     """Return all indexes that were used. The last is the main one, or the home's node."""
-    written = words.inputs.written
-    urls = [url if url in written else without_credentials(url) for url in words.indexes]
-    if urls and words.node is not None and not args.node:
-        found = control.indexes(settings.load().home, words.node)
+    written, node = words.inputs.written, words.node
+    urls = [url if url in written else without_credentials(url) for url in words.places.indexes]
+    if node is not None and words.uses_upstream and node.routes.sources != {DEFAULT_SOURCE}:
         # With upstream as its index, pip would ask there for private names.
-        urls[-1] = urls[-1] if found["has_routes"] else found["urls"][0]
+        urls[-1] = node.index_url
     return urls
 
 

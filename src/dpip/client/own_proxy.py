@@ -1,0 +1,160 @@
+"""How dpip's own commands reach indexes through the home's node: as any tool does.
+
+`dpip resolve`, `dpip pack`, `dpip prefetch` and the Python API ask each index at its own URL, with
+a proxy in between (`proxy.py`). So lock files name no node, and the node connects as the command
+would have: with its proxy, its certificates and its logins.
+
+Unlike that of a tool, this proxy runs in threads of the command, and all hosts are behind it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import TYPE_CHECKING, Any
+
+from dpip.client import control
+from dpip.client.certificates import HostCertificates
+from dpip.client.environment import by_origin, in_new_folder, with_file_hosts
+from dpip.client.node_link import NodeLink
+from dpip.client.project_indexes import NamedIndex
+from dpip.client.proxy import NodeAccess, OtherHosts, Proxy
+from dpip.client.tool_settings import ToolSettings
+from dpip.guard.routing_table import routes_at
+from dpip.home import Home
+from dpip.http.connection_settings import ConnectionSettings
+from dpip.http.pip_config import is_upstream
+from dpip.http.urls import index_root, origin, without_credentials
+from dpip.invitation import Invitation
+from dpip.ipc.admin import Admin
+from dpip.ipc.relay_protocol import plan_headers
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from dpip.client.proxy import Origin
+    from dpip.resolution.search.facts import CandidateFile
+    from dpip.settings import Settings
+
+_CERTIFICATE_HOST = "localhost"
+"""The proxy needs one certificate to start with. Those of the real hosts are made when needed."""
+
+
+class HomeNode:
+    """The node of a home, which is started if necessary. Raises the errors of `NodeLink`."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        # A command that has begun with the node's answers must not end with others.
+        self.link = NodeLink(settings, may_go_without=lambda _error: False)
+        self.url = self.link.node.url
+        self.index_url = f"{self.url}/simple/"
+        """The node's own index."""
+        self.routes = routes_at(settings.home)
+        self._upstream: dict[str, Any] = Admin(settings.home, self.link.node).get("upstream")
+
+    @property
+    def upstream_url(self) -> str:
+        """The node's upstream, with its login; empty if the node has found none."""
+        return str(self._upstream["url"])
+
+    def has_default_index(self) -> bool:
+        """Return whether upstream is the index of a command that names none."""
+        return is_upstream(self.settings, self.url, self._upstream)
+
+    def answers_for(self) -> set[str | None]:
+        """Return the indexes that are not extra indexes for this node, each as its `index_root`."""
+        urls = control.indexes(self.settings.home, self.url)["urls"]
+        return set(map(index_root, (*urls, self.index_url)))
+
+    def index_of(self, name: str, file: CandidateFile) -> str:
+        """Return the index that a listed file is from.
+
+        Whichever index is asked for a name with another source, the node answers from that source.
+        A lock file must not name the index that was asked: there, a stranger may own the name.
+        """
+        if file.url.startswith(f"{self.url}/"):
+            return self.index_url
+        source = self.routes.source_of(name)
+        if source == TEAM:
+            return Invitation.parse(self.settings.team).index_url
+        return file.index if source in {DEFAULT_SOURCE, PRIVATE} else without_credentials(source)
+
+
+class OwnProxy:
+    """A running proxy. With `connection`, a client reaches all hosts through it."""
+
+    def __init__(self, node: HomeNode, proxy: Proxy) -> None:
+        self._node = node
+        self._proxy = proxy
+        self._indexes: list[NamedIndex] = []
+        self._upstream_hosts: set[Origin] = set()
+        self.connection = ConnectionSettings(
+            http_proxy=proxy.url, https_proxy=proxy.url, certificates=(str(proxy.certificate),)
+        )
+
+    def add_indexes(self, urls: Iterable[str], *, offline: bool) -> None:
+        """Tell the node which extra indexes are used. It believes only those about their files."""
+        roots = set(map(index_root, urls)) - {index_root(self._node.upstream_url)}
+        named = [NamedIndex(root, for_all_names=True) for root in roots if root]
+        # To answer this question, the node may ask its upstream.
+        if not offline:
+            plan = self._ask_for_plan(index.url for index in named)
+            self._upstream_hosts = set(map(origin, plan["origins"]))
+            named = with_file_hosts(named, plan["file_origins"])
+        self._add(named)
+
+    def add_file_hosts(self, files: Iterable[CandidateFile]) -> None:
+        """Tell the node where indexes have these files, as the lock file of a tool would."""
+        # One file for each index and host is enough.
+        samples = {(file.index, origin(file.url)): file.url for file in files}
+        self._add(
+            NamedIndex(root, for_all_names=True, file_origin=url)
+            for (index, host), url in samples.items()
+            if (root := index_root(index)) and host not in self._upstream_hosts
+        )
+
+    def wait_for_pages(self) -> None:
+        """Wait until the relayed pages are in the catalog. The node sends them before that."""
+        self._ask_for_plan(())
+
+    def _ask_for_plan(self, indexes: Iterable[str]) -> dict[str, Any]:
+        # The node may have been restarted on another port.
+        url = self._node.link.node.url
+        return control.indexes(self._node.settings.home, url, plan_headers(indexes))
+
+    def _add(self, indexes: Iterable[NamedIndex]) -> None:
+        self._indexes += indexes
+        self._proxy.extra = by_origin(self._indexes, self._upstream_hosts)
+
+
+@contextlib.contextmanager
+def own_proxy(
+    node: HomeNode, connection: ConnectionSettings, indexes: Iterable[str], *, offline: bool = False
+) -> Iterator[OwnProxy]:
+    """Run the proxy for a command that uses some indexes, and would connect as in `connection`."""
+    link = node.link
+    access = NodeAccess(node.url, link.token, time.time(), link.connect, is_own_command=True)
+
+    def prepare(folder: Path) -> Proxy:
+        certificates = HostCertificates(folder)
+        return Proxy(
+            access,
+            (),
+            certificates.write([_CERTIFICATE_HOST]),
+            ToolSettings(connection),
+            # The command has no other TLS settings than the proxy, so a tunnel would not help it.
+            has_rules=True,
+            other_hosts=OtherHosts(certificates),
+        )
+
+    _, proxy, remove_folder = in_new_folder(Home(node.settings.home.absolute()).tools, prepare)
+    try:
+        with proxy:
+            running = OwnProxy(node, proxy)
+            running.add_indexes(indexes, offline=offline)
+            yield running
+    finally:
+        remove_folder()

@@ -1,1 +1,0 @@
-"""Resolve with the help of a node: one request returns all facts that a resolve needs."""
