@@ -6,7 +6,6 @@ import json
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.http.connection_settings import ConnectionSettings
-from dpip.simple.wheel_tags import WheelTags  # noqa: TC001 - msgspec reads the annotations
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -23,18 +22,8 @@ ROUTED = "dpip-routed"
 """Header with the name of a project whose route has kept the tool's index from being asked."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
-
-
-OTHER_SOURCES = "/extra/other-sources"
-"""Path of a node's index of the names that must not be requested from the index of a tool.
-
-Those are private and routed names, and those of a closed followed index.
-"""
-
-
-def extra_path(index: str) -> str:
-    """Return the path below which a node serves an index, given by its `index_root`."""
-    return f"/extra/{index.encode().hex()}"
+INDEX_FOR_LOCKS = "/upstream/lock/simple/"
+"""Path of a node's index whose links are those of upstream, for plain `pip lock`."""
 
 
 class RelayContext(NamedTuple):
@@ -43,9 +32,12 @@ class RelayContext(NamedTuple):
     `indexes` are those that the command is known to use on this host, for pages or for files;
     `explicit` those that the user has chosen for certain packages. `started` is when a single
     install began, in seconds since the epoch: a page confirmed since then is current. `timeout`
-    is for how many seconds the user has told the tool to wait for data, or 0. With `tags`, pages
-    lack the wheels that the tool cannot install. `asked` are the indexes from which the command
-    has got pages.
+    is for how many seconds the user has told the tool to wait for data, or 0. `asked` are the
+    indexes from which the command has got pages.
+
+    `is_own_command`: the client is `dpip resolve`, `pack` or `prefetch`. Unlike other tools that
+    write lock files, they get names with another source from any index that they ask, because they
+    write down the true source.
     """
 
     scheme: str
@@ -54,8 +46,8 @@ class RelayContext(NamedTuple):
     explicit: tuple[str, ...] = ()
     started: float | None = None
     timeout: float = 0.0
-    tags: WheelTags | None = None
     asked: tuple[str, ...] = ()
+    is_own_command: bool = False
 
 
 def plan_headers(indexes: Iterable[str]) -> dict[str, str]:

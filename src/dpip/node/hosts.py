@@ -27,7 +27,7 @@ from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.simple.client.upstream import ACCEPT, Upstream
 from dpip.simple.repository import NoResponse, NotStored, UpstreamUnavailable
 from dpip.simple.server.file_responses import METADATA_SUFFIX
-from dpip.simple.server.page_responses import REFRESH
+from dpip.simple.server.page_responses import ONLY_STORED, REFRESH
 from dpip.simple.server.requests import header
 
 if TYPE_CHECKING:
@@ -114,6 +114,11 @@ class ToolRequest:
         return bool(self.page_url) or not REFRESH.isdisjoint(map(str.strip, directives))
 
     @property
+    def wants_stored(self) -> bool:
+        """Whether the tool forbids asking the host, as `dpip resolve --offline` does."""
+        return header(self.http, b"cache-control") == ONLY_STORED
+
+    @property
     def authorization(self) -> str | None:
         """The login of the tool. It is meant for one host only."""
         return self._for_host(INDEX_AUTHORIZATION.encode())
@@ -197,11 +202,15 @@ class Hosts:
         """Return whether the host has answered a moment ago."""
         return time.monotonic() - self._host(request).answered_at < RECENTLY
 
+    def is_offline(self, request: ToolRequest) -> bool:
+        """Return whether the node is offline, or the tool is."""
+        return self._settings.offline or request.wants_stored
+
     def is_down(self, request: ToolRequest) -> bool:
-        """Return whether the node is offline, or the host has failed to respond a moment ago."""
+        """Return whether the host must not be asked, or has failed to respond a moment ago."""
         host = self._host(request)
         has_failed = host.down_since is not None and time.monotonic() - host.failed_at < RECENTLY
-        return self._settings.offline or has_failed
+        return self.is_offline(request) or has_failed
 
     async def is_unreachable(self, request: ToolRequest) -> bool:
         """Return whether the host, or the proxy for it, accepts no new connection."""

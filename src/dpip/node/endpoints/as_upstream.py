@@ -12,7 +12,8 @@ The answers have the same sources as those under `/simple/` and `/files/`, so th
 Whatever is no request for packages gets the status 421: the proxy then asks the host itself.
 
 A lock file must not say that a private name comes from the public index, where it may belong to a
-stranger. So only tools that write no lock file see private packages here.
+stranger. So only tools that write no lock file see private packages here, and dpip's own commands,
+which write down their true source.
 
 A file that only a followed index has gets a URL on the host of its page, below `FOLLOWED_FILES`.
 Unlike one of this node, that works for everybody who follows the index and uses `dpip run`.
@@ -29,11 +30,16 @@ from urllib.parse import quote, unquote, urlsplit
 
 import msgspec
 
-from dpip.client.project_indexes import INDEX_FOR_LOCKS
 from dpip.errors import DpipError
 from dpip.http.pip_config import PipMissing, public_index
-from dpip.http.urls import index_root, location_of, may_hold_token
-from dpip.ipc.relay_protocol import FOLLOWED_PROJECT, PASS_THROUGH, RELAY, RelayContext
+from dpip.http.urls import index_root, location_of, may_hold_token, without_credentials
+from dpip.ipc.relay_protocol import (
+    FOLLOWED_PROJECT,
+    INDEX_FOR_LOCKS,
+    PASS_THROUGH,
+    RELAY,
+    RelayContext,
+)
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import version_in
@@ -43,7 +49,7 @@ from dpip.simple.repository import FileNotFound, ProjectNotFound, StoredPage
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.file_responses import METADATA_SUFFIX
 from dpip.simple.server.legacy_json import JsonResponses
-from dpip.simple.server.page_responses import PageResponses, redirect_to_normalized
+from dpip.simple.server.page_responses import ONLY_STORED, PageResponses, redirect_to_normalized
 from dpip.simple.server.requests import base_path, header
 
 if TYPE_CHECKING:
@@ -264,8 +270,7 @@ class AsUpstream:
 
     `pages` are those that the caller may see; `is_private` says which of them are private.
     `check_name` raises PackageBlocked for the name of a file that no page lists, if its release is
-    blocked. `may_see_urls` returns whether a request gets links that may hold upstream's token; its
-    second argument is whether the request is for INDEX_FOR_LOCKS.
+    blocked. `for_readers` says whether the callers may read private packages.
     """
 
     def __init__(
@@ -278,7 +283,8 @@ class AsUpstream:
         read_metadata: ReadMetadata,
         is_private: Callable[[str], bool],
         may_pass_on: Callable[[str], bool],
-        may_see_urls: Callable[[Request, bool], bool],
+        is_owner: Callable[[Request], bool],
+        for_readers: bool,
         check_name: Callable[[str], Awaitable[object]],
     ) -> None:
         self._hosts = hosts
@@ -287,7 +293,8 @@ class AsUpstream:
         self.serve_file = serve_file
         self._is_private = is_private
         self._may_pass_on = may_pass_on
-        self._may_see_urls = may_see_urls
+        self._is_owner = is_owner
+        self._for_readers = for_readers
         self._check_name = check_name
         # A page in a tool's cache would list files that an offline node cannot serve.
         self._page_responses = PageResponses(pages, catalog.metadata, max_age=0)
@@ -348,7 +355,10 @@ class AsUpstream:
             raise NotForPackages(f"{location[:200]!r} is no package")
         record = None if self._is_private(name) else self._find(asked, name)
         # Tools with a lock file request no pages, and the lock may be newer than the stored page.
-        for read_page in (self._pages.page, self._pages.confirmed):
+        readers = [self._pages.page, self._pages.confirmed]
+        if header(request, b"cache-control") == ONLY_STORED:
+            readers = [self._pages.only_stored]
+        for read_page in readers:
             if record is None:
                 with contextlib.suppress(ProjectNotFound):
                     await read_page(name)
@@ -405,7 +415,8 @@ class AsUpstream:
             canonical = self._hosts.canonical(asked.location, urls)
             if through_proxy and _started(request) is None and not _UV_INSTALLS.match(agent):
                 followed = {name for name, url in urls.items() if url.startswith("ipfs://")}
-            if len(canonical.keys() | followed) < len(urls) and not writes_no_lock(request):
+            takes_any_source = self._is_own_command(request) or writes_no_lock(request)
+            if len(canonical.keys() | followed) < len(urls) and not takes_any_source:
                 self._pass_on(asked, page.name)
             if not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
                 # As for private files below: uv refuses links to a mirror with paths of its own.
@@ -417,6 +428,10 @@ class AsUpstream:
             elif not through_proxy and _UV_RESOLVES.match(agent) and not canonical:
                 _refuse_other_paths(page.name, urls.values())
             urls = self._without_tokens(asked, page.name, urls | canonical)
+        elif self._is_own_command(request):
+            # Its lock files name the index of a route, or the team's. Uploads have no such URL.
+            listed = self._catalog.file_urls(page.name)
+            urls = {name: without_credentials(url) for name, url in listed.items()}
         elif not through_proxy and _UV_INSTALLS.match(agent) and self._hosts.public:
             # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
             base = f"{_prefix(asked)}{self._hosts.public.files}/packages"
@@ -441,9 +456,15 @@ class AsUpstream:
 
         return with_links(page, link), bool(followed)
 
+    def _is_own_command(self, request: Request) -> bool:
+        """Return whether one of dpip's own commands asks. Only the owner is believed about that."""
+        context = _context(request)
+        return context is not None and context.is_own_command and self._is_owner(request)
+
     def _without_tokens(self, asked: _Asked, name: str, urls: dict[str, str]) -> dict[str, str]:
         """Return the URLs of files that a request may see. The others get links to the node."""
-        may_see_all = self._may_see_urls(asked.request, asked.is_for_lock)
+        # Plain `pip lock` writes the URLs of files, and never has the owner's token.
+        may_see_all = (self._for_readers and asked.is_for_lock) or self._is_owner(asked.request)
         if may_see_all or (record := self._catalog.page_record(name)) is None:
             return urls
         index = record.origin or self._hosts.roots[0]
@@ -498,11 +519,16 @@ def _followed_url(request: Request, served: str) -> str:
     return f"{context.scheme}://{host}{FOLLOWED_FILES}{served.removeprefix('../../files/')}"
 
 
-def _started(request: Request) -> float | None:
+def _context(request: Request) -> RelayContext | None:
     try:
-        return msgspec.json.decode(header(request, _THROUGH_PROXY) or "", type=RelayContext).started
+        return msgspec.json.decode(header(request, _THROUGH_PROXY) or "", type=RelayContext)
     except msgspec.DecodeError:
         return None
+
+
+def _started(request: Request) -> float | None:
+    context = _context(request)
+    return None if context is None else context.started
 
 
 def origins_of_files(catalog: Catalog, names: list[str]) -> set[str]:

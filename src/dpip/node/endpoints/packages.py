@@ -66,10 +66,6 @@ class PackageHandlers:
         def may_pass_on(name: str) -> bool:
             return view.is_reader and self._is_unrestricted() and not self.index.is_closed(name)
 
-        def may_see_urls(request: Request, is_for_lock: bool) -> bool:
-            # Plain `pip lock` writes the URLs of files, and never has the owner's token.
-            return (view.is_reader and is_for_lock) or self.is_owner(request)
-
         async def read_metadata(key: str, filename: str) -> bytes:
             is_open = view.is_reader and key not in self.stored.owner_files
             return await (self.files.any_metadata if is_open else view.files.metadata)(
@@ -84,7 +80,8 @@ class PackageHandlers:
             read_metadata=read_metadata,
             is_private=self.index.is_private,
             may_pass_on=may_pass_on,
-            may_see_urls=may_see_urls,
+            is_owner=self.is_owner,
+            for_readers=view.is_reader,
             check_name=partial(self.guard.check, ""),
         )
 

@@ -4,8 +4,7 @@ Through dpip a command must give the same result as without it. So the node send
 request (target, Accept, User-Agent, login), connects as the tool would, and returns the host's
 status and bytes. On the way it keeps pages and files, for outages and for the next time:
 
-    a page     is relayed and then stored. It is rewritten only for a rule or an outage,
-               and pip's lacks wheels that it cannot install.
+    a page     is relayed and then stored. It is rewritten only for a rule or an outage.
     a file     that a stored page lists at this URL comes from the store, else from peers or the
                host, and is verified. `file_claims.py` decides which page is believed. HEAD and
                small ranges start no download (`simple/server/file_responses.py`).
@@ -37,6 +36,7 @@ import msgspec
 
 from dpip.errors import DpipError
 from dpip.http.urls import index_root, location_of, origin
+from dpip.index.pages.available import AvailableFiles
 from dpip.index.pages.storing import store_page
 from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.node.endpoints.as_upstream import (
@@ -80,7 +80,7 @@ from dpip.simple.server.page_responses import PageResponses, naming_outage
 from dpip.simple.server.requests import header, resources
 from dpip.simple.server.responses import uncached_json
 from dpip.store.catalog.catalog import PageRecord
-from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -97,8 +97,6 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
 
-UNVERIFIED = "#unverified"
-"""Added to the URL of an index whose certificate is not checked: anybody may have answered."""
 MAX_FILE_HOSTS = 8
 _NOT_FOUND = frozenset({404, 410})
 
@@ -211,7 +209,7 @@ class Relay:
             return sorted(found)[:MAX_FILE_HOSTS]
 
         await self._writes.finish_all()
-        # The node fetches ahead of the command, and must not use an older login than the tool.
+        # With an older login than the tool's, the node would not take its pages for upstream's.
         await self._index.upstream.read_login_again()
         found = await self._upstream_hosts.describe()
         origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
@@ -270,12 +268,13 @@ class Relay:
         raise NotForPackages(f"{location[:200]!r} is neither a page nor a package")
 
     async def _page_from_its_source(self, request: ToolRequest, page: _Page) -> Response:
+        takes_any_source = request.context.is_own_command or writes_no_lock(request.http)
         if self._is_for_own_index(request, request.location, None, page):
             location = request.location
         elif await self._may_ask(request, page.root, page.name):
             response = await self._page(request, page)
             return await naming_withheld(response, page.cache.guard, page.name)
-        elif writes_no_lock(request.http) or self._is_default(page.root):
+        elif takes_any_source or self._is_default(page.root):
             # As if the tool had asked the node's own index.
             location = self._own_location(page)
         else:
@@ -331,6 +330,9 @@ class Relay:
             self._index.is_private(name) and not request.context.indexes
         ):
             return True
+        if self._index.is_private(name) and request.context.is_own_command:
+            # Its page came from the node's own index, unless the command uses its source itself.
+            return index_root(self._index.routes().source_of(name)) not in request.context.indexes
         # Other indexes may have their files on the same host.
         is_theirs = any(request.url.startswith(url) for url in request.context.indexes)
         return not is_theirs and hosts.replaces_file(location)
@@ -356,7 +358,7 @@ class Relay:
         except UpstreamUnavailable as error:
             if stored := await self._stored(request, page):
                 return stored
-            if self._settings.offline:
+            if self._hosts.is_offline(request):
                 message = f"project {page.name!r} is not stored, and the node is offline"
                 hint = "offline, only projects that were requested before can be installed"
                 raise ProjectNotFound(message, hint=hint) from None
@@ -378,7 +380,7 @@ class Relay:
 
         Raises UpstreamUnavailable and UpstreamInvalid.
         """
-        if self._settings.offline:
+        if self._hosts.is_offline(request):
             raise NotStored("the node is offline")
         await self._writes.finish(page.name)
         record = page.record() if request.url == page.url else None
@@ -508,6 +510,9 @@ class Relay:
             if project is None:
                 return None
             available = self._index.available_files(catalog)
+            if request.wants_stored:
+                # The files of peers do not count.
+                available = AvailableFiles(catalog, time.time)
             response = await rewritten(request, page.cache, project, stored, outage=available)
         return relayed(request, response, page.name, is_stale=True)
 
@@ -530,7 +535,8 @@ class Relay:
             if listed := await self._listed(request, name):
                 break
         if listed is None:
-            if self._settings.offline:
+            # A tool that is offline itself gets 504 from its proxy, as from any cache.
+            if self._settings.offline and not request.wants_stored:
                 raise NotStored(f"{request.filename} is not stored, and the node is offline")
             if self._index.is_private(name) and self._upstream_hosts.is_public(request.location):
                 raise FileNotFound(f"{name!r} has another source than the public index")
@@ -549,6 +555,13 @@ class Relay:
                 if not (has_fallback and is_outage) or isinstance(error.cause, AccessDenied):
                     raise
         return await self._serve_file(request, found)
+
+    def _is_at_hand(self, request: ToolRequest, file: FileRecord, decision: FileDecision) -> bool:
+        """Return whether a request for a file can be answered without asking anybody."""
+        catalog = self._indexes.get(file.index_url).catalog
+        if request.filename.endswith(METADATA_SUFFIX) and catalog.metadata(file.key) is not None:
+            return True
+        return decision is FileDecision.USE and catalog.is_stored(file.sha256)
 
     def _has_other_login(self, request: ToolRequest, file: FileRecord) -> bool:
         """Return whether a tool may get a file of the node's own index that the node would not."""
@@ -586,7 +599,7 @@ class Relay:
         cache = self._indexes.get(file.index_url)
         # Others can read the node's own index, so it must not get what needs the tool's login.
         as_node = self._has_other_login(request, file)
-        asks_host = file.sidecar or not self._hosts.is_down(request)
+        asks_host = not request.wants_stored and (file.sidecar or not self._hosts.is_down(request))
         files = cache.files.for_file(
             file,
             self._index.files if as_node else self._hosts.files(request),
@@ -637,6 +650,8 @@ class Relay:
         for file in files:
             if _without_query(file.url) == wanted:
                 decision = decide(self._claim(file), self._wanted(request))
+                if request.wants_stored and not self._is_at_hand(request, file, decision):
+                    continue
                 if decision is not FileDecision.IGNORE:
                     return file, decision
         return None
