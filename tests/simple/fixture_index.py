@@ -149,6 +149,8 @@ class Switches:
     ranges: bool = True
     status: int | None = None
     """Answer all requests with this status."""
+    hangs_up: bool = False
+    """Close each connection without a response. Open connections outlast `stop`."""
     delay: float = 0.0
     """Delay before each response in seconds."""
     truncate: int | None = None
@@ -363,6 +365,9 @@ class IndexHandler(BaseHTTPRequestHandler):
         fixture.requests.append(Seen(self.command, path, headers))
         if switches.delay:
             time.sleep(switches.delay)
+        if switches.hangs_up:
+            self.close_connection = True
+            return None
         if switches.status is not None:
             return self.send(switches.status, "text/plain", b"switched")
         if switches.credentials is not None and not self._authorized(switches.credentials):
