@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from dpip.http.pip_config import pip_indexes
 from dpip.settings import load
-from dpip.simple.client.upstream import Upstream
+from dpip.simple.client.index_client import IndexClient
 from dpip.simple.json_codec import decode_project, encode_project
 from dpip.simple.render import compress
 from dpip.simple.repository import ProjectNotFound
@@ -40,7 +40,7 @@ FILE_HEADERS = {"Content-Type": "application/octet-stream", "Cache-Control": "ma
 class RecordedIndex:
     def __init__(self, folder: Path, url: str, round_trip: float, rate: float) -> None:
         configured = pip_indexes(load().url)
-        self._upstream = Upstream(configured.index_url, configured.connection)
+        self._upstream = IndexClient(configured.index_url, configured.connection)
         self._folder = folder
         self._url = url
         self._round_trip = round_trip

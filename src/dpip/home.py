@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 # The formats of the databases that have had an older one. They are here, and not beside their
 # tables, so that a home can be refused before any of them is opened.
 STATE_FORMAT = 3
-CATALOG_FORMAT = 10
+CATALOG_FORMAT = 11
+OLDEST_CATALOG_FORMAT = 10
 PEER_DATABASE_FORMAT = 2
 PUBLISHED_INDEX_FORMAT = 2
 
@@ -159,14 +160,14 @@ def check_format(home: Path) -> None:
     paths = Home(home)
     formats = {
         paths.state: STATE_FORMAT,
-        paths.catalog: CATALOG_FORMAT,
+        paths.catalog: OLDEST_CATALOG_FORMAT,
         paths.peer_database: PEER_DATABASE_FORMAT,
         **{paths.published_index(name): PUBLISHED_INDEX_FORMAT for name in paths.published_names()},
     }
-    for path, current in formats.items():
-        if 0 < (found := _format_of(path)) < current:
+    for path, oldest in formats.items():
+        if 0 < (found := _format_of(path)) < oldest:
             raise HomeTooOld(
-                f"{path} has format {found}, but this release reads format {current} only"
+                f"{path} has format {found}, but this release reads none before {oldest}"
             )
 
 

@@ -42,7 +42,7 @@ class Timeouts:
     """For upstream to confirm or replace a stored page. Then that page is served as stale."""
     changed_page: float = 5.0
     """Further time for a page that is known to have changed: more than `peer_update`."""
-    relayed_page: float = 1.0
+    slow_page: float = 1.0
     """For a host to send a page of which a copy is stored. Then the host is probed."""
     lookup_turn: float = 0.5
     """For a turn to request the page of a locked file. Then it is requested out of turn, because

@@ -16,7 +16,7 @@ from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.http.async_transport import is_public
-from dpip.simple.client.upstream import Upstream
+from dpip.simple.client.index_client import IndexClient
 from dpip.simple.repository import ForbiddenAddress
 
 pytestmark = pytest.mark.process
@@ -54,7 +54,7 @@ def test_a_public_index_does_not_lead_to_loopback(
 
 def read(index_url: str, url: str) -> bytes:
     async def main() -> bytes:
-        upstream = Upstream(index_url)
+        upstream = IndexClient(index_url)
         try:
             return await upstream.read(url, 10**6)
         finally:

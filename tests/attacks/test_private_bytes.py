@@ -95,9 +95,9 @@ def test_a_private_name_is_answered_like_an_unknown_one(
 ) -> None:
     """Neither status nor words tell a guessed name, and upstream is asked as often."""
     # No answer expires between two questions, and the node does not ask upstream by itself.
-    monkeypatch.setattr("dpip.index.pages.freshness.CONFIRMED_FOR", 60.0)
-    monkeypatch.setattr("dpip.node.index.FIRST_PAUSE", 60.0)
-    monkeypatch.setattr("dpip.index.upstream.FIRST_PAUSE", 60.0)
+    monkeypatch.setattr("dpip.node.pages.CONFIRMED_FOR", 60.0)
+    monkeypatch.setattr("dpip.node.pages.FIRST_PAUSE", 60.0)
+    monkeypatch.setattr("dpip.index.configured.FIRST_PAUSE", 60.0)
     flags = ["--offline"] if state == "offline" else []
     with (
         FixtureIndex() as index,

@@ -109,9 +109,9 @@ async def test_no_answer_shows_the_url_of_an_index_to_others(office: Office) -> 
         "/simple/demo-other/",
         "/simple/acme-other/",
         f"/files/{GOOD.sha256}/{GOOD.filename}",
-        "/healthz/",
-        "/mirror/",
-        "/network/",
+        "/healthz",
+        "/mirror",
+        "/network",
     }
     admin = Owner(callers.node.settings.home).admin_token(*this_process())
     route = {"pattern": "lamp", "source": f"ftp://index.example/{SECRET}/"}

@@ -15,7 +15,8 @@ from dpip.cli import main
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
-from dpip.store.catalog.catalog import ArchiveRecord, Catalog
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import maintain, opened
 from dpip.store.databases import Databases
 

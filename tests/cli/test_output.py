@@ -18,7 +18,8 @@ from dpip.cli.main import main
 from dpip.cli.output import Progress
 from dpip.ipfs.disk.archives import Archive
 from dpip.simple.model import File, Project
-from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.content_store import opened
 
@@ -176,12 +177,12 @@ def test_gc_deletes_what_a_mirror_excludes(
             ArchiveRecord(archive.sha256, NAME, archive.size, None, "x", 1.0)
         ).result()
         assert answer(capsys, "store", "gc", "--deleted", *now)["archives"] == 0, "it is listed"
-        catalog.put_page_record(PageRecord("demo", 2.0, absent=True), reason=reason).result()
+        catalog.put_absence(PageRecord("demo", 2.0, absent=True), reason=reason).result()
         catalog.put_page(*listed(archive, "other")).result()
         assert answer(capsys, "store", "gc", "--deleted", *now)["archives"] == 0, (
             "another page lists it"
         )
-        catalog.put_page_record(PageRecord("other", 3.0, absent=True), reason=reason).result()
+        catalog.put_absence(PageRecord("other", 3.0, absent=True), reason=reason).result()
         assert answer(capsys, "store", "gc", *words)["archives"] == 0, "it was used just now"
         assert answer(capsys, "store", "gc", "--dry-run", *words, *now)["archives"] == int(goes)
         assert answer(capsys, "store", "gc", *words, *now)["archives"] == int(goes)
@@ -197,7 +198,7 @@ def test_gc_keeps_pinned_files_that_a_mirror_excludes(
     with closing(Catalog(home() / "cache.db")) as catalog:
         catalog.put_page(*listed(archive, "demo")).result()
         absent = PageRecord("demo", 2.0, absent=True)
-        catalog.put_page_record(absent, reason=Reason.FILTERED).result()
+        catalog.put_absence(absent, reason=Reason.FILTERED).result()
     answer(capsys, "store", "pin", NAME)
     assert answer(capsys, "store", "gc", "--grace", "0")["archives"] == 0
     answer(capsys, "store", "unpin", NAME)

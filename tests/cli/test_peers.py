@@ -143,7 +143,7 @@ def _a_dropped_node_stays_dropped(a: AnyNode, b: AnyNode, index: FixtureIndex) -
     index.add("demo", wheel("demo", "2.0"))
     assert len(filenames(a.url, "demo")) == 2
     assert peers(b, "list") == []
-    assert len(filenames(b.url, "demo")) == 1
+    assert filenames(b.url, "demo") == [], "its old page is forgotten, and its new one ignored"
     assert "unknown node" in refused(b, "remove", gone)["message"]
     removed = dpip("peers", "remove", gone, DPIP_HOME=str(b.home))
     assert (removed.returncode, "unknown node" in removed.stderr) == (1, True)

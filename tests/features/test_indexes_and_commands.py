@@ -26,7 +26,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from dpip.cli.main import main
 from dpip.client import control
 from dpip.ipc.process import read_record
-from dpip.store.catalog.catalog import PageRecord
+from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
@@ -312,7 +312,7 @@ def test_file_of_the_owner_is_published_only_once_upstream_has_sent_it(cell: Cel
     try:
         # Expire upstream's 404 from a moment ago.
         with Databases(cell.home) as databases:
-            databases.catalog.put_page_record(PageRecord("extra", 1.0, absent=True)).result()
+            databases.catalog.put_absence(PageRecord("extra", 1.0, absent=True)).result()
         run("node", "start")
         assert filenames(control.running(cell.home).url, "extra") == [WHEELS["extra"].filename]
         assert not [r for r in upstream.requests if "extra" in r.path and ".whl" in r.path]

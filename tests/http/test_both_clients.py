@@ -19,7 +19,7 @@ from dpip.errors import DpipError
 from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.credentials import Credentials, basic
 from dpip.http.transport import Transport, get
-from dpip.simple.client.upstream import Upstream
+from dpip.simple.client.index_client import IndexClient
 
 Ask = Callable[[str, str, ConnectionSettings], bytes]
 
@@ -34,7 +34,7 @@ def ask(index_url: str, url: str, settings: ConnectionSettings) -> bytes:
 
 def ask_async(index_url: str, url: str, settings: ConnectionSettings) -> bytes:
     async def main() -> bytes:
-        upstream = Upstream(index_url, settings)
+        upstream = IndexClient(index_url, settings)
         try:
             return await upstream.read(url, 10**6)
         finally:

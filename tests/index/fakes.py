@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import structs
 
-from dpip.simple.client.upstream import Fetched, FileStream, Range, Validators
+from dpip.simple.client.index_client import Fetched, FileStream, Range
 from dpip.simple.model import File, Project, ProjectEntry
 from dpip.simple.repository import (
     FileNotFound,
@@ -20,6 +20,7 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
+from dpip.simple.response import Validators
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 from tests.index.fakes import Clock, FakeIndex
@@ -10,11 +10,15 @@ from tests.timeouts import patient
 from dpip.index.files.downloads import Downloader
 from dpip.index.files.files import Files
 from dpip.index.files.sources import OriginSource
+from dpip.index.outages import HostHealth
 from dpip.index.pages.available import AvailableFiles
+from dpip.index.pages.cache import PageCache
+from dpip.index.pages.clients import NodeClient
 from dpip.index.pages.freshness import FreshnessPolicy
-from dpip.index.pages.pages import Pages
+from dpip.index.pages.writes import PageWrites
 from dpip.ipfs.disk.archive_store import LocalArchives
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.page import Freshness, PageRequest, Purpose
+from dpip.simple.render import render
 from dpip.store.catalog.catalog import Catalog
 
 if TYPE_CHECKING:
@@ -23,6 +27,29 @@ if TYPE_CHECKING:
 
     from dpip.index.protocols import PageFetcher
     from dpip.timeouts import Timeouts
+
+
+class Served(NamedTuple):
+    name: str
+    json: bytes
+    etag: str
+    stale: bool
+
+
+@dataclass
+class Installer:
+    """Asks a page cache as an installer does, and gets the pages as a node would send them."""
+
+    cache: PageCache
+    available: AvailableFiles | None
+
+    async def page(self, name: str, freshness: Freshness = Freshness.RECENT) -> Served:
+        request = PageRequest(name, freshness, Purpose.INSTALL)
+        page = await self.cache.get(request)
+        if self.available is not None:
+            page = await self.available.apply(page, request)
+        rendered = render(page.content.project)
+        return Served(name, rendered.json, rendered.etag, page.is_stale)
 
 
 @dataclass
@@ -56,20 +83,14 @@ class Mirror:
         *,
         offline: bool = False,
         timeouts: Timeouts | None = None,
-        source: str = DEFAULT_SOURCE,
         through: PageFetcher | None = None,
         available: AvailableFiles | None = None,
-    ) -> Pages:
-        return Pages(
-            upstream=through or self.index,
-            source=source,
-            catalog=self.catalog,
-            policy=FreshnessPolicy(offline=offline),
-            now=self.clock,
-            timeouts=timeouts or patient(),
-            available=available,
-            is_down=lambda: self.index.down,
-        )
+    ) -> Installer:
+        timeouts = timeouts or patient()
+        policy = FreshnessPolicy(offline=offline)
+        client = NodeClient(through or self.index, policy, HostHealth(timeouts))
+        cache = PageCache(self.catalog, client, PageWrites(), timeouts, now=self.clock)
+        return Installer(cache, available)
 
     def files(self, *, offline: bool = False) -> Files:
         self.origin.offline |= offline

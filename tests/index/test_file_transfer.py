@@ -17,7 +17,7 @@ from tests.waiting import until_async
 
 from dpip.index.files import file_transfer
 from dpip.index.files.sources import BlobReader, FileRequest, Sink
-from dpip.simple.client.upstream import Range
+from dpip.simple.client.index_client import Range
 from dpip.simple.repository import ArrivingFile, FileNotFound, UpstreamInvalid, UpstreamUnavailable
 
 Behavior = Callable[[Sink], Awaitable[bool]]

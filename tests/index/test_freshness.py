@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import dataclasses
+from typing import Any
 
 import pytest
 from hypothesis import given
@@ -14,7 +15,9 @@ from dpip.index.pages.freshness import (
     is_older,
     retry_delay,
 )
+from dpip.simple.page import Freshness, PageRequest
 
+RECENT = PageRequest("lamp")
 POLICY = FreshnessPolicy(max_age=300, max_absent_age=20, first_delay=2, max_delay=120)
 OFFLINE = dataclasses.replace(POLICY, offline=True)
 STORED = PageState(confirmed_at=1000, stored=True)
@@ -36,20 +39,44 @@ ABSENT = PageState(confirmed_at=1000, absent=True)
 def test_page_is_requested_when_it_expires(
     known: PageState, now: float, expected: FreshnessDecision
 ) -> None:
-    assert decide(known, now, POLICY) is expected
+    assert decide(RECENT, known, now, POLICY) is expected
 
 
 def test_upstream_is_not_asked_directly_after_a_failure() -> None:
     failed = dataclasses.replace(STORED, failures=1, failed_at=2000)
-    assert decide(failed, 2001, POLICY) is FreshnessDecision.STALE
-    assert decide(failed, 2002, POLICY) is FreshnessDecision.ASK
-    assert decide(PageState(failures=1, failed_at=2000), 2001, POLICY) is FreshnessDecision.REFUSE
+    assert decide(RECENT, failed, 2001, POLICY) is FreshnessDecision.PAUSE
+    assert decide(RECENT, failed, 2002, POLICY) is FreshnessDecision.ASK
+    assert (
+        decide(RECENT, PageState(failures=1, failed_at=2000), 2001, POLICY)
+        is FreshnessDecision.PAUSE
+    )
 
 
 def test_offline_never_asks() -> None:
-    assert decide(STORED, 1e9, OFFLINE) is FreshnessDecision.STALE
-    assert decide(PageState(), 0, OFFLINE) is FreshnessDecision.REFUSE
-    assert decide(ABSENT, 1000, OFFLINE) is FreshnessDecision.REFUSE
+    assert decide(RECENT, STORED, 1e9, OFFLINE) is FreshnessDecision.OFFLINE
+    assert decide(RECENT, PageState(), 0, OFFLINE) is FreshnessDecision.OFFLINE
+    assert decide(RECENT, ABSENT, 1000, OFFLINE) is FreshnessDecision.OFFLINE
+
+
+@pytest.mark.parametrize(
+    ("request_", "change", "has_login", "is_fresh"),
+    [
+        (RECENT, {}, False, True),
+        (RECENT, {}, True, False),
+        (RECENT, {"index_max_age": 5}, False, False),
+        (RECENT, {"is_index_answering": False}, False, False),
+        (PageRequest("lamp", Freshness.CONFIRMED), {}, False, False),
+        (PageRequest("lamp", Freshness.CONFIRMED, confirmed_since=1000), {}, True, True),
+        (PageRequest("lamp", Freshness.CONFIRMED, confirmed_since=1001), {}, False, False),
+    ],
+)
+def test_a_tool_gets_only_what_its_own_cache_could_have_given_it(
+    request_: PageRequest, change: dict[str, Any], has_login: bool, is_fresh: bool
+) -> None:
+    known = dataclasses.replace(STORED, index_max_age=600, is_index_answering=True)
+    policy = FreshnessPolicy.for_tool(300, has_login=has_login, offline=False)
+    decision = decide(request_, dataclasses.replace(known, **change), 1010, policy)
+    assert decision is (FreshnessDecision.FRESH if is_fresh else FreshnessDecision.ASK)
 
 
 @given(st.integers(1, 10_000))
@@ -63,7 +90,7 @@ def test_upstream_is_eventually_asked_again(
 ) -> None:
     known = PageState(confirmed, stored, not stored, failed_at=now, failures=failures)
     later = max(now, confirmed) + POLICY.max_delay + POLICY.max_age
-    assert decide(known, later, POLICY) is FreshnessDecision.ASK
+    assert decide(RECENT, known, later, POLICY) is FreshnessDecision.ASK
 
 
 @pytest.mark.parametrize(

@@ -7,20 +7,22 @@ from typing import Any
 
 import pytest
 from msgspec import structs
-from tests.index.homes import Mirror
+from tests.index.homes import Mirror, Served
 from tests.timeouts import patient, skip_time
 from tests.waiting import until_async
 
 from dpip.index.pages.available import AvailableFiles
 from dpip.mirror.rules.config import parse_config
 from dpip.mirror.rules.filtered_source import FilteredPages
-from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
+from dpip.mirror.rules.read_metadata import MetadataFilter
 from dpip.mirror.rules.scope import MirrorScope
-from dpip.simple.client.upstream import Fetched, Validators
+from dpip.simple.client.index_client import Fetched
 from dpip.simple.model import File, Project
-from dpip.simple.repository import ProjectNotFound, StoredPage, UpstreamUnavailable
-from dpip.store.catalog.catalog import PageRecord
+from dpip.simple.page import Freshness
+from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
+from dpip.simple.response import Validators
 from dpip.store.catalog.file_records import FileRecord
+from dpip.store.catalog.records import PageRecord
 
 DATA = b"some bytes of an sdist"
 
@@ -30,11 +32,9 @@ def test_page_is_requested_once_and_cached(mirror: Mirror) -> None:
     pages = mirror.pages()
 
     async def story() -> None:
-        assert pages.cached("thing") is None
         page = await pages.page("thing")
         assert f"../../files/{file.sha256}/thing-1.0.tar.gz" in page.json.decode()
-        assert pages.cached("thing") is page
-        assert await pages.page("thing") is page
+        assert await pages.page("thing") == page
 
     asyncio.run(story())
     assert mirror.index.asked["thing"] == 1
@@ -43,7 +43,7 @@ def test_page_is_requested_once_and_cached(mirror: Mirror) -> None:
 def test_the_refusal_of_a_tool_does_not_count_as_a_missing_project(mirror: Mirror) -> None:
     mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
     refused = PageRecord("thing", mirror.clock(), absent=True, http_status=401)
-    mirror.catalog.put_page_record(refused).result()
+    mirror.catalog.put_absence(refused).result()
     assert b"thing-1.0.tar.gz" in asyncio.run(mirror.pages().page("thing")).json
 
 
@@ -83,16 +83,16 @@ def test_cancelled_client_does_not_cancel_the_request(mirror: Mirror) -> None:
     asyncio.run(story())
 
 
-def test_unchanged_page_is_not_rendered(mirror: Mirror) -> None:
+def test_unchanged_page_keeps_its_etag(mirror: Mirror) -> None:
     mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
     pages = mirror.pages()
 
     async def story() -> None:
         first = await pages.page("thing")
         mirror.clock.time += 301
-        assert await pages.page("thing") is first
+        assert await pages.page("thing") == first
         mirror.index.add("thing", "thing-1.1.tar.gz", b"new")
-        assert await pages.page("thing") is first
+        assert await pages.page("thing") == first
         mirror.clock.time += 301
         second = await pages.page("thing")
         assert second.etag != first.etag
@@ -113,7 +113,6 @@ def test_stale_page_is_served_while_upstream_is_down(mirror: Mirror) -> None:
         for _ in range(5):
             assert (await pages.page("thing")).stale
         assert mirror.index.asked["thing"] == 2, "no request directly after a failure"
-        assert pages.cached("thing") is None
         mirror.index.down = False
         mirror.clock.time += 3
         assert not (await pages.page("thing")).stale
@@ -131,7 +130,9 @@ def test_stored_page_is_served_if_upstream_is_slow(mirror: Mirror) -> None:
         mirror.index.gate = asyncio.Event()
         assert (await pages.page("thing")).stale
         mirror.index.gate.set()
-        await until_async(lambda: pages.cached("thing") is not None)
+        await asyncio.wait(pages.cache._tasks)
+        assert not (await pages.page("thing")).stale
+        assert mirror.index.asked["thing"] == 2
 
     asyncio.run(story())
 
@@ -141,7 +142,7 @@ def test_pages_survive_a_restart_offline(mirror: Mirror) -> None:
     before = asyncio.run(mirror.pages().page("thing"))
     mirror.index.down = True
     after = asyncio.run(mirror.pages(offline=True).page("thing"))
-    assert dataclasses.replace(after, stale=False) == before
+    assert after._replace(stale=False) == before
     with pytest.raises(ProjectNotFound):
         asyncio.run(mirror.pages(offline=True).page("other"))
 
@@ -204,7 +205,7 @@ def test_project_list_falls_back_to_stored_names(mirror: Mirror) -> None:
     pages = mirror.pages()
 
     async def names() -> list[str]:
-        return [entry.name async for entry in pages.projects()]
+        return [entry.name async for entry in pages.cache.projects()]
 
     async def story() -> None:
         await asyncio.gather(pages.page("a"), pages.page("b"))
@@ -261,7 +262,7 @@ def test_file_yanked_by_news_stays_yanked_until_a_newer_page(mirror: Mirror) -> 
     async def story() -> None:
         assert await shown(page) is False
         news = Fetched(yanked, Validators())
-        await pages.store_news("thing", news, mirror.clock(), lambda _: None)
+        await pages.cache.store_news("thing", news, mirror.clock())
         assert await shown(dataclasses.replace(page, last_serial=8)) == "broken"
         assert await shown(page) == "broken"
         assert await shown(page) == "broken", "also after a 304"
@@ -272,16 +273,17 @@ def test_file_yanked_by_news_stays_yanked_until_a_newer_page(mirror: Mirror) -> 
 
 def test_pages_of_peers_are_filtered(mirror: Mirror) -> None:
     scope = MirrorScope(parse_config({"allow": ["a"], "latest": 1}), fingerprint="r")
-    judging = MetadataFilter(mirror.catalog, read_through(mirror.files))
+    judging = MetadataFilter(mirror.catalog, mirror.files().metadata_of)
     selected = FilteredPages(mirror.index, lambda: scope, mirror.catalog, judging)
     pages = mirror.pages(through=selected)
     files = tuple(File(f"a-{n}.0.tar.gz", f"http://x.invalid/{n}") for n in (1, 2))
 
-    def tell(name: str) -> StoredPage:
+    def tell(name: str) -> None:
         told = Fetched(Project(name, files), Validators())
-        return asyncio.run(pages.store_news(name, told, mirror.clock(), lambda _: None))
+        asyncio.run(pages.cache.store_news(name, told, mirror.clock()))
 
-    page = tell("a")
+    tell("a")
+    page = asyncio.run(pages.page("a"))
     assert (b"a-2.0" in page.json, b"a-1.0" in page.json) == (True, False)
     with pytest.raises(UpstreamUnavailable, match="not mirrored"):
         tell("b")
@@ -295,7 +297,7 @@ def test_expired_page_is_requested_again_and_keeps_its_time(mirror: Mirror) -> N
     async def story() -> None:
         await pages.page("thing")
         before = mirror.catalog.page_record("thing")
-        pages.expire("thing")
+        pages.cache.expire("thing")
         assert mirror.catalog.page_record("thing") == before
         mirror.index.down = True
         assert (await pages.page("thing")).stale
@@ -327,25 +329,29 @@ def test_confirmed_page_is_shared_for_two_seconds(mirror: Mirror) -> None:
     pages = mirror.pages()
 
     async def story() -> None:
-        await pages.confirmed("thing")
+        await pages.page("thing", Freshness.CONFIRMED)
         mirror.index.add("thing", "thing-2.0.tar.gz", b"2")
         mirror.clock.time += 1.9
-        assert b"thing-2.0" not in (await pages.confirmed("thing")).json
+        assert b"thing-2.0" not in (await pages.page("thing", Freshness.CONFIRMED)).json
         mirror.clock.time += 0.2
         assert b"thing-2.0" not in (await pages.page("thing")).json
-        assert b"thing-2.0" in (await pages.confirmed("thing")).json
+        assert b"thing-2.0" in (await pages.page("thing", Freshness.CONFIRMED)).json
         with pytest.raises(ProjectNotFound):
-            await pages.confirmed("other")
+            await pages.page("other", Freshness.CONFIRMED)
         mirror.index.add("other", "other-1.0.tar.gz", DATA)
         mirror.clock.time += 2.1
-        assert (await pages.confirmed("other")).name == "other"
+        assert (await pages.page("other", Freshness.CONFIRMED)).name == "other"
 
     asyncio.run(story())
     assert mirror.index.asked["thing"] == 2
 
 
-def names(page: StoredPage) -> list[str]:
+def names(page: Served) -> list[str]:
     return [file["filename"] for file in json.loads(page.json)["files"]]
+
+
+async def nobody(_: FileRecord) -> set[str]:
+    return set()
 
 
 def test_outage_page_has_only_files_that_can_be_served(mirror: Mirror) -> None:
@@ -361,7 +367,7 @@ def test_outage_page_has_only_files_that_can_be_served(mirror: Mirror) -> None:
         asked.append(record.project)
         return {added[2].sha256 or "", "0" * 64}
 
-    pages = mirror.pages(available=AvailableFiles(mirror.catalog, mirror.clock, peers))
+    pages = mirror.pages(available=AvailableFiles(mirror.catalog, peers, mirror.clock))
 
     async def story() -> None:
         whole = await pages.page("thing")
@@ -370,6 +376,9 @@ def test_outage_page_has_only_files_that_can_be_served(mirror: Mirror) -> None:
             await mirror.downloader.fetch(record).wait_finished()
         mirror.index.down = True
         mirror.clock.time += 2.1
+        # The page is fresh, but the failure of another request shows that its files are not there.
+        with pytest.raises(UpstreamUnavailable):
+            await pages.page("other")
         page = await pages.page("thing")
         assert names(page) == ["thing-1.0.tar.gz", "thing-2.0.tar.gz", "thing-3.0.tar.gz"]
         assert b"broken" in page.json
@@ -377,7 +386,10 @@ def test_outage_page_has_only_files_that_can_be_served(mirror: Mirror) -> None:
         assert page.etag != whole.etag
         await pages.page("thing")
         assert asked == ["thing"], "the answer is shared, too"
-        assert names(await pages.only_stored("thing")) == ["thing-1.0.tar.gz", "thing-3.0.tar.gz"]
+        assert names(await pages.page("thing", Freshness.STORED)) == [
+            "thing-1.0.tar.gz",
+            "thing-3.0.tar.gz",
+        ]
         mirror.index.down = False
         mirror.clock.time += 2.1
         assert len(names(await pages.page("thing"))) == 5
@@ -388,14 +400,14 @@ def test_outage_page_has_only_files_that_can_be_served(mirror: Mirror) -> None:
 def test_outage_page_without_any_stored_file_is_complete(mirror: Mirror) -> None:
     """Then the error for the file says what is wrong, while an empty page would hide it."""
     mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
-    available = AvailableFiles(mirror.catalog, mirror.clock)
+    available = AvailableFiles(mirror.catalog, nobody, mirror.clock)
 
     async def story() -> None:
         whole = await mirror.pages().page("thing")
         offline = mirror.pages(offline=True, available=available)
         assert (await offline.page("thing")).etag == whole.etag
         with pytest.raises(ProjectNotFound):
-            await offline.only_stored("thing")
+            await offline.page("thing", Freshness.STORED)
 
     asyncio.run(story())
 
@@ -404,7 +416,7 @@ def test_releases_are_not_hidden_while_upstream_answers_others(mirror: Mirror) -
     stored = mirror.index.add("thing", "thing-1.0.tar.gz", DATA)
     mirror.index.add("thing", "thing-2.0.tar.gz", b"2")
     mirror.index.add("other", "other-1.0.tar.gz", DATA)
-    available = AvailableFiles(mirror.catalog, mirror.clock)
+    available = AvailableFiles(mirror.catalog, nobody, mirror.clock)
     pages = mirror.pages(available=available)
 
     async def story() -> None:
@@ -432,7 +444,7 @@ def test_releases_are_not_hidden_while_upstream_answers_others(mirror: Mirror) -
         assert len(names(await pages.page("thing"))) == 1, "upstream answers nothing"
         gate.set()
         mirror.index.gate.set()
-        await asyncio.wait(pages._tasks)
+        await asyncio.wait(pages.cache._tasks)
         assert len(names(await pages.page("thing"))) == 2
 
     asyncio.run(story())

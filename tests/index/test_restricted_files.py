@@ -13,8 +13,9 @@ from dpip.index.files.restricted_files import PrivateFiles
 from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.simple.model import File, Project
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
-from dpip.store.catalog.catalog import Catalog, PageRecord
+from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import FileRecord
+from dpip.store.catalog.records import PageRecord
 from dpip.store.content_store import opened
 from dpip.store.owner_files import OwnerFiles, ReaderFiles
 

@@ -10,7 +10,7 @@ from typing import Any
 from tests.index.homes import Mirror
 
 from dpip.mirror.rules.config import parse_config
-from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
+from dpip.mirror.rules.read_metadata import MetadataFilter
 from dpip.mirror.rules.scope import MirrorScope, fingerprint
 from dpip.mirror.sync.due import RetryDelays
 from dpip.mirror.sync.plan import ChangelogSource
@@ -57,7 +57,7 @@ class Follower:
                 queue=self.worklist,
                 archives=m.archives,
                 downloader=m.downloader,
-                metadata_filter=MetadataFilter(m.catalog, read_through(m.files)),
+                metadata_filter=MetadataFilter(m.catalog, m.files().metadata_of),
                 now=m.clock,
                 limits=SyncLimits(max_wait=patience, retry_delays=RetryDelays(first=1), **limits),
             )

@@ -208,7 +208,7 @@ def test_upstream_failure_is_retried(releases: Releases) -> None:
 def test_rules_apply_to_requests(releases: Releases) -> None:
     from dpip.mirror.rules.config import parse_config
     from dpip.mirror.rules.filtered_source import FilteredPages
-    from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
+    from dpip.mirror.rules.read_metadata import MetadataFilter
     from dpip.mirror.rules.scope import MirrorScope
 
     releases.licensed("a", "1.0", "GPL")
@@ -216,7 +216,7 @@ def test_rules_apply_to_requests(releases: Releases) -> None:
 
     async def ask() -> Any:
         scope = MirrorScope(parse_config(MIT))
-        judging = MetadataFilter(m.catalog, read_through(m.files))
+        judging = MetadataFilter(m.catalog, m.files().metadata_of)
         return await FilteredPages(m.index, lambda: scope, m.catalog, judging).fetch("a")
 
     found = asyncio.run(ask())

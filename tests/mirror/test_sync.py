@@ -12,7 +12,7 @@ from dpip.errors import DiskFull
 from dpip.mirror.sync.queue import coverage, failing, missing
 from dpip.simple.model import Project
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
-from dpip.store.catalog.catalog import PageRecord
+from dpip.store.catalog.records import PageRecord
 
 
 @pytest.fixture
@@ -267,9 +267,8 @@ def test_projects_of_other_sources_are_ignored(follower: Follower) -> None:
 
 def test_page_of_another_source_does_not_count_as_stored(follower: Follower) -> None:
     catalog = follower.mirror.catalog
-    catalog.put_page_record(
-        PageRecord("a", 1.0, etag='"x"', source="http://other.invalid/")
-    ).result()
+    record = PageRecord("a", 1.0, etag='"x"', source="http://other.invalid/")
+    catalog.put_page(record, Project("a")).result()
     follower.release("a", "1.0", 1)
     follower.sync()
     assert follower.listed("a")

@@ -16,7 +16,8 @@ from dpip.mirror.sync.queue import SyncQueue
 from dpip.mirror.verification import Options, verify
 from dpip.settings import load
 from dpip.simple.model import File, Project
-from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.content_store import opened
 
 

@@ -10,7 +10,6 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -67,7 +66,7 @@ def age_page(running: LocalNode) -> None:
     with closing(Catalog(Home(running.home).catalog)) as catalog:
         record = catalog.page_record("demo")
         assert record is not None
-        catalog.put_page_record(replace(record, confirmed_at=time.time() - 10)).result()
+        catalog.confirm_page(record, time.time() - 100).result()
 
 
 def test_a_page_is_confirmed_once_for_an_install(tmp_path: Path, index: FixtureIndex) -> None:
@@ -90,6 +89,7 @@ def test_a_page_is_confirmed_once_for_an_install(tmp_path: Path, index: FixtureI
 def test_refreshing_clients_see_a_new_release(
     tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("dpip.node.pages.CONFIRMED_FOR", 90)
     with node(tmp_path / "home", "--index-url", index.url) as running:
         known = listed(running)
         for directive, release in (("max-age=0", NEW), ("no-cache", wheel("demo", "3.0"))):
@@ -99,7 +99,6 @@ def test_refreshing_clients_see_a_new_release(
             known.append(release.filename)
             assert listed(running, {"Cache-Control": directive}) == known
         assert index.count("/simple/demo/") == 3
-        monkeypatch.setattr("dpip.index.pages.freshness.CONFIRMED_FOR", 3600)
         assert listed(running, REFRESH) == known
         assert index.count("/simple/demo/") == 3, "the next client shared the confirmation"
 

@@ -23,7 +23,7 @@ from dpip.http.connection_settings import ConnectionSettings
 from dpip.http.transport import Request, Transport
 from dpip.http.urls import index_root
 from dpip.ipc.relay_protocol import RELAY, RelayContext
-from dpip.simple.client.upstream import Upstream
+from dpip.simple.client.index_client import IndexClient
 from dpip.simple.repository import AccessDenied, ProjectNotFound
 
 DPIP = (sys.executable, "-m", "dpip")
@@ -176,13 +176,13 @@ def test_a_403_means_not_found_only_on_indexes_known_for_it(
     extra: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fetch() -> None:
-        async with contextlib.aclosing(Upstream(extra.url, ConnectionSettings())) as index:
+        async with contextlib.aclosing(IndexClient(extra.url, ConnectionSettings())) as index:
             await index.fetch("demo")
 
     extra.switches.status = 403
     with pytest.raises(AccessDenied):
         asyncio.run(fetch())
-    monkeypatch.setattr("dpip.simple.client.upstream.DENIES_UNKNOWN_NAMES", (extra.url,))
+    monkeypatch.setattr("dpip.simple.client.index_client.DENIES_UNKNOWN_NAMES", (extra.url,))
     with pytest.raises(ProjectNotFound):
         asyncio.run(fetch())
 

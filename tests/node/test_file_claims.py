@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from dpip.node.endpoints.file_claims import FileDecision, PageClaim, WantedFile, decide
+from dpip.node.relay.file_claims import FileDecision, PageClaim, WantedFile, decide
 
 COMPANY, STRANGER = "https://company.example/simple/", "https://stranger.example/simple/"
 URL = "https://company.example/packages/lamp-1.0.tar.gz"

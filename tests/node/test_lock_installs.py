@@ -23,15 +23,16 @@ from tests.waiting import until
 
 from dpip.home import Home
 from dpip.node.supervisor import START_DELAY
-from dpip.simple.client.upstream import QUICK
+from dpip.simple.client.index_client import QUICK
 from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process
 NO_PAUSE = """
-from dpip.node import guarding, page_writes, supervisor
+from dpip.index.pages import writes
+from dpip.node import guarding, supervisor
 
-page_writes.PAUSE = page_writes.MAX_DELAY = 3600
+writes.PAUSE = writes.MAX_DELAY = 3600
 # Each round of the guard stores the postponed pages, also the first one after the start.
 guarding.INTERVAL = supervisor.START_DELAY = 3600
 """
@@ -55,7 +56,7 @@ def large_page(*, as_json: bool = True, status: str = "active") -> Response:
 
 
 @dataclass
-class Upstream:
+class IndexClient:
     network: Network
     index: Index
     folder: Path
@@ -84,14 +85,14 @@ class Upstream:
 
 
 @pytest.fixture
-def upstream(tmp_path: Path) -> Iterator[Upstream]:
+def upstream(tmp_path: Path) -> Iterator[IndexClient]:
     with Network(Certificates(tmp_path)).running() as network:
         network.hosts[COMPANY] = index = Index([LAMP], replaced={"lamp": large_page()})
-        yield Upstream(network, index, tmp_path)
+        yield IndexClient(network, index, tmp_path)
 
 
 @pytest.mark.parametrize("as_json", [True, False])
-def test_the_page_is_stored_after_the_file(upstream: Upstream, as_json: bool) -> None:
+def test_the_page_is_stored_after_the_file(upstream: IndexClient, as_json: bool) -> None:
     upstream.index.replaced["lamp"] = large_page(as_json=as_json)
     with upstream.running() as world, world.command() as command, upstream.catalog() as catalog:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
@@ -107,7 +108,7 @@ def test_the_page_is_stored_after_the_file(upstream: Upstream, as_json: bool) ->
 
 
 @pytest.mark.parametrize("is_down", [True, False])
-def test_a_file_outlasts_a_kill_that_loses_its_page(upstream: Upstream, is_down: bool) -> None:
+def test_a_file_outlasts_a_kill_that_loses_its_page(upstream: IndexClient, is_down: bool) -> None:
     with upstream.running() as world, world.command() as command:
         assert command.get(COMPANY, FILE) == (200, LAMP.content)
         assert isinstance(world.node, NodeProcess)
@@ -119,14 +120,14 @@ def test_a_file_outlasts_a_kill_that_loses_its_page(upstream: Upstream, is_down:
         until(lambda: is_down or catalog.page_record("lamp") is not None)
 
 
-def test_the_status_waits_for_postponed_pages(upstream: Upstream) -> None:
+def test_the_status_waits_for_postponed_pages(upstream: IndexClient) -> None:
     with upstream.running() as world, world.command() as command, upstream.catalog() as catalog:
         command.get(COMPANY, FILE)
         assert dpip("status", "--home", str(world.node.home)).returncode == 0
         assert catalog.page_record("lamp") is not None
 
 
-def test_the_file_is_verified_by_the_postponed_page(upstream: Upstream) -> None:
+def test_the_file_is_verified_by_the_postponed_page(upstream: IndexClient) -> None:
     upstream.index.replaced[LAMP.filename] = Response(200, FORGED.content)
     with upstream.running() as world, world.command() as command:
         with contextlib.suppress(http.client.IncompleteRead):
@@ -137,7 +138,7 @@ def test_the_file_is_verified_by_the_postponed_page(upstream: Upstream) -> None:
         assert len(catalog.files("lamp")) == OLD + 1
 
 
-def test_a_file_in_quarantine_is_not_stored(upstream: Upstream) -> None:
+def test_a_file_in_quarantine_is_not_stored(upstream: IndexClient) -> None:
     upstream.index.replaced["lamp"] = large_page(status="quarantined")
     with upstream.running() as world, world.command() as command, upstream.catalog() as catalog:
         assert command.get(COMPANY, FILE).status == 403

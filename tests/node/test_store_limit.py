@@ -22,7 +22,7 @@ from dpip.node.maintenance.default_limit import limit_in_force
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.resolution.search.facts import CandidateFile
 from dpip.settings import Settings
-from dpip.store.catalog.catalog import ArchiveRecord
+from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.totals import additions, totals
 from dpip.store.content_store import limit_of, maintain, opened
 from dpip.store.databases import Databases

@@ -23,7 +23,8 @@ from dpip.mirror.check import verify as scan
 from dpip.settings import load
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload
-from dpip.store.catalog.catalog import ArchiveRecord, Catalog
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import opened
 from dpip.store.databases import Databases
 

@@ -11,6 +11,7 @@ import http.client
 import json
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple
@@ -20,11 +21,16 @@ import pytest
 from tests.node.nodes import LocalNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
-from dpip.client.project_indexes import INDEX_FOR_LOCKS
 from dpip.home import Home
 from dpip.http.credentials import basic
 from dpip.ipc.owner import Owner
-from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION, PASS_THROUGH, RELAY, RelayContext
+from dpip.ipc.relay_protocol import (
+    INDEX_AUTHORIZATION,
+    INDEX_FOR_LOCKS,
+    PASS_THROUGH,
+    RELAY,
+    RelayContext,
+)
 
 pytestmark = pytest.mark.process
 OLD, NEW = wheel("lamp", "1.0"), wheel("lamp", "2.0")
@@ -108,11 +114,11 @@ class World:
             Home(home).mirror_config.write_text('[mirror]\nallow = ["lamp", "desk"]\n')
         elif role == "team":
             server = self.stack.enter_context(
-                node(self.folder / "a", "--index-url", url, **environ)
+                node(self.folder / "a", "--index-url", url, port=0, **environ)
             )
             invited = dpip("invite", "--json", "--url", server.url, "--home", str(server.home))
             environ["DPIP_TEAM"] = json.loads(invited.stdout)["invitation"]
-        self.node = self.stack.enter_context(node(home, "--index-url", url, **environ))
+        self.node = self.stack.enter_context(node(home, "--index-url", url, port=0, **environ))
 
     def page(self, name: str = "lamp", way: Way | None = None, **headers: str) -> Answer:
         way = way or self.way
@@ -162,6 +168,16 @@ def test_a_fresh_page_is_not_requested_again(world: World) -> None:
     assert world.index.count("/simple/lamp/") == 1
 
 
+def test_clients_that_wait_for_a_page_share_one_request(world: World) -> None:
+    world.start()
+    world.started = time.time()
+    world.index.switches.delay = 0.2
+    with ThreadPoolExecutor(8) as clients:
+        answers = set(clients.map(world.page, ["lamp"] * 8))
+    assert [answer.installable for answer in answers] == [["1.0", "2.0"]]
+    assert world.index.count("/simple/lamp/") == 1
+
+
 def test_an_expired_page_is_confirmed_or_replaced(world: World) -> None:
     world.start(**UNCACHED)
     assert world.page() == world.page()
@@ -174,6 +190,9 @@ def test_a_page_with_an_older_serial_does_not_bring_a_yanked_release_back(world:
     world.index.projects["lamp"] = [OLD, replace(NEW, yanked="broken")]
     world.start(**UNCACHED)
     assert world.page().installable == ["1.0"]
+    if world.way.role == "route":
+        # What a tool gets from another index than upstream is for the owner alone.
+        assert world.page(way=WAYS["simple"]).installable == ["1.0"]
     world.index.projects["lamp"], world.index.switches.serial = [OLD, NEW], 5
     assert world.page().installable == ["1.0"]
     if world.way.role != "extra":
@@ -246,7 +265,7 @@ def test_a_page_that_needed_a_login_is_not_for_strangers(world: World) -> None:
     if world.way.uses_login_of_tool:
         assert world.page().status == 401
         login = {INDEX_AUTHORIZATION: basic("me", "secret")}
-    assert world.page(**login).installable == ["1.0", "2.0"]
+    assert world.page("lamp", world.way, **login).installable == ["1.0", "2.0"]
     for way in WAYS.values():
         if not way.through_proxy:
             assert b"lamp-1.0" not in world.page(way=way, **STRANGER).body, way

@@ -11,8 +11,11 @@ from tests.index.fakes import FakeIndex
 from tests.ipfs.in_memory import MemoryRecords
 from tests.timeouts import patient
 
+from dpip.index.outages import HostHealth
+from dpip.index.pages.cache import PageCache
+from dpip.index.pages.clients import NodeClient
 from dpip.index.pages.freshness import FreshnessPolicy
-from dpip.index.pages.pages import Pages
+from dpip.index.pages.writes import PageWrites
 from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.handlers import NewsHandlers
 from dpip.peers.news.importer import NewsImporter
@@ -45,7 +48,7 @@ class Parts:
 
     catalog: Catalog
     ledger: PeerDatabase
-    pages: Pages
+    pages: PageCache
     adopter: NewsImporter
     announcer: NewsPublisher
 
@@ -81,7 +84,7 @@ class Mirrors(Ring):
         )
         pages = self._pages(number, catalog)
         adopter = NewsImporter(
-            catalog=catalog, database=ledger, cache=cache, pages=pages, is_private=trust.is_private
+            catalog=catalog, database=ledger, cache=cache, pages=pages, trust=trust
         )
         heads = IndexHeads(MemoryRecords(), lambda: (), lambda: 0)
         listener = NewsHandlers(trust, heads, on_news=adopter.add_news, on_hint=adopter.recheck)
@@ -100,15 +103,12 @@ class Mirrors(Ring):
             self.trusted.append(str(node.identity.rid))
         return node
 
-    def _pages(self, number: int, catalog: Catalog) -> Pages:
+    def _pages(self, number: int, catalog: Catalog) -> PageCache:
         index = self.forged if number == LIAR else self.index
         policy = FreshnessPolicy(max_age=0, max_absent_age=0, offline=number not in {SOURCE, LIAR})
-        return Pages(
-            upstream=index,
-            catalog=catalog,
-            policy=policy,
-            now=lambda: self.clock().timestamp(),
-            timeouts=patient(),
+        client = NodeClient(index, policy, HostHealth(patient()))
+        return PageCache(
+            catalog, client, PageWrites(), patient(), now=lambda: self.clock().timestamp()
         )
 
     def kill(self, number: int) -> None:

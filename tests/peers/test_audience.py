@@ -50,7 +50,7 @@ class Pair(Ring):
             is_private=lambda name: mine and name == "secret",
         )
         heads = IndexHeads(MemoryRecords(), lambda: (), lambda: 0)
-        listener = NewsHandlers(trust, heads, on_news=lambda _: None, on_hint=lambda *_: None)
+        listener = NewsHandlers(trust, heads, on_news=lambda *_: None, on_hint=lambda *_: None)
         self._options = {
             "handlers": [*coordinator_handlers, *listener.handlers],
             "policy": TrustPolicy(trust),

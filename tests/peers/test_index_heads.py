@@ -57,7 +57,7 @@ class Mirrors(Ring):
     def _make(self, number: int) -> NodeInterface:
         trust = Trust(is_followed=self.heads[number].is_followed)
         listener = NewsHandlers(
-            trust, self.heads[number], on_news=lambda _: None, on_hint=lambda *_: None
+            trust, self.heads[number], on_news=lambda *_: None, on_hint=lambda *_: None
         )
         self._options = {
             "handlers": [*coordinator_handlers, *listener.handlers],

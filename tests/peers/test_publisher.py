@@ -12,7 +12,8 @@ from dpip.peers.news.database import PeerDatabase
 from dpip.peers.news.publisher import NewsPublisher
 from dpip.peers.news.rids import PypiProject
 from dpip.simple.model import Project
-from dpip.store.catalog.catalog import Catalog, PageRecord
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.records import PageRecord
 from koinode import Bundle, Cache, KnowledgeObject
 
 pytestmark = pytest.mark.process
@@ -119,7 +120,7 @@ def test_404_of_upstream_removes_a_published_project(
     cache = Cache(tmp_path / "cache")
     if was_published:
         cache.write(Bundle.generate(PypiProject("acme"), {}))
-    catalog.put_page_record(PageRecord("acme", 1.0, absent=True)).result()
+    catalog.put_absence(PageRecord("acme", 1.0, absent=True)).result()
     made = NewsPublisher(catalog, database, Heard(), cache, is_secret=lambda *_: False)  # type: ignore[arg-type]
     news = made.news("acme")
     assert bool(news) is was_published

@@ -10,12 +10,12 @@ def test_pending_projects_are_stored(tmp_path: Path) -> None:
     database = PeerDatabase(path)
     database.add_pending("demo")
     database.set_cursor(7, 41)
-    database.set_applied_etag("demo", '"x"')
+    database.set_sender("demo", "abc")
     again = PeerDatabase(path)  # the first was never closed, as after a kill
     assert again.pending() == [("demo", 1)]
     assert again.cursor(7) == 41
     assert again.cursor(8) == 0
-    assert again.applied_etag("demo") == '"x"'
+    assert again.sender("demo") == "abc"
     database.close()
     again.close()
 

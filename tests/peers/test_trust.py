@@ -13,7 +13,7 @@ from dpip.peers.news.records import ProjectClaim, is_newer
 from dpip.peers.news.rids import PypiFile, PypiProject
 from dpip.peers.news.trust import Trust, TrustPolicy, Verdict
 from dpip.settings import Settings
-from dpip.store.catalog.catalog import PageRecord
+from dpip.store.catalog.records import PageRecord
 from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
 from koinode.cache import Record
 from koinode.processor.policy import Facts

@@ -38,7 +38,8 @@ from dpip.published.indexes import (
 )
 from dpip.published.publish import ProjectChange, project_changes
 from dpip.simple.model import File, Project
-from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.content_store import opened
 
 pytestmark = pytest.mark.process
@@ -143,9 +144,10 @@ def test_only_projects_of_the_default_source_are_published(tmp_path: Path) -> No
         ("p2", "https://inner.invalid/simple/"),
         ("p3", "network"),
     ):
-        record = catalog.page_record(name)
+        record, project = catalog.page_record(name), catalog.project(name)
         assert record is not None
-        catalog.put_page_record(replace(record, source=source)).result()
+        assert project is not None
+        catalog.put_page(replace(record, source=source), project).result()
     catalog.close()
     assert_whole(tmp_path, published(tmp_path), 1)
 

@@ -16,9 +16,10 @@ from dpip.index.pages.storing import store_page
 from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.published.merged import MergedFiles, MergedPages, PublisherTimeout, SavedListings, merge
 from dpip.published.subscribed import PublishedIndex
-from dpip.simple.client.upstream import Fetched, Validators
+from dpip.simple.client.index_client import Fetched
 from dpip.simple.model import File, Project
 from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.response import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.catalog import Catalog
 
@@ -101,7 +102,7 @@ def test_running_request_uses_a_new_source(mirror: Mirror) -> None:
 
     class Replaced(FakeIndex):
         async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
-            pages.replace_upstream(closed, 0)
+            pages.cache.client.source = closed
             return await super().fetch(name, known)
 
     upstream = Replaced()

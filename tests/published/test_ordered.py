@@ -5,10 +5,11 @@ import asyncio
 import pytest
 from tests.index.fakes import FakeIndex
 
-from dpip.index.pages.sources import FilesByScheme
+from dpip.index.files.fetchers import FilesByScheme
 from dpip.published.subscribed import NoHead, OrderedIndexes
-from dpip.simple.client.upstream import Fetched, Validators
+from dpip.simple.client.index_client import Fetched
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
+from dpip.simple.response import Validators
 
 
 class Failing(FakeIndex):

@@ -19,7 +19,7 @@ from dpip.ipfs.traverse import walk
 from dpip.mirror.published_index import publish
 from dpip.published import ipfs_content
 from dpip.simple.model import File, Project
-from dpip.store.catalog.catalog import ArchiveRecord, PageRecord
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.content_store import opened
 from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles, ReaderFiles

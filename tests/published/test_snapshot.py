@@ -30,7 +30,7 @@ from dpip.ipfs.unixfs import dag, files
 from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015
 from dpip.ipfs.unixfs.tree import Importer
 from dpip.ipfs.unixfs.tree import write as write_tree
-from dpip.node.endpoints.from_snapshots import stand_in_files
+from dpip.node.relay.snapshots import stand_in_files
 from dpip.published.indexes import Subscription
 from dpip.published.snapshot import (
     FILE_LIST,
@@ -227,8 +227,9 @@ def test_only_a_snapshot_stands_in_for_another_index(use: Use, tmp_path: Path) -
                 routes=lambda: Routes.from_patterns(routes),
                 following=SimpleNamespace(indexes=indexes),
             )
+            no_uploads: Any = None
             async with aclosing(indexes[0]), aclosing(indexes[1]):
-                return await stand_in_files(index, name)
+                return await stand_in_files(index, no_uploads, name)
 
     assert asyncio.run(stands_in("oil", {})) == {(OIL.filename, OIL.sha256)}
     assert not asyncio.run(stands_in("oil", {"oil": "https://company.example/simple/"}))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import itertools
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,45 +18,33 @@ from dpip.ipfs.disk.archive_store import local_archive
 from dpip.node.access.policy import Access, Route
 from dpip.node.routing import router
 from dpip.simple.model import Project, ProjectEntry
-from dpip.simple.render import render
-from dpip.simple.repository import (
-    ArrivingFile,
-    FileNotFound,
-    ProjectNotFound,
-    StoredPage,
-    WholeFile,
-)
+from dpip.simple.page import Page, PageRequest
+from dpip.simple.repository import ArrivingFile, FileNotFound, ProjectNotFound, WholeFile
 from dpip.simple.server.file_responses import RequestedFile
 from dpip.simple.server.file_server import FileServer
-from dpip.simple.server.page_responses import PageResponses, redirect_to_root
+from dpip.simple.server.page_responses import PageResponses, RenderedPages, redirect_to_root
 from dpip.simple.server.requests import GET
+from dpip.store.catalog.page_values import DecodedPage
+
+_versions = itertools.count()
 
 
 @dataclass
 class FakePages:
-    """PageSource in memory. Pages in `slow` are not returned by `cached`."""
+    """PageSource in memory."""
 
-    stored: dict[str, StoredPage] = field(default_factory=dict)
-    slow: dict[str, StoredPage] = field(default_factory=dict)
+    stored: dict[str, Page] = field(default_factory=dict)
     error: Exception | None = None
     entries: int = 0
     break_after: int | None = None
 
-    def add(self, project: Project) -> StoredPage:
-        page = self.stored[project.name] = render(project)
-        return page
+    def add(self, project: Project) -> None:
+        self.stored[project.name] = Page(project.name, DecodedPage(project, next(_versions)))
 
-    def cached(self, name: str) -> StoredPage | None:
-        return self.stored.get(name)
-
-    async def page(self, name: str) -> StoredPage:
-        if self.error is not None:
-            raise self.error
-        if name in self.slow:
-            return self.slow[name]
-        raise ProjectNotFound(f"no project {name!r}")
-
-    confirmed = only_stored = page
+    async def get(self, request: PageRequest) -> Page:
+        if request.name in self.stored:
+            return self.stored[request.name]
+        raise self.error or ProjectNotFound(f"no project {request.name!r}")
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         if self.error is not None and self.break_after is None:
@@ -112,7 +101,7 @@ async def _arrive(chunks: list[bytes], error: Exception | None) -> AsyncIterator
 
 def application(pages: FakePages, files: FakeFiles) -> ASGIApp:
     """Serve pages and files at the paths that a node has for them, without access control."""
-    page_responses = PageResponses(pages, lambda _: None)
+    page_responses = PageResponses(pages, RenderedPages())
     server = FileServer(pages=pages, files=files)
 
     async def file(request: Request, key: str, filename: str) -> Response:

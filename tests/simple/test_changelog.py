@@ -10,7 +10,7 @@ from tests.simple.fixture_index import FixtureIndex
 
 from dpip.simple.client import changelog
 from dpip.simple.client.changelog import Changelog, ChangelogEvent, changelog_url
-from dpip.simple.client.upstream import Upstream
+from dpip.simple.client.index_client import IndexClient
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 
 T = TypeVar("T")
@@ -30,7 +30,7 @@ def index() -> Iterator[FixtureIndex]:
 
 def ask(index: FixtureIndex, question: Callable[[Changelog], Awaitable[T]]) -> T:
     async def main() -> T:
-        upstream = Upstream(index.url, timeout=60)
+        upstream = IndexClient(index.url, timeout=60)
         try:
             found = upstream.changelog()
             assert found is not None

@@ -165,7 +165,7 @@ def test_gzip_if_accepted(client: Client) -> None:
 def test_a_new_page_is_sent_uncompressed_to_this_machine(client: Client, pages: FakePages) -> None:
     wish = {"Accept": JSON, "Accept-Encoding": "gzip"}
     first = client.get("/simple/demo/", wish, client="127.0.0.1")
-    assert (first.body, "content-encoding" in first.headers) == (pages.stored["demo"].json, False)
+    assert (first.body, "content-encoding" in first.headers) == (render(DEMO).json, False)
     far = client.get("/simple/demo/", wish, client="192.0.2.1")
     assert gzip.decompress(far.body) == first.body
     later = client.get("/simple/demo/", wish, client="127.0.0.1")
@@ -206,16 +206,11 @@ def test_200_for_other_etag(client: Client, pages: FakePages) -> None:
 
 
 def test_stale_pages_have_a_warning(client: Client, pages: FakePages) -> None:
-    pages.stored["demo"] = replace(pages.stored["demo"], stale=True)
+    pages.stored["demo"] = replace(pages.stored["demo"], is_stale=True)
     headers = client.get("/simple/demo/").headers
     assert headers["warning"].startswith("110")
     assert headers["x-dpip-stale"] == "1"
     assert headers["cache-control"] == "no-cache"
-
-
-def test_a_page_that_is_not_in_memory(client: Client, pages: FakePages) -> None:
-    pages.slow["demo"] = pages.stored.pop("demo")
-    assert client.get("/simple/demo/").status == 200
 
 
 def test_status_of_a_project(client: Client, pages: FakePages) -> None:
@@ -468,7 +463,9 @@ def test_the_metadata_of_another_wheel_is_marked_as_an_answer_in_an_outage(
                 raise UpstreamUnavailable("no response")
             return b"Name: demo"
 
-    served = application(FakePages(slow={"demo": render(DEMO)}), Unreachable(tmp_path))
+    pages = FakePages()
+    pages.add(DEMO)
+    served = application(pages, Unreachable(tmp_path))
     path = f"/files/{'0' * 64}/demo-1.0-cp313-cp313-win_amd64.whl.metadata"
     answer = asyncio.run(ask(served, path, {"User-Agent": "poetry/2"}))
     assert (answer.body, STALE_MARK in answer.headers) == (b"Name: demo", True)

@@ -15,13 +15,14 @@ from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.http.connection_settings import from_environment
-from dpip.simple.client.upstream import Upstream, Validators, is_retryable, metadata_url
+from dpip.simple.client.index_client import IndexClient, is_retryable, metadata_url
 from dpip.simple.repository import (
     FileNotFound,
     ProjectNotFound,
     UpstreamInvalid,
     UpstreamUnavailable,
 )
+from dpip.simple.response import Validators
 
 T = TypeVar("T")
 DEMO = wheel("demo", "1.0", requires=["other>=2"], requires_python=">=3.8", size=300_000)
@@ -40,9 +41,9 @@ async def _gather(chunks: AsyncIterator[bytes], into: bytearray) -> None:
         into += chunk
 
 
-def ask(index: FixtureIndex, question: Callable[[Upstream], Awaitable[T]]) -> T:
+def ask(index: FixtureIndex, question: Callable[[IndexClient], Awaitable[T]]) -> T:
     async def main() -> T:
-        upstream = Upstream(index.url, timeout=60)
+        upstream = IndexClient(index.url, timeout=60)
         try:
             return await question(upstream)
         finally:
@@ -83,7 +84,7 @@ def test_accept_and_user_agent_headers(index: FixtureIndex) -> None:
 
 
 def test_conditional_request_for_unchanged_page(index: FixtureIndex) -> None:
-    async def question(upstream: Upstream) -> None:
+    async def question(upstream: IndexClient) -> None:
         first = await upstream.fetch("demo")
         assert first.validators.etag
         second = await upstream.fetch("demo", first.validators)
@@ -123,7 +124,7 @@ def test_invalid_pages_are_rejected(index: FixtureIndex) -> None:
 
 def test_an_upstream_that_is_down_or_silent_is_unavailable() -> None:
     async def question(port: int) -> None:
-        upstream = Upstream(f"http://127.0.0.1:{port}/simple/", timeout=0.1)
+        upstream = IndexClient(f"http://127.0.0.1:{port}/simple/", timeout=0.1)
         try:
             await upstream.project("demo")
         finally:
@@ -140,7 +141,7 @@ def test_an_upstream_that_is_down_or_silent_is_unavailable() -> None:
 
 def test_page_size_is_limited(index: FixtureIndex) -> None:
     async def question() -> None:
-        upstream = Upstream(index.url, max_page_size=100)
+        upstream = IndexClient(index.url, max_page_size=100)
         try:
             await upstream.project("demo")
         finally:
@@ -154,7 +155,7 @@ def test_page_size_is_limited(index: FixtureIndex) -> None:
 def test_root_list(index: FixtureIndex, json: bool) -> None:
     index.switches.json = json
 
-    async def question(upstream: Upstream) -> list[tuple[str, int | None]]:
+    async def question(upstream: IndexClient) -> list[tuple[str, int | None]]:
         return [(entry.name, entry.last_serial) async for entry in upstream.projects()]
 
     serial = 1000 if json else None
@@ -168,7 +169,7 @@ def test_credentials_are_sent_but_not_shown(
     index.switches.credentials = ("user", "se:cret")
     index.switches.status = None
 
-    async def question(upstream: Upstream) -> None:
+    async def question(upstream: IndexClient) -> None:
         project = await upstream.project("demo")
         assert await upstream.read(project.files[0].url, 10**6) == DEMO.content
         index.switches.status = 500
@@ -190,7 +191,7 @@ def test_credentials_come_from_netrc(
     netrc.write_text("machine 127.0.0.1 login user password pass\n")
 
     async def question() -> str:
-        upstream = Upstream(plain)
+        upstream = IndexClient(plain)
         try:
             return (await upstream.project("demo")).name
         finally:
@@ -216,7 +217,7 @@ def test_a_file_is_resumed_by_range(index: FixtureIndex) -> None:
     url = f"{index.origin}/packages/{DEMO.filename}"
     index.switches.truncate, index.switches.truncate_times = 100_000, 1
 
-    async def question(upstream: Upstream) -> bytes:
+    async def question(upstream: IndexClient) -> bytes:
         received = bytearray()
         async with upstream.open_file(url) as stream:
             known = stream.validators
@@ -238,7 +239,7 @@ def test_download_restarts_if_it_cannot_be_resumed(index: FixtureIndex, why: str
     index.switches.ranges = why != "no ranges"
     known = Validators(etag='"another"') if why == "changed" else None
 
-    async def question(upstream: Upstream) -> int:
+    async def question(upstream: IndexClient) -> int:
         url = f"{index.origin}/packages/{DEMO.filename}"
         async with upstream.open_file(url, offset=10, known=known) as stream:
             return stream.offset
@@ -249,7 +250,7 @@ def test_download_restarts_if_it_cannot_be_resumed(index: FixtureIndex, why: str
 def test_ranges(index: FixtureIndex) -> None:
     url = f"{index.origin}/packages/{DEMO.filename}"
 
-    async def question(upstream: Upstream) -> None:
+    async def question(upstream: IndexClient) -> None:
         tail = await upstream.read_tail(url, 1000)
         assert tail.data == DEMO.content[-1000:]
         assert (tail.offset, tail.size) == (len(DEMO.content) - 1000, len(DEMO.content))
@@ -276,7 +277,7 @@ def test_invalid_url_is_rejected(index: FixtureIndex, url: str) -> None:
 
 
 def test_errors_of_the_caller_are_not_converted(index: FixtureIndex) -> None:
-    async def question(upstream: Upstream) -> None:
+    async def question(upstream: IndexClient) -> None:
         async with upstream.open_file(f"{index.origin}/packages/{DEMO.filename}"):
             raise OSError(28, "no space left on device")
 
@@ -301,7 +302,7 @@ def test_temporarily_unreadable_certificates(
     monkeypatch.setattr("ssl.SSLContext.load_verify_locations", fails)
 
     async def question() -> None:
-        upstream = Upstream("https://127.0.0.1:9/simple/")
+        upstream = IndexClient("https://127.0.0.1:9/simple/")
         try:
             await upstream.fetch("demo", insist=False)
         finally:
@@ -328,7 +329,7 @@ def test_pages_do_not_wait_for_downloads(
     monkeypatch.setattr("dpip.http.async_transport.FILE_REQUESTS", 1)
     index.add("large", large := wheel("large", "1.0", size=4_000_000))
 
-    async def question(upstream: Upstream) -> str:
+    async def question(upstream: IndexClient) -> str:
         started = asyncio.Event()
 
         async def download() -> None:

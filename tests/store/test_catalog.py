@@ -13,9 +13,10 @@ from dpip.simple.model import File, Project
 from dpip.simple.render import render
 from dpip.simple.response import PageResponse
 from dpip.store.catalog import catalog as catalog_module
-from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
+from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import to_records
 from dpip.store.catalog.page_values import MAX_FILES
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.catalog.writer import NotStorable
 
@@ -52,8 +53,10 @@ def test_changes_have_increasing_sequence_numbers(catalog: Catalog) -> None:
     cursor = catalog.changed_since(first[-1][0])[-1][0]
     archive = ArchiveRecord(key(1), "b-1.tar.gz", 1, None, "upstream", 3.0)
     catalog.put_archive(archive).result()
-    catalog.put_page_record(PageRecord("a", 4.0, absent=True)).result()
-    catalog.put_page_record(PageRecord("b", 5.0)).result()
+    catalog.put_absence(PageRecord("a", 4.0, absent=True)).result()
+    record = catalog.page_record("b")
+    assert record is not None
+    catalog.confirm_page(record, 5.0).result()
     assert [name for _, name in catalog.changed_since(cursor)] == ["b", "a"]
     assert catalog.changed_since(cursor, limit=1)[0][1] == "b"
 
@@ -90,15 +93,15 @@ def test_large_page_needs_no_row_for_each_file(catalog: Catalog) -> None:
         assert other.project("a") == project
         assert other.file(key(7), "a-7.tar.gz") == next(to_records(project, "a-7.tar.gz"))
         assert [file.filename for file in other.files_with_prefix(key(8)[:16])] == ["a-8.tar.gz"]
-        assert other.validator("a") == render(project).etag
+        assert other.page("a") == render(project)
 
 
 def test_page_from_another_process_replaces_the_decoded_one(catalog: Catalog) -> None:
     put(catalog, page_of("a", 1))
-    before = catalog.validator("a")
+    before = catalog.revision("a")
     with closing(Catalog(catalog.path)) as other:
         put(other, page_of("a", 2))
-    assert catalog.validator("a") != before
+    assert catalog.revision("a") != before
     assert [file.key for file in catalog.files("a")] == [key(2)]
 
 
@@ -144,7 +147,9 @@ def test_response_is_stored_byte_for_byte_and_gains_the_hash_of_a_download(
     ).result()
     assert [(each.key, each.size) for each in catalog.files("a")] == [(key(1), 9)]
     assert catalog.coverage() == (1, 9, 1, 9)
-    assert catalog.response("a") == response
+    content = catalog.content("a")
+    assert content is not None
+    assert content.response == response
 
 
 def test_damaged_page_is_requested_again(catalog: Catalog) -> None:

@@ -9,16 +9,18 @@ from pathlib import Path
 import pytest
 
 from dpip.errors import DpipError, HomeTooOld
-from dpip.home import CATALOG_FORMAT
+from dpip.home import CATALOG_FORMAT, OLDEST_CATALOG_FORMAT
 from dpip.peers.news.database import PeerDatabase
 from dpip.simple.model import Project
-from dpip.store.catalog.catalog import ArchiveRecord, Catalog, PageRecord
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.totals import totals
 from dpip.store.sqlite import DatabaseTooNew
 
 
 @pytest.mark.parametrize(
-    ("version", "error"), [(CATALOG_FORMAT + 1, DatabaseTooNew), (CATALOG_FORMAT - 1, HomeTooOld)]
+    ("version", "error"),
+    [(CATALOG_FORMAT + 1, DatabaseTooNew), (OLDEST_CATALOG_FORMAT - 1, HomeTooOld)],
 )
 def test_a_catalog_of_another_format_is_refused_unchanged(
     tmp_path: Path, version: int, error: type[DpipError]
@@ -32,6 +34,19 @@ def test_a_catalog_of_another_format_is_refused_unchanged(
     assert path.read_bytes() == before
 
 
+def test_pages_whose_sender_is_unknown_stay_but_are_not_confirmed(tmp_path: Path) -> None:
+    with closing(Catalog(path := tmp_path / "catalog")) as catalog:
+        catalog.put_page(PageRecord("a", 1.0, etag='"x"'), Project("a")).result()
+    with closing(sqlite3.connect(path)) as database:
+        for table in ("projects", "files"):
+            database.execute(f"DROP INDEX {table}_by_sender")
+            database.execute(f"ALTER TABLE {table} DROP COLUMN sender")
+        database.execute(f"PRAGMA user_version={OLDEST_CATALOG_FORMAT}")
+    with closing(Catalog(path)) as catalog:
+        assert catalog.project("a") == Project("a")
+        assert catalog.page_record("a") == PageRecord("a", 1.0)
+
+
 def test_totals_are_updated(tmp_path: Path) -> None:
     catalog = Catalog(tmp_path / "catalog")
     for name in ("a", "b", "a"):
@@ -40,7 +55,7 @@ def test_totals_are_updated(tmp_path: Path) -> None:
         record = ArchiveRecord(sha256 * 64, "f.whl", size, None, "upstream", 1.0)
         catalog.put_archive(record).result()
     assert totals(catalog) == {"pages": 2, "archives": 2, "archive_bytes": 15}
-    catalog.put_page_record(PageRecord("a", 2.0, absent=True)).result()
+    catalog.put_absence(PageRecord("a", 2.0, absent=True)).result()
     catalog.drop_archive("1" * 64).result()
     assert totals(catalog) == {"pages": 1, "archives": 1, "archive_bytes": 5}
     catalog.close()

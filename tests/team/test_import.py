@@ -32,6 +32,7 @@ from dpip.client.private_import import ImportTarget, PackageImporter, ProjectRes
 from dpip.errors import UsageError
 from dpip.home import Home
 from dpip.node.lifecycle import Node
+from dpip.simple.page import PageRequest
 from dpip.store.content_store import PARTIAL_AGE, delete_partial_downloads
 from dpip.store.private_packages import ImportedFile
 
@@ -52,7 +53,7 @@ async def run_import(node: Node, place: str | Path, *patterns: str) -> dict[str,
     async with open_source(str(place), node.settings) as source:
 
         def accept(name: str, files: list[ImportedFile]) -> None:
-            accepting = node.index.uploads.accept_project(name, files, source.name, "root")
+            accepting = node.pages.uploads.accept_project(name, files, source.name, "root")
             asyncio.run_coroutine_threadsafe(accepting, loop).result()
 
         def yank(filename: str, reason: str) -> None:
@@ -173,8 +174,10 @@ async def test_a_folder_is_imported_with_its_times_and_odd_files(office: Office)
     files = await files_of(await office.member(), "acme-tool")
     assert files.keys() == {each.filename for each in (NEW, SOURCE, *odd)}
     assert files[NEW.filename]["upload-time"] == "2017-07-14T02:40:00.000000Z"
-    rows = json.loads((await office.server.index.pages.page("acme-tool")).json)["files"]
-    assert [row["filename"] for row in rows if row.get("core-metadata")] == [NEW.filename]
+    listed = (await office.server.pages.get(PageRequest("acme-tool"))).content.project.files
+    assert [file.filename for file in listed if not file.unreadable and file.is_wheel] == [
+        NEW.filename
+    ]
     assert (folder / "below" / NEW.filename).exists()
 
 

@@ -42,9 +42,10 @@ async def test_the_team_downloads_a_page_and_a_file_once(office: Office) -> None
         member = await office.member(name)
         assert await member.versions("demo") == ["1.0", "1.1"]
         assert await member.download(GOOD) == (200, GOOD.content)
-        stored = member.node.stored.catalog.response("demo")
+        stored = member.node.stored.catalog.content("demo")
         assert stored is not None
-        assert stored.body == office.index.page("demo")[1]
+        assert stored.response is not None
+        assert stored.response.body == office.index.page("demo")[1]
     # After two seconds, the team's node asks whether the page has changed.
     requests = [seen for seen in office.index.requests if "if-none-match" not in seen.headers]
     assert [seen.path for seen in requests if not seen.path.endswith(".metadata")] == [
@@ -93,7 +94,7 @@ async def test_a_member_installs_from_the_team_while_the_index_is_down(office: O
     await alice.versions("demo")
     await alice.download(GOOD)
     office.index.switches.status = 503
-    office.server.index.sources.pages["upstream"].expire_all()
+    office.server.pages.upstream.expire_all()
     bob = await office.member("bob")
     assert "1.0" in await bob.versions("demo")
     assert await bob.download(GOOD) == (200, GOOD.content)
@@ -240,7 +241,7 @@ async def test_the_name_of_the_team_wins_over_an_earlier_upload(office: Office) 
         path = office.folder / archive.filename
         path.write_bytes(archive.content)
         file = ImportedFile(str(path), archive.filename, archive.sha256, None, None, None)
-        await node.index.uploads.accept_project("acme-tool", [file], "", "")
+        await node.pages.uploads.accept_project("acme-tool", [file], "", "")
     code, output = await dpip(office, "alice", "join", "--no-setup", (await office.invite()).text)
     assert (code, "warning: acme-tool: these come from the team" in output) == (0, True), output
     assert "sees this machine's name and address" in output
@@ -248,9 +249,9 @@ async def test_the_name_of_the_team_wins_over_an_earlier_upload(office: Office) 
 
     alice = await office.member()
     assert await alice.versions("acme-tool") == ["1.0"]
-    await alice.node.index.refresh_uploads()
+    await alice.node.pages.refresh_uploads()
     with pytest.raises(UploadForbidden, match="only from the team's node"):
-        await alice.node.index.uploads.accept_project("acme-tool", [], "", "")
+        await alice.node.pages.uploads.accept_project("acme-tool", [], "", "")
     office.go_away()
     await alice.problem()
     status, body = await alice.get("/simple/acme-tool/")
@@ -354,7 +355,7 @@ async def test_no_file_vanishes_because_a_member_leaves(office: Office) -> None:
     assert guard.about_file(TOOL.sha256, TOOL.filename) is None
 
     office.index.projects["acme-tool"].clear()
-    alice.node.index.sources.pages["upstream"].expire_all()
+    alice.node.pages.upstream.expire_all()
     assert await alice.versions("acme-tool") == []
     assert [(each.kind, each.version) for each in guard.notices("acme-tool")] == [
         ("vanished", "99.0")

@@ -21,6 +21,7 @@ from dpip.node.access.peer_access import PeerAccess
 from dpip.node.lifecycle import Node
 from dpip.published.kubo import _PublicContent
 from dpip.settings import Settings
+from dpip.simple.page import Freshness, PageRequest
 from dpip.system.files import is_private
 
 
@@ -49,6 +50,8 @@ async def test_the_files_of_a_team_stay_private_after_leaving_it(office: Office)
 
     alone = office.node("alice", private_readers=())
     assert not alone.index.is_private("acme-tool")
+    # The page that the team's node has sent is gone, and peers get only listed files.
+    await alone.pages.get(PageRequest("demo"))
     assert await ways_out(office, alone, GOOD) == {"client", "peer", "IPFS daemon"}
     assert await ways_out(office, alone, TOOL) == set()
 
@@ -65,10 +68,10 @@ async def test_files_stay_private_when_their_route_is_removed(office: Office) ->
     office.route("acme-tool", "upstream")
     assert await ways_out(office, office.server, TOOL) == set()
     office.index.add("acme-tool", IMPOSTOR)
-    await office.server.index.pages.confirmed("acme-tool")
+    await office.server.pages.get(PageRequest("acme-tool", Freshness.CONFIRMED))
     assert await ways_out(office, office.server, TOOL) == set()
     office.index.add("acme-tool", TOOL)
-    await office.server.index.sources.pages["upstream"].refresh("acme-tool")
+    await office.server.pages.upstream.refresh("acme-tool")
     assert await ways_out(office, office.server, TOOL) == {"client", "peer", "IPFS daemon"}
 
 

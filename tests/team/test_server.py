@@ -18,6 +18,7 @@ from dpip.errors import UsageError
 from dpip.guard.rules import Action, Subject
 from dpip.node.http.limits import Limits
 from dpip.settings import Settings
+from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes, add_team_routes
 from dpip.store.databases import Databases
 from dpip.store.teams import Teams
@@ -78,7 +79,7 @@ async def test_a_blocked_range_reaches_members(office: Office) -> None:
 
 @in_office(trusted_proxies=("127.0.0.1",))
 async def test_a_trusted_proxy_names_the_client(office: Office) -> None:
-    await office.server.index.pages.page("demo")
+    await office.server.pages.get(PageRequest("demo"))
     for archive, forwarded in ((GOOD, "192.0.2.1, 192.0.2.9"), (BAD, "nonsense")):
         url = f"{office.url}/files/{archive.sha256}/{archive.filename}"
         async with office.session.get(url, headers={"x-forwarded-for": forwarded}) as response:

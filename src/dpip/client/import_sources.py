@@ -18,8 +18,8 @@ from dpip.http.async_transport import AsyncTransport
 from dpip.http.pip_config import connection_settings
 from dpip.http.urls import index_root
 from dpip.simple.archive_metadata import parse_metadata, read_metadata
+from dpip.simple.client.index_client import IndexClient
 from dpip.simple.client.transport import ask, body
-from dpip.simple.client.upstream import Upstream
 from dpip.simple.filenames import release_of
 from dpip.simple.model import SDIST_SUFFIXES, File, is_valid_name
 from dpip.simple.names import normalize
@@ -168,14 +168,14 @@ class _DevpiAnswer(msgspec.Struct):
 
 
 class IndexSource:
-    """An index of the Simple API. Methods raise the errors of `Upstream`."""
+    """An index of the Simple API. Methods raise the errors of `IndexClient`."""
 
     hint_if_empty = _CHECK_URL
 
     def __init__(self, root: str, transport: AsyncTransport, max_page_size: int) -> None:
         self.name = root
         self._transport = transport
-        self._client = Upstream(
+        self._client = IndexClient(
             root, transport=transport, max_page_size=max_page_size, own_pages_only=True
         )
 

@@ -26,14 +26,18 @@ from dpip.client.target_environment import pip_command
 from dpip.errors import DpipError
 from dpip.home import disk_errors
 from dpip.http.pip_config import PipMissing, environment_python, run_pip
+from dpip.index.configured import ConfiguredIndex
+from dpip.index.pages.cache import PageCache
+from dpip.index.pages.clients import ConfiguredClient
 from dpip.index.pages.freshness import FreshnessPolicy
-from dpip.index.pages.pages import Pages
-from dpip.index.upstream import ConfiguredUpstream
-from dpip.mirror.filtered_upstream import FilteredUpstream
+from dpip.index.pages.writes import PageWrites
+from dpip.mirror.mirrored_pages import MirroredPages
+from dpip.mirror.rules.read_metadata import read_sidecars
 from dpip.simple.filenames import release_of
+from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog.catalog import ArchiveRecord, Catalog
 from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import ipfs_errors
 from dpip.store.databases import Databases
 
@@ -46,6 +50,7 @@ if TYPE_CHECKING:
     from dpip.resolution.search.facts import CandidateFile
     from dpip.settings import Settings
     from dpip.simple.filenames import Release
+    from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
     ListedFile = FileRecord | CandidateFile
@@ -100,24 +105,18 @@ def learn_pages(settings: Settings, names: Iterable[str]) -> None:
 
 
 async def _learn_pages(settings: Settings, names: Iterable[str]) -> None:
-    upstream = ConfiguredUpstream(settings)
+    upstream = ConfiguredIndex(settings)
     async with contextlib.aclosing(upstream):
         with Databases(settings.home) as databases:
             catalog, routes = databases.catalog, databases.routes()
-            source = FilteredUpstream(upstream, settings.home, catalog)
-            pages = Pages(
-                upstream=source,
-                catalog=catalog,
-                index_url=lambda: upstream.root,
-                policy=FreshnessPolicy(),
-                now=time.time,
-                timeouts=settings.timeouts,
-            )
+            source = MirroredPages(upstream, settings.home, catalog, read_sidecars(upstream))
+            client = ConfiguredClient(upstream, source, FreshnessPolicy())
+            pages = PageCache(catalog, client, PageWrites(), settings.timeouts)
 
             async def learn(name: str) -> None:
                 if routes.source_of(name) == DEFAULT_SOURCE and catalog.page_record(name) is None:
                     with contextlib.suppress(DpipError):
-                        await pages.page(name)
+                        await pages.get(PageRequest(name))
 
             await asyncio.gather(*map(learn, set(names)))
 

@@ -4,7 +4,7 @@ A tool keeps its own index, so its lock file names that index and not a node. On
 to the hosts of the index end here:
 
     CONNECT to such a host     TLS ends here, and each request goes to the node, which relays it
-                               (`node/endpoints/relay.py`)
+                               (`node/relay/relay.py`)
     CONNECT to another host    the bytes are copied; TLS stays between the tool and the host
     http://… as the target     the same two ways, without TLS
 
@@ -52,6 +52,7 @@ from dpip.ipc.admin import connect
 from dpip.ipc.relay_protocol import (
     FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
+    OLDER_PAGE,
     PASS_THROUGH,
     RELAY,
     ROUTED,
@@ -496,6 +497,7 @@ def _note(report: ProxyReport, place: Origin, response: ResponseStart) -> None:
     notes = {
         WITHHELD_RELEASES: report.withheld,
         ROUTED: report.routed,
+        OLDER_PAGE: report.older_pages,
         FOLLOWED_PROJECT: report.followed,
     }
     for name, noted in notes.items():

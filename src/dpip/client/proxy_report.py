@@ -16,6 +16,8 @@ class ProxyReport:
 
     stale: set[str] = field(default_factory=set)
     """Hosts in whose place the node has sent stored pages."""
+    older_pages: set[str] = field(default_factory=set)
+    """Projects of which the index has sent an older page than the node has."""
     passed_through: set[str] = field(default_factory=set)
     """Hosts of indexes that have sent something that the node does not keep."""
     unseen: set[str] = field(default_factory=set)
@@ -54,6 +56,11 @@ class ProxyReport:
             found.append(
                 f"warning: {_named(self.stale)} not reached; stored pages were used, which may lack"
                 " newer releases"
+            )
+        if self.older_pages:
+            found.append(
+                f"warning: the index has sent an older page of {_named(self.older_pages)} than"
+                " before, so the stored one was used; `--no-node` takes the index's"
             )
         if hosts := self.passed_through | self.unseen:
             found.append(f"not cached: responses from {_named(hosts)}")

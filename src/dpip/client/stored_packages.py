@@ -61,8 +61,9 @@ if TYPE_CHECKING:
     from dpip.resolution.search.facts import Dependencies
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
-    from dpip.store.catalog.catalog import Catalog, PageRecord
+    from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.catalog.records import PageRecord
 
 MAX_PAGES = 300
 """Number of parsed pages that are kept in memory."""

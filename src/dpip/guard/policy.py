@@ -28,6 +28,7 @@ from dpip.guard.rules import (
     ProjectRules,
     Ruling,
     issuer_name,
+    listed_files,
     moment,
     short_line,
     version_of,
@@ -46,7 +47,6 @@ if TYPE_CHECKING:
 
     from dpip.guard.osv import Advisory
     from dpip.settings import Settings
-    from dpip.simple.repository import StoredPage
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.state import State
 
@@ -169,18 +169,6 @@ class ClientActivity:
     """Requests for files and their metadata, repeated ones too: they show that an install runs."""
 
 
-class _Page(msgspec.Struct):
-    files: list[ListedFile]
-
-
-_decode_page = msgspec.json.Decoder(_Page).decode
-
-
-def listed_files(page: StoredPage | None) -> list[ListedFile]:
-    """Return the files on a rendered page."""
-    return [] if page is None else _decode_page(page.json).files
-
-
 class Guard:
     """Decides about the files of a catalog. Methods that are not async are thread-safe.
 
@@ -250,7 +238,7 @@ class Guard:
         """Return the names of the files on the stored page that a cooldown cannot judge."""
         if not self.rules(name).cooldown:
             return []
-        files = [f.filename for f in listed_files(self.catalog.page(name)) if f.uploaded is None]
+        files = [f.filename for f in listed_files(self.catalog.project(name)) if f.uploaded is None]
         arrivals = self.catalog.arrivals(name) if files else {}
         return [filename for filename in files if filename not in arrivals]
 
@@ -259,7 +247,7 @@ class Guard:
         rules = self.block_rules(name)
         if whole := rules.block():
             return [whole]
-        return self.decide(rules, listed_files(self.catalog.page(name))) if rules else []
+        return self.decide(rules, listed_files(self.catalog.project(name))) if rules else []
 
     def notices(self, name: str) -> list[Notice]:
         """Return all decisions and alarms about a project."""
@@ -337,7 +325,7 @@ class Guard:
         name = project_from_filename(filename)
         if not self.policy.longest_cooldown or name is None:
             return None
-        state = (self.policy.version, self.catalog.validator(name), self.now() // 60)
+        state = (self.policy.version, self.catalog.revision(name), self.now() // 60)
         known = self._young.get(name)
         if known is None or known[0] != state:
             found = await asyncio.to_thread(self.decisions, name)

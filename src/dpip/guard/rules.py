@@ -28,11 +28,13 @@ from packaging.version import InvalidVersion, Version
 from dpip.errors import DpipError, UsageError
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
+from dpip.simple.render import file_keys
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.guard.osv import Advisory
+    from dpip.simple.model import Project
 
 DAY = 86400.0
 MAX_REASON = 300
@@ -154,17 +156,12 @@ class Ruling(msgspec.Struct, frozen=True):
     issuer: str = ""
 
 
-class ListedFile(msgspec.Struct, frozen=True, gc=False, rename="kebab"):
-    """The fields of a file on a rendered page that rules read."""
+class ListedFile(msgspec.Struct, frozen=True, gc=False):
+    """What rules read of a file on a page. `key` is its SHA-256, if that is known."""
 
     filename: str
-    url: str
+    key: str
     upload_time: str | None = None
-
-    @property
-    def key(self) -> str:
-        """The key in the file's URL: its SHA-256, if that is known."""
-        return self.url.rsplit("/", 2)[-2]
 
     @property
     def uploaded(self) -> float | None:
@@ -174,6 +171,13 @@ class ListedFile(msgspec.Struct, frozen=True, gc=False, rename="kebab"):
         except ValueError:
             return None
         return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
+
+
+def listed_files(project: Project | None) -> list[ListedFile]:
+    """Return the files on a page, if there is one."""
+    files = project.files if project else ()
+    pairs = zip(files, file_keys(files), strict=True)
+    return [ListedFile(file.filename, key, file.upload_time) for file, key in pairs]
 
 
 @dataclass(frozen=True, slots=True)

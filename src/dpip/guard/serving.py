@@ -1,4 +1,4 @@
-"""Applies the guard to all that leaves a node: pages, files, and blocks.
+"""Applies the guard to the files and blocks that leave a node. `pages.py` has the pages.
 
 Stored data never changes. Rules are applied on the way out, so they take effect at once, work
 offline, and can be undone. These wrappers sit inside access control: only clients that may know a
@@ -11,182 +11,37 @@ import asyncio
 import contextlib
 import logging
 import time
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from math import inf
-from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-import msgspec
-from cachetools import LRUCache
 from starlette.responses import StreamingResponse
 
 from dpip.errors import DpipError
-from dpip.guard.policy import CHECK_AGE, MAX_REMEMBERED, listed_files
-from dpip.guard.rules import ContentBlocked, NoticeKind, Subject, short_line, version_of
+from dpip.guard.policy import CHECK_AGE, MAX_REMEMBERED
+from dpip.guard.rules import ContentBlocked, NoticeKind, version_of
 from dpip.ipfs.cid import CID, DAG_PB, RAW
 from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
 from dpip.ipfs.gateway.request import requested_path
 from dpip.ipfs.unixfs.dag import children, get
-from dpip.simple.render import with_content
 from dpip.simple.server.requests import client_address
 from dpip.simple.server.responses import begun, checked_throughout, holding_back_last
-from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator
 
     from starlette.requests import Request
     from starlette.responses import Response
 
     from dpip.guard.policy import Guard
-    from dpip.guard.rules import ListedFile, Notice, ProjectRules
+    from dpip.guard.rules import Notice
     from dpip.ipfs.blockstore import Block, Blockstore
     from dpip.ipfs.disk.archives import Archives
-    from dpip.simple.model import ProjectEntry
-    from dpip.simple.repository import PageSource, StoredPage
     from dpip.simple.server.file_responses import FileHandler, RequestedFile
     from dpip.simple.server.responses import Handler
 
 
 log = logging.getLogger(__name__)
-MAX_VIEWS = 32 * 2**20
-"""Bytes of filtered pages in memory."""
-VIEW_AGE = 60.0
-"""Seconds after which rules are applied again, because the source of a project may change."""
-VIEW_SIZE = 512
-"""What each view counts besides its page."""
-SMALL_PAGE = 2**19
-"""Pages below this size are filtered in about the time that handing them to a thread takes."""
-
-
-@dataclass(frozen=True, slots=True)
-class _View:
-    """A page under the rules; `page` is None if they change nothing."""
-
-    etag: str
-    version: int
-    until: float
-    page: StoredPage | None
-
-    @property
-    def size(self) -> int:
-        return min(VIEW_SIZE + (len(self.page.json) if self.page else 0), MAX_VIEWS)
-
-
-class GuardedPages:
-    """A PageSource without the files that are blocked or in cooldown."""
-
-    def __init__(self, pages: PageSource, guard: Guard) -> None:
-        self._pages = pages
-        self._guard = guard
-        self._policy = guard.policy
-        self._views: LRUCache[str, _View] = LRUCache(MAX_VIEWS, attrgetter("size"))
-
-    def cached(self, name: str) -> StoredPage | None:
-        """Return a page that is in memory, if the rules were applied to it."""
-        page = self._pages.cached(name)
-        if page is None or (view := self._view(name, page.etag)) is None:
-            return None
-        return self._shown(page, view)
-
-    async def page(self, name: str) -> StoredPage:
-        """Return a page."""
-        return await self.apply(await self._pages.page(name))
-
-    async def confirmed(self, name: str) -> StoredPage:
-        """Return a page as its source has it now."""
-        return await self.apply(await self._pages.confirmed(name))
-
-    async def only_stored(self, name: str) -> StoredPage:
-        """Return a page with the files that are stored here."""
-        return await self.apply(await self._pages.only_stored(name))
-
-    def projects(self) -> AsyncIterator[ProjectEntry]:
-        """Stream the project list."""
-        return self._pages.projects()
-
-    def _view(self, name: str, etag: str) -> _View | None:
-        view = self._views.get(name)
-        if view is None or view.etag != etag or view.version != self._policy.version:
-            return None
-        return view if self._guard.now() < view.until else None
-
-    def _shown(self, page: StoredPage, view: _View) -> StoredPage:
-        self._guard.activity.requests[page.name] += 1
-        if view.page is None:
-            return page
-        return replace(view.page, stale=True) if page.stale else view.page
-
-    async def apply(self, page: StoredPage) -> StoredPage:
-        """Return a page without the files that the rules withhold."""
-        await self._policy.wait_for_feeds()
-        view = self._view(page.name, page.etag)
-        if view is None:
-            version, rules = self._policy.version, self._guard.rules(page.name)
-            if rules and len(page.json) > SMALL_PAGE:
-                until, shown = await asyncio.to_thread(self._filter, page, rules)
-            else:
-                until, shown = self._filter(page, rules) if rules else (inf, None)
-            view = _View(page.etag, version, min(until, self._guard.now() + VIEW_AGE), shown)
-            self._views[page.name] = view
-        result = self._shown(page, view)
-        if page.complete is None:
-            return result
-        complete = None
-        if rules := self._guard.rules(page.name):
-            _, complete = await asyncio.to_thread(self._filter, page.complete, rules)
-        return replace(result, complete=complete or page.complete)
-
-    def _filter(self, page: StoredPage, rules: ProjectRules) -> tuple[float, StoredPage | None]:
-        """Return until when the result holds, and the page if it differs."""
-        files = listed_files(page)
-        notices = self._guard.decide(rules, files)
-        until = min((notice.until or inf for notice in notices), default=inf)
-        withheld = {each.filename: each for each in notices if each.kind is not NoticeKind.ALLOWED}
-        if not withheld:
-            return until, None
-        content: dict[str, Any] = msgspec.json.decode(page.json, type=dict[str, msgspec.Raw])
-        rows = msgspec.json.decode(content["files"], type=list[msgspec.Raw])
-        kept: list[ListedFile] = []
-        content["files"] = []
-        for file, row in zip(files, rows, strict=True):
-            notice = withheld.get(file.filename)
-            if notice is None:
-                content["files"].append(row)
-            elif notice.kind is NoticeKind.COOLDOWN and file.key in self._policy.locked:
-                # pip and poetry look up locked files on the page. Only pins choose yanked files.
-                content["files"].append({**msgspec.json.decode(row), "yanked": notice.message})
-            else:
-                continue
-            kept.append(file)
-        _summarize(content, rules, list(withheld.values()), kept)
-        # The result is cached, and may outlast an outage.
-        return until, replace(with_content(page, content), stale=False)
-
-
-def _summarize(
-    content: dict[str, Any],
-    rules: ProjectRules,
-    withheld: Sequence[Notice],
-    kept: Sequence[ListedFile],
-) -> None:
-    """Remove versions without files from a page, and name blocks in its status (PEP 792)."""
-    if "versions" in content:
-        gone = {notice.version for notice in withheld}
-        for version in tuple(gone):
-            gone -= {version_of(rules.name, f.filename) for f in kept if version in f.filename}
-        versions = msgspec.json.decode(content["versions"], type=list[str])
-        content["versions"] = [version for version in versions if version not in gone]
-        if other_spellings := {Subject("", each).key for each in gone.difference(versions)}:
-            left = content["versions"]
-            content["versions"] = [v for v in left if Subject("", v).key not in other_spellings]
-    blocks = dict.fromkeys(each.message for each in withheld if each.kind is NoticeKind.BLOCKED)
-    if whole := rules.block():
-        content["project-status"] = {"status": QUARANTINED, "reason": whole.message}
-    elif blocks:
-        status = {"status": "active", **msgspec.json.decode(content.get("project-status", b"{}"))}
-        content["project-status"] = status | {"reason": short_line("; ".join(blocks))}
 
 
 class GuardedFiles:

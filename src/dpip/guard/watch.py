@@ -15,8 +15,7 @@ import msgspec
 
 from dpip.guard.alarms import age_unknown, malware_served
 from dpip.guard.environments import installations, installed
-from dpip.guard.policy import listed_files
-from dpip.guard.rules import DAY, NoticeKind, Subject, short_line, version_of
+from dpip.guard.rules import DAY, NoticeKind, Subject, listed_files, short_line, version_of
 from dpip.guard.store import MAX_DOWNLOADS, GuardHistory
 
 if TYPE_CHECKING:
@@ -154,7 +153,7 @@ class Watch:
 
     def _explain(self, guard: Guard, subject: Subject) -> dict[str, Any]:
         name, known = _files(guard, subject)
-        rules, listed = guard.block_rules(name), listed_files(guard.catalog.page(name))
+        rules, listed = guard.block_rules(name), listed_files(guard.catalog.project(name))
         decided = {notice.filename: notice for notice in guard.decide(rules, listed)}
         on_page = {file.key for file in listed}
         usual = "no rule applies"

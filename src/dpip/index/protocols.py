@@ -1,4 +1,4 @@
-"""Interfaces of an upstream index: pages and files. `simple.client.upstream.Upstream` has both."""
+"""Interfaces of an index as a source of pages and files. `IndexClient` has both."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from contextlib import AbstractAsyncContextManager
 
-    from dpip.simple.client.upstream import Fetched, FileStream, Range, Validators
+    from dpip.simple.client.index_client import Fetched, FileStream, Range
     from dpip.simple.model import ProjectEntry
+    from dpip.simple.response import Validators
     from dpip.store.catalog.file_records import FileRecord
 
 
@@ -30,7 +31,7 @@ class PageFetcher(Protocol):
 
 
 @runtime_checkable
-class PageFilter(Protocol):
+class FilteringFetcher(Protocol):
     """A PageFetcher that shows only some files of another one's pages."""
 
     async def filter_page(self, name: str, fetched: Fetched) -> Fetched:

@@ -20,6 +20,8 @@ FOLLOWED_PROJECT = "dpip-followed"
 """Header of a page that links to files which only a followed index has: the project's name."""
 ROUTED = "dpip-routed"
 """Header with the name of a project whose route has kept the tool's index from being asked."""
+OLDER_PAGE = "dpip-older-page"
+"""Header with the name of a project of which the index has sent an older page than before."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
 INDEX_FOR_LOCKS = "/upstream/lock/simple/"

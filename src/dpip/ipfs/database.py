@@ -1,7 +1,7 @@
 """SQLite files with format versions and recovery from damage.
 
-The format version is the file's `PRAGMA user_version`. Other formats are refused. A damaged file
-is renamed, never deleted, and its readable rows are copied into a new one.
+The format version is the file's `PRAGMA user_version`. Formats without an upgrade are refused. A
+damaged file is renamed, never deleted, and its readable rows are copied into a new one.
 """
 
 from __future__ import annotations
@@ -33,12 +33,14 @@ class DatabaseFormat:
 
     `schema` returns the SQL statements that fill a new file. `tables` are rescued when the file is
     damaged. Without `has_log`, the file has a rollback journal in place of a write-ahead log.
+    `upgrade` is the SQL that brings a file of the version before this one up to date, if any does.
     """
 
     version: int
     schema: Callable[[], str]
     tables: tuple[str, ...] = ()
     has_log: bool = True
+    upgrade: str = ""
 
     @property
     def journal_mode(self) -> str:
@@ -168,7 +170,7 @@ def _version(database: sqlite3.Connection) -> int:
 
 
 def _create_or_refuse(database: sqlite3.Connection, path: Path, format_: DatabaseFormat) -> None:
-    """Create the tables of a new file, whose version is 0; refuse a file of another format."""
+    """Create the tables of a new file, whose version is 0; upgrade or refuse an older one."""
     database.execute("BEGIN IMMEDIATE")
     try:
         # Another process may have created them while this one waited.
@@ -178,12 +180,11 @@ def _create_or_refuse(database: sqlite3.Connection, path: Path, format_: Databas
                 f"{path} has format {version}, but this release reads formats up to"
                 f" {format_.version} only"
             )
-        if 0 < version < format_.version:
-            raise OlderFormat(
-                f"{path} has format {version}, but this release reads format {format_.version} only"
-            )
-        if version <= 0:
-            for statement in _statements(format_.schema()):
+        can_upgrade = bool(format_.upgrade) and version == format_.version - 1
+        if 0 < version < format_.version and not can_upgrade:
+            raise OlderFormat(f"{path} has format {version}, which this release does not read")
+        if version < format_.version:
+            for statement in _statements(format_.upgrade if can_upgrade else format_.schema()):
                 database.execute(statement)
             database.execute(f"PRAGMA user_version={format_.version}")
     except BaseException:

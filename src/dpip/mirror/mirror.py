@@ -143,15 +143,15 @@ class LiveScope:
 
     def __call__(self) -> MirrorScope:
         """Return the current scope. Raises UsageError and NoMirror."""
-        seen = self.state()
+        seen = self._state()
         if self._scope is None or seen != self._seen:
             configured = read(self._home)
             self._files = (Home(self._home).mirror_config, *configured.inputs.texts)
-            self._seen = self.state()
+            self._seen = self._state()
             self._scope = scope_of(configured, self._worklist)
         return self._scope
 
-    def state(self) -> tuple[object, ...]:
+    def _state(self) -> tuple[object, ...]:
         """Return a value that changes with the scope."""
         return (*map(_changed, self._files), self._worklist.get_mark(CLOSURE))
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
+from dpip.index.configured import ConfiguredIndex
 from dpip.index.files.restricted_files import PrivateFiles
-from dpip.index.upstream import ConfiguredUpstream
 from dpip.ipfs.errors import NotFound
 from dpip.ipfs.findings import FileFinding
 from dpip.mirror.check.verify import Report
@@ -162,7 +162,7 @@ async def compare(
         index = await _open_newest(settings, Subscription.parse(text), stack)
         with Databases(settings.home) as databases:
             routes, url = databases.routes(), saved_index_url(settings, databases.catalog)
-        upstream = ConfiguredUpstream(replace(settings, index_url=url))
+        upstream = ConfiguredIndex(replace(settings, index_url=url))
         stack.push_async_callback(upstream.aclose)
         names = names or await index.directories()
         report = IndexComparison(index=index.label, root=str(index.root()), total=len(names))

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError, UsageError
 from dpip.home import Home
+from dpip.index.configured import ConfiguredIndex
 from dpip.index.files.provenance import ProvenanceStore
-from dpip.index.upstream import ConfiguredUpstream
 from dpip.ipfs.disk.store import INDEX
 from dpip.ipfs.findings import FileFinding
 from dpip.mirror import mirror
@@ -175,7 +175,7 @@ class _Comparison:
         verifier: Verifier | None,
     ) -> None:
         self._catalog = catalog = databases.catalog
-        self._upstream = upstream = ConfiguredUpstream(settings)
+        self._upstream = upstream = ConfiguredIndex(settings)
         self._provenances = ProvenanceStore(catalog, upstream, offline=settings.offline)
         self._pages: PageFetcher = upstream
         self._routes = databases.routes()

@@ -11,6 +11,9 @@ from functools import cache, partial
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
+from dpip.client.trusted_senders import forget_untrusted
+from dpip.guard.catalogs import Guards
+from dpip.guard.policy import Guard, GuardPolicy
 from dpip.index.files.downloads import Downloader
 from dpip.index.files.files import Files
 from dpip.index.files.provenance import ProvenanceStore
@@ -30,13 +33,10 @@ from dpip.node.admin.application import AdminServer
 from dpip.node.admin.mirror_sync import NodeSync
 from dpip.node.admin.operations import GuardQuestions, StateOperations, peer_changes, team_questions
 from dpip.node.admin.settings import Launch, LiveSettings
-from dpip.node.endpoints.as_upstream import UpstreamHosts
 from dpip.node.endpoints.packages import PackageHandlers
-from dpip.node.endpoints.relay import Relay
 from dpip.node.endpoints.team import TeamServer
 from dpip.node.guarding import Guarding
 from dpip.node.index import Index
-from dpip.node.indexes import CachedIndexes
 from dpip.node.lifecycle import TRAFFIC_MARK, Node
 from dpip.node.maintenance.schedule import StoreMaintenance
 from dpip.node.monitoring.metrics import Metrics, RequestStats
@@ -44,8 +44,10 @@ from dpip.node.monitoring.monitor import RequestMonitor
 from dpip.node.monitoring.refusals import Refusals
 from dpip.node.monitoring.status import Readiness, Status
 from dpip.node.network_settings import peer_config
-from dpip.node.page_writes import PageWrites
+from dpip.node.pages import Pages
 from dpip.node.peer_port import LIVE_SETTINGS, PeerPort
+from dpip.node.relay.default_indexes import DefaultIndexes
+from dpip.node.relay.relay import Relay
 from dpip.node.routing import AND_BELOW, router
 from dpip.node.supervisor import Supervisor
 from dpip.node.web.lazy import WEB_PATHS, LazyWebPages
@@ -60,7 +62,6 @@ from dpip.peers.transfer.exchange import PeerExchange
 from dpip.peers.transfer.server import PeerServer
 from dpip.published import content_routing, ipfs_content
 from dpip.published.kubo import KuboConnection
-from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.legacy_json import JsonResponses
 from dpip.simple.server.page_responses import redirect_to_root
 from dpip.simple.server.requests import GET, POST
@@ -82,6 +83,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
     from dpip.node.access.policy import Endpoint
     from dpip.node.admin.application import Operations
+    from dpip.peers.koi_node import PeerConfig
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
     from dpip.simple.server.file_responses import ServeFile
@@ -90,27 +92,22 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class _CoreParts:
-    """The index, the peers, and the rules about who gets what."""
+    """The sources of packages, the peers, and the rules about who gets what."""
 
     settings: Settings
     stored: Stores
     index: Index
     owner: Owner
     access: PackageAccess
-    guarding: Guarding
-    page_writes: PageWrites
-    koi_node: KoiNode
+    guards: Guards
+    koi: KoiConnection
+    peer_config: PeerConfig
     peers: PeerNetwork
     traffic: Traffic
     routing: content_routing.ContentRouting
     kubo: KuboConnection | None
-    hosts: UpstreamHosts
-    state: StateOperations
-    membership: Membership | None
+    defaults: DefaultIndexes
     stop: asyncio.Event
-
-    def peer_list(self) -> list[PeerStatus]:
-        return self.peers.report(self.koi_node.delivery_problems())
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,11 +117,24 @@ class _DownloadParts:
     files: Files
     downloader: Downloader
     origin: OriginSource
+    exchange: PeerExchange
     peer_server: PeerServer
     peer_port: PeerPort
     recipes: Recipes
     provenances: ProvenanceStore
     used: set[str]
+
+
+@dataclass(frozen=True, slots=True)
+class _PageParts:
+    """The pages, and the parts that watch them or tell others about them."""
+
+    pages: Pages
+    guarding: Guarding
+    koi_node: KoiNode
+    state: StateOperations
+    membership: Membership | None
+    peer_list: Callable[[], list[PeerStatus]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +149,7 @@ class _PackageParts:
         # The owner, whose requests are relayed, is a reader.
         if view.is_reader:
             return self.relay.answer
-        return self.handlers.as_upstream(self.serve_file, view).answer
+        return self.handlers.host_paths(self.serve_file, view).answer
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,19 +176,21 @@ def build(
     """
     core = _build_core(settings, Stores(settings.home))
     downloads = _build_downloads(core)
+    paging = _build_pages(core, downloads)
     policy = Policy(
         core.access,
-        core.guarding,
+        paging.guarding,
         core.owner,
+        paging.pages,
         downloads.files,
         with_remote=core.kubo.with_fallback if core.kubo else lambda blocks: blocks,
-        require_rules=core.membership.require_rules if core.membership else None,
+        require_rules=paging.membership.require_rules if paging.membership else None,
     )
-    packages = _build_packages(core, downloads, policy)
-    monitoring = _build_monitoring(core, downloads, supervisor or Supervisor())
-    admin = _build_admin(core, downloads, monitoring, launch or Launch())
+    packages = _build_packages(core, downloads, paging, policy)
+    monitoring = _build_monitoring(core, downloads, paging, supervisor or Supervisor())
+    admin = _build_admin(core, downloads, paging, monitoring, launch or Launch())
     gateway = cache(partial(_gateway, core, policy))
-    routes = _routes(core, downloads, packages, monitoring, gateway=gateway, admin=admin)
+    routes = _routes(core, downloads, paging, packages, monitoring, gateway=gateway, admin=admin)
     monitoring.stats.routes = frozenset(route.first_segment for route in routes)
     return Node(
         settings=settings,
@@ -186,10 +198,11 @@ def build(
         application=_application(settings, routes, policy, monitoring.stats, gateway),
         stored=core.stored,
         index=core.index,
+        pages=paging.pages,
         relay=packages.relay,
         downloader=downloads.downloader,
-        koi_node=core.koi_node,
-        guarding=core.guarding,
+        koi_node=paging.koi_node,
+        guarding=paging.guarding,
         peers=core.peers,
         peer_port=downloads.peer_port,
         recipes=downloads.recipes,
@@ -201,7 +214,7 @@ def build(
         maintenance=monitoring.maintenance,
         web=monitoring.web,
         kubo=core.kubo,
-        membership=core.membership,
+        membership=paging.membership,
         stop=core.stop,
     )
 
@@ -209,6 +222,7 @@ def build(
 def _routes(
     core: _CoreParts,
     downloads: _DownloadParts,
+    paging: _PageParts,
     packages: _PackageParts,
     monitoring: _MonitoringParts,
     *,
@@ -223,6 +237,9 @@ def _routes(
 
     def content_router(view: View) -> Handler:
         return core.routing.router(for_reader=view.is_reader).answer
+
+    def team(_: View) -> Handler:
+        return _team_server(core, paging).answer
 
     def of_upload(view: View) -> Endpoint:
         return built.attestations(view).of_upload
@@ -248,9 +265,9 @@ def _routes(
         Route(f"/ipns{AND_BELOW}", None, Access.BLOCKS, gateway),
         Route(f"/routing{AND_BELOW}", None, Access.BLOCKS, content_router),
         # Peers
-        Route(f"/koi-net{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: core.koi_node.answer),
+        Route(f"/koi-net{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: paging.koi_node.answer),
         Route(f"/peer{AND_BELOW}", None, Access.OWN_LOGIN, lambda _: downloads.peer_server.answer),
-        Route(team_protocol.PATH, POST, Access.OWN_LOGIN, lambda _: _team_server(core).answer),
+        Route(team_protocol.PATH, POST, Access.OWN_LOGIN, team),
         # The owner and operators
         Route("/admin/{name}", None, Access.ADMIN, lambda _: admin.answer),
         Route(f"/proof{AND_BELOW}", None, Access.ANYONE, lambda _: NodeProof(core.owner).answer),
@@ -295,50 +312,36 @@ def _build_core(settings: Settings, stored: Stores) -> _CoreParts:
         is_trusted=listed.trusts,
         has_contact=bool(settings.first_contact),
     )
-    teams = Teams(stored.state)
-    team = _choose_team(settings, teams)
+    team = _choose_team(settings, Teams(stored.state))
     index = Index(settings, stored, graph.peers_for_heads, dial=graph.dial, team=team)
     network = peer_config(settings, index, stored.state)
     owner = Owner(settings.home)
     access = PackageAccess(settings, stored, index, owner=owner)
-    page_writes = PageWrites()
-    stop = asyncio.Event()
-    guarding = Guarding(settings, stored, index, koi.get_node, page_writes=page_writes, stop=stop)
-    koi_node = KoiNode(
-        network,
-        PeerDatabase(stored.home.peer_database),
-        koi,
-        catalog=stored.catalog,
-        pages=index.sources.pages[DEFAULT_SOURCE],
-        verdicts=guarding.news.handler,
-        timeouts=settings.timeouts,
+    guard = Guard(
+        GuardPolicy(settings, stored.state),
+        stored.catalog,
+        lambda name: index.routes().source_of(name),
+        lambda: index.upstream.url,
     )
-    state = StateOperations(stored, index, guarding)
-    membership = None
-    if team is not None:
-        copies, machine = guarding.holdings_for_team, _machine(settings)
-        membership = Membership(
-            team.client, teams, state.reload_rules, copies, machine, timeouts=settings.timeouts
-        )
+    # The settings may have changed since the last run. A full disk must not stop the node.
+    forget_untrusted(settings, stored).exception()
     return _CoreParts(
         settings=settings,
         stored=stored,
         index=index,
         owner=owner,
         access=access,
-        guarding=guarding,
-        page_writes=page_writes,
-        koi_node=koi_node,
+        guards=Guards(guard),
+        koi=koi,
+        peer_config=network,
         peers=PeerNetwork(graph, settings.timeouts),
         traffic=Traffic.decode(stored.catalog.get_mark(TRAFFIC_MARK) or ""),
         routing=content_routing.routing(
             settings, access.reader_blocks, access.public_blocks, network.heads.is_followed
         ),
         kubo=kubo,
-        hosts=UpstreamHosts(index, stored.catalog, is_chosen=bool(settings.index_url)),
-        state=state,
-        membership=membership,
-        stop=stop,
+        defaults=DefaultIndexes(index, stored.catalog, is_chosen=bool(settings.index_url)),
+        stop=asyncio.Event(),
     )
 
 
@@ -354,16 +357,17 @@ def _machine(settings: Settings) -> str:
     return f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"
 
 
-def _team_server(core: _CoreParts) -> TeamServer:
+def _team_server(core: _CoreParts, paging: _PageParts) -> TeamServer:
     """Build what answers the members of this node's team."""
-    return TeamServer(core.settings, core.stored, core.index, core.guarding, core.koi_node.key)
+    pages, key = paging.pages, paging.koi_node.key
+    return TeamServer(core.settings, core.stored, core.index, paging.guarding, pages=pages, key=key)
 
 
 def _build_downloads(core: _CoreParts) -> _DownloadParts:
     """Build the downloader, which stores files from the bucket, peers, the team or upstream."""
     settings, stored, index = core.settings, core.stored, core.index
-    guarding, recipes = core.guarding, Recipes(stored.leaves, core.access.public_blocks.has)
-    shared = PeerAccess(stored, index, guarding.guard.check)
+    recipes = Recipes(stored.leaves, core.access.public_blocks.has)
+    shared = PeerAccess(stored, index, core.guards.main.check)
     peers = PeerExchange(
         core.peers,
         shared,
@@ -380,7 +384,7 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         audience=Audience(
             stored.owner_files,
             stored.catalog,
-            core.hosts.is_public_index,
+            core.defaults.is_public_index,
             index.private_files.add_download,
         ),
         archives=stored.contents.files,
@@ -388,7 +392,6 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         now=time.time,
         max_size=settings.max_file_size,
         timeouts=settings.timeouts,
-        on_invalid=index.forget_page,
     )
     used: set[str] = set()
     files = Files(
@@ -400,44 +403,80 @@ def _build_downloads(core: _CoreParts) -> _DownloadParts:
         timeouts=settings.timeouts,
         rebuild_archive=partial(rebuild_archive, stored.contents),
         on_use=used.add,
-        on_new_hashes=index.forget_page,
         share_metadata=peers.metadata,
     )
     provenances = ProvenanceStore(stored.catalog, index.files, offline=settings.offline)
     for follow_up in (files.check_metadata, provenances.prefetch):
         downloader.after_storing(follow_up)
-    index.connect(pages=peers.if_connected, stored_at_peers=peers.stored_files, files=files)
     server = PeerServer(core.peers, peers.contents, shared, recipes)
     port = PeerPort(settings, core.peers, server.on_peer_port)
-    return _DownloadParts(files, downloader, origin, server, port, recipes, provenances, used)
+    return _DownloadParts(
+        files, downloader, origin, peers, server, port, recipes, provenances, used
+    )
 
 
-def _build_packages(core: _CoreParts, downloads: _DownloadParts, policy: Policy) -> _PackageParts:
+def _build_pages(core: _CoreParts, downloads: _DownloadParts) -> _PageParts:
+    """Build the pages, which peers may send, and the node's part in the network and in a team."""
+    settings, stored, index = core.settings, core.stored, core.index
+    pages = Pages(
+        settings, stored, index, core.guards, peers=downloads.exchange, files=downloads.files
+    )
+    guarding = Guarding(
+        settings, stored, index, core.guards, pages, node=core.koi.get_node, stop=core.stop
+    )
+    koi_node = KoiNode(
+        core.peer_config,
+        PeerDatabase(stored.home.peer_database),
+        core.koi,
+        catalog=stored.catalog,
+        pages=pages.upstream,
+        verdicts=guarding.news.handler,
+        timeouts=settings.timeouts,
+    )
+    state = StateOperations(stored, index, pages, guarding)
+    membership = None
+    if index.team is not None:
+        membership = Membership(
+            index.team.client,
+            Teams(stored.state),
+            state.reload_rules,
+            guarding.holdings_for_team,
+            _machine(settings),
+            timeouts=settings.timeouts,
+        )
+
+    def peer_list() -> list[PeerStatus]:
+        return core.peers.report(koi_node.delivery_problems())
+
+    return _PageParts(pages, guarding, koi_node, state, membership, peer_list)
+
+
+def _build_packages(
+    core: _CoreParts, downloads: _DownloadParts, paging: _PageParts, policy: Policy
+) -> _PackageParts:
     """Build what answers package tools: the node's own index, and the relay to all others."""
-    settings, index, guarding = core.settings, core.index, core.guarding
+    settings, index = core.settings, core.index
     handlers = PackageHandlers(
         settings,
         core.stored,
         index,
+        paging.pages,
         downloads.files,
         downloads.provenances,
-        guarding.guard,
-        core.hosts,
+        core.guards.main,
+        core.defaults,
         core.traffic,
         policy.is_owner,
     )
     serve_file = policy.protect(Access.FILES, handlers.archives)
-    indexes = CachedIndexes(
-        index, guarding.guards, guarding.pages, downloads.files, offline=settings.offline
-    )
     relay = Relay(
         settings,
         index,
-        indexes,
-        guarding.guards,
-        core.hosts,
-        writes=core.page_writes,
-        own=handlers.as_upstream(serve_file, policy.readers),
+        paging.pages,
+        core.guards,
+        core.defaults,
+        files=downloads.files,
+        own=handlers.host_paths(serve_file, policy.readers),
         is_owner=policy.is_owner,
         traffic=core.traffic,
     )
@@ -445,7 +484,7 @@ def _build_packages(core: _CoreParts, downloads: _DownloadParts, policy: Policy)
 
 
 def _build_monitoring(
-    core: _CoreParts, downloads: _DownloadParts, supervisor: Supervisor
+    core: _CoreParts, downloads: _DownloadParts, paging: _PageParts, supervisor: Supervisor
 ) -> _MonitoringParts:
     """Build the health checks, the metrics, the maintenance of the store and the web page."""
     settings, index = core.settings, core.index
@@ -454,7 +493,7 @@ def _build_monitoring(
     status = Status(
         settings,
         traffic=core.traffic,
-        peers=core.peer_list,
+        peers=paging.peer_list,
         upstream=lambda: index.upstream.url,
         is_restricted=index.is_restricted,
         readiness=readiness,
@@ -465,12 +504,13 @@ def _build_monitoring(
         settings=settings,
         catalog=core.stored.catalog,
         index=index,
+        pages=paging.pages,
         origin=downloads.origin,
         traffic=core.traffic,
         stats=stats,
-        peers=core.peer_list,
+        peers=paging.peer_list,
         supervisor=supervisor,
-        guarding=core.guarding,
+        guarding=paging.guarding,
         readiness=readiness,
     )
     maintenance = StoreMaintenance(
@@ -481,12 +521,12 @@ def _build_monitoring(
         core.stored,
         index,
         readiness,
-        core.guarding,
+        paging.guarding,
         traffic=core.traffic,
-        peers=core.peer_list,
+        peers=paging.peer_list,
         identify=partial(identify, core.access, core.owner),
         store_use=maintenance.use,
-        membership=core.membership,
+        membership=paging.membership,
         stop=core.stop,
     )
     web = LazyWebPages(site)
@@ -494,27 +534,35 @@ def _build_monitoring(
 
 
 def _build_admin(
-    core: _CoreParts, downloads: _DownloadParts, monitoring: _MonitoringParts, launch: Launch
+    core: _CoreParts,
+    downloads: _DownloadParts,
+    paging: _PageParts,
+    monitoring: _MonitoringParts,
+    launch: Launch,
 ) -> AdminServer:
     """Build the admin API, for the owner's commands."""
-    guarding = core.guarding
+    guarding = paging.guarding
     refusals = Refusals(
         monitoring.stats.recent,
         core.index,
         core.stored,
-        untrusted_peer=core.koi_node.untrusted_peer,
+        mirrored=paging.pages.mirrored,
+        untrusted_peer=paging.koi_node.untrusted_peer,
         withheld=guarding.withheld,
         timeouts=core.settings.timeouts,
     )
-    live = LiveSettings(
-        core.settings,
-        launch,
-        {("followed_indexes",): core.index.follow, LIVE_SETTINGS: downloads.peer_port.apply},
-    )
+
+    def change_peers(settings: Settings) -> None:
+        downloads.peer_port.apply(settings)
+        forget_untrusted(settings, core.stored)
+
+    appliers = {("followed_indexes",): paging.pages.follow, LIVE_SETTINGS: change_peers}
+    live = LiveSettings(core.settings, launch, appliers)
     sync = NodeSync(
         core.settings,
         core.stored,
         core.index,
+        pages=paging.pages,
         downloader=downloads.downloader,
         files=downloads.files,
         traffic=core.traffic,
@@ -532,7 +580,7 @@ def _build_admin(
         "withheld": refusals.withheld,
         "store": partial(asyncio.to_thread, monitoring.maintenance.use),
         **about_guard.questions,
-        **team_questions(core.koi_node, core.membership, core.stored.state),
+        **team_questions(paging.koi_node, paging.membership, core.stored.state),
     }
     changes: Operations = {
         "reload_settings": live.reload_settings,
@@ -540,8 +588,8 @@ def _build_admin(
         "sync": sync.sync,
         "blocked_among": about_guard.blocked_among,  # too long for a GET
         "set_locked_hashes": guarding.set_locked_hashes,
-        **core.state.changes,
-        **peer_changes(core.koi_node),
+        **paging.state.changes,
+        **peer_changes(paging.koi_node, lambda: forget_untrusted(live.current, core.stored)),
     }
     return AdminServer(questions, changes)
 

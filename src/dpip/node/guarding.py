@@ -17,13 +17,13 @@ from dpip.cache_directory import state
 from dpip.errors import DpipError
 from dpip.guard.advisories import NoOsvData
 from dpip.guard.alarms import ALARMS
-from dpip.guard.catalogs import Guards
 from dpip.guard.feeds import local_place
 from dpip.guard.news import VerdictNews
-from dpip.guard.policy import ClientActivity, Guard, GuardPolicy
+from dpip.guard.policy import ClientActivity
 from dpip.guard.rules import NoticeKind, Subject
-from dpip.guard.serving import BlockedContent, GuardedPages
+from dpip.guard.serving import BlockedContent
 from dpip.guard.watch import Holding, Watch
+from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.routing import TEAM
 from dpip.system.processes import start_time
 from dpip.team.members import SAVE_INTERVAL, Members
@@ -33,9 +33,10 @@ if TYPE_CHECKING:
 
     from prometheus_client import Metric
 
+    from dpip.guard.catalogs import Guards
     from dpip.guard.rules import Notice
     from dpip.node.index import Index
-    from dpip.node.page_writes import PageWrites
+    from dpip.node.pages import Pages
     from dpip.node.supervisor import Supervisor
     from dpip.settings import Settings
     from dpip.store.stores import Stores
@@ -60,12 +61,13 @@ class Guarding:
         settings: Settings,
         stored: Stores,
         index: Index,
-        node: Callable[[], NodeInterface | None],
+        guards: Guards,
+        pages: Pages,
         *,
-        page_writes: PageWrites,
+        node: Callable[[], NodeInterface | None],
         stop: asyncio.Event,
     ) -> None:
-        self._page_writes = page_writes
+        self._pages = pages
         self._settings = settings
         self._index = index
         self._node = node
@@ -73,15 +75,7 @@ class Guarding:
         self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
         """By process ID and start time of a command: since when it has locked which hashes."""
         self._downloaded: set[str] = set()
-        self.policy = GuardPolicy(settings, stored.state)
-        self.guard = Guard(
-            self.policy,
-            stored.catalog,
-            lambda name: index.routes().source_of(name),
-            lambda: index.upstream.url,
-        )
-        self.guards = Guards(self.guard)
-        self.pages = GuardedPages(index.pages, self.guard)
+        self.guards, self.guard, self.policy = guards, guards.main, guards.main.policy
         self.content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
         self.news = VerdictNews(self.policy, self.is_private)
         self.watch = Watch(self.guards, settings)
@@ -144,7 +138,7 @@ class Guarding:
     async def review(self) -> None:
         """Bring the history and the alarms up to date."""
         async with self._reviewing:
-            await self._page_writes.finish_all()
+            await self._pages.writes.finish_all()
             activity = self.guard.activity
             if activity.requests or activity.downloads or self.watch.is_behind:
                 self.guard.activity = ClientActivity()
@@ -189,7 +183,7 @@ class Guarding:
         await self.policy.wait_for_feeds()
         with contextlib.suppress(DpipError):
             if name and not await asyncio.to_thread(self.guards.is_only_on_extra_index, name):
-                await self._index.pages.confirmed(name)
+                await self._ask_source(PageRequest(name, Freshness.CONFIRMED))
         with contextlib.suppress(DpipError):
             await self.review()
         return await asyncio.to_thread(self.watch.explain, subject)
@@ -233,7 +227,11 @@ class Guarding:
             # A node that was killed may have a file without its page.
             if record is None or 0 < record.confirmed_at < time.time() - RECHECK_AGE:
                 with contextlib.suppress(DpipError):
-                    await self._index.pages.page(name)
+                    await self._ask_source(PageRequest(name))
+
+    async def _ask_source(self, request: PageRequest) -> None:
+        """Bring a stored page up to date. No client has asked for it, so no filter counts it."""
+        await self._pages.of_source(self.guard.source_of(request.name)).get(request)
 
     async def _follow_feeds(self) -> None:
         """Load the feeds as often as pages expire, and when a local one changes."""

@@ -17,7 +17,6 @@ from dpip.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
 from dpip.published.keep_tasks import KEEP_INTERVAL, Keeping
 from dpip.published.kubo import SYNC_INTERVAL
 from dpip.published.republish import RENEWAL_INTERVAL, renew
-from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.content_store import ipfs_errors
 from dpip.store.rebuild import compute_missing_cids
 
@@ -27,11 +26,12 @@ if TYPE_CHECKING:
     from dpip.index.files.downloads import Downloader
     from dpip.index.files.traffic import Traffic
     from dpip.node.access.policy import Route
-    from dpip.node.endpoints.relay import Relay
     from dpip.node.guarding import Guarding
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
+    from dpip.node.pages import Pages
     from dpip.node.peer_port import PeerPort
+    from dpip.node.relay.relay import Relay
     from dpip.node.supervisor import Supervisor
     from dpip.node.web.lazy import LazyWebPages
     from dpip.peers.koi_node import KoiNode
@@ -52,14 +52,6 @@ SAVE_INTERVAL = 3.0
 TRAFFIC_MARK = "traffic"
 
 
-@dataclass(slots=True)
-class DiskVersions:
-    """The version of the catalog up to which changes by other processes were applied."""
-
-    change: int = 0
-    """The last change of the catalog."""
-
-
 @dataclass(frozen=True, slots=True)
 class Node:
     """A node: an ASGI application with its background tasks and stores."""
@@ -69,6 +61,7 @@ class Node:
     application: ASGIApp
     stored: Stores
     index: Index
+    pages: Pages
     relay: Relay
     downloader: Downloader
     koi_node: KoiNode
@@ -89,7 +82,6 @@ class Node:
     kubo: KuboConnection | None = None
     keeping: Keeping = field(default_factory=Keeping)
     membership: Membership | None = None
-    versions: DiskVersions = field(default_factory=DiskVersions)
 
     def set_port(self, port: int) -> None:
         """Set the port at which peers and IPFS clients reach this node."""
@@ -101,7 +93,6 @@ class Node:
     def start_background(self, url: str) -> None:
         """Start all background tasks; `url` is the node's address."""
         start, index, stored = self.supervisor.start, self.index, self.stored
-        self.versions.change = stored.catalog.last_change()
         if self.settings.tls_files:
             start("HTTPS", self._serve_https)
         start("peer discovery", self.peer_port.run)
@@ -111,7 +102,7 @@ class Node:
         start("catalog repair", lambda: compute_missing_cids(stored.catalog, stored.contents.files))
         start("changes of other processes", self._reload_changes, every=RELOAD_INTERVAL)
         start("deleted folders", partial(asyncio.to_thread, self._restore), every=RELOAD_INTERVAL)
-        start("private packages", index.refresh_uploads)
+        start("private packages", self.pages.refresh_uploads)
         start(
             "store maintenance",
             self.maintenance.run_if_due,
@@ -143,7 +134,7 @@ class Node:
         if self.membership is not None:
             await self.membership.aclose()
         await self.web.aclose()
-        await self.index.cancel_requests()
+        await self.pages.aclose()
         await self.downloader.close()
         await self.peers.aclose()
         self.recipes.close()
@@ -163,7 +154,7 @@ class Node:
         start, index = self.supervisor.start, self.index
         if not index.following.indexes or "index heads" in self.supervisor.tasks:
             return
-        pages = index.sources.pages[DEFAULT_SOURCE]
+        pages = self.pages.upstream
         start("changes of indexes", lambda: index.following.compare(pages), every=HEAD_INTERVAL)
         start("index heads", self._refresh_heads, every=REFRESH_INTERVAL)
         for name, keep, every in (
@@ -195,12 +186,10 @@ class Node:
         await asyncio.to_thread(renew, self.settings, self.stored.blocks, time.time_ns())
 
     async def _reload_changes(self) -> None:
-        """Apply changes by other processes: a mirror's rules, and pages that a sync updated."""
+        """Apply changes by other processes: followed indexes, and new private blocks."""
         self._watch_followed_indexes()
         if self.kubo is not None:
             await asyncio.to_thread(self.kubo.follow, self.index.following.settings)
-        self.index.reload_rules()
-        self._forget_changed_pages()
         with ipfs_errors():
             await asyncio.to_thread(self.index.private_files.scan_blocks)
 
@@ -210,15 +199,6 @@ class Node:
         self.index.private_files.restore_marks()
         with ipfs_errors():
             self.stored.blocks.reopen_if_deleted()
-
-    def _forget_changed_pages(self) -> None:
-        """Remove changed pages from memory."""
-        catalog, versions = self.stored.catalog, self.versions
-        while changed := catalog.changed_since(versions.change):
-            for _, name in changed:
-                for pages in self.index.sources.pages.values():
-                    pages.forget(name)
-            versions.change = changed[-1][0]
 
     async def _save_uses(self) -> None:
         """Save which archives were used: the size limit deletes the others first."""

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.types import Receive, Scope, Send
 
-    from dpip.index.pages.pages import Pages
+    from dpip.index.pages.cache import PageCache
     from dpip.peers.news.database import PeerDatabase
     from dpip.peers.news.index_heads import IndexHeads
     from dpip.peers.news.trust import BlockedNodes, Trust
@@ -124,7 +124,7 @@ class KoiNode:
         connection: KoiConnection,
         *,
         catalog: Catalog,
-        pages: Pages,
+        pages: PageCache,
         verdicts: KnowledgeHandler,
         timeouts: Timeouts,
     ) -> None:
@@ -258,7 +258,7 @@ class KoiNode:
             database=self._database,
             cache=cache,
             pages=self._pages,
-            is_private=self._config.trust.is_private,
+            trust=self._config.trust,
             loop=loop,
         )
         with contextlib.ExitStack() as undo:

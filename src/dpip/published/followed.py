@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.index.pages.sources import FilesByScheme
+from dpip.index.files.fetchers import FilesByScheme
 from dpip.ipfs.errors import IpfsError
 from dpip.ipfs.gateway.client import GatewayBlockstore, in_thread
 from dpip.ipfs.traverse import changed_entries
@@ -27,10 +27,10 @@ from dpip.simple.repository import ProjectNotFound
 from dpip.store.content_store import splits_archives
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
-    from dpip.index.pages.pages import Pages
+    from dpip.index.pages.cache import PageCache
     from dpip.index.protocols import FileFetcher, PageFetcher
     from dpip.ipfs.blockstore import Blockstore
     from dpip.ipfs.cid import CID
@@ -64,7 +64,9 @@ class FollowedIndexes:
     roots: dict[str, CID] = field(default_factory=dict)
     """The last known root of each index, by its name."""
     publishers: list[MergedFiles] = field(default_factory=list)
-    """The files of the indexes that `before` has merged with upstream."""
+    """The files of the indexes that `with_files` has merged with upstream."""
+    _timeouts: dict[str, merged.PublisherTimeout] = field(default_factory=dict)
+    """By index. If its pages have taken too long, its files do not wait either."""
 
     def closed_since(self) -> float:
         """Return since when all closed indexes have been in force in this home; 0 without any.
@@ -79,28 +81,32 @@ class FollowedIndexes:
             _first_use(one.marker(self.settings.home)) if one.only else 0.0 for one in followed
         )
 
-    def wrap(
-        self, pages: PageFetcher, files: FileFetcher, catalog: Catalog
-    ) -> tuple[PageFetcher, FileFetcher]:
-        """Return upstream's pages and files with the followed indexes in front of them."""
-        if not self.indexes:
-            return pages, files
-
-        self.publishers.clear()
-        files = FilesByScheme(files, SCHEME, self.indexes[0])
-        for text, index in zip(
-            self.settings.followed_indexes[::-1], self.indexes[::-1], strict=True
-        ):
-            subscription = Subscription.parse(text)
-            timeout = merged.PublisherTimeout(self.settings.timeouts.publisher)
+    def with_pages(self, pages: PageFetcher, catalog: Catalog) -> PageFetcher:
+        """Return upstream's pages with the followed indexes in front of them."""
+        for subscription, index, timeout in self._last_first():
             if subscription.only:
                 pages = OrderedIndexes([merged.ClosedPages(index, timeout), pages])
-                continue
-            saved = merged.SavedListings(subscription.folder(self.settings.home))
-            pages = merged.MergedPages(index, pages, saved, catalog, timeout)
-            files = merged.MergedFiles(index, files, saved, timeout)
-            self.publishers.append(files)
-        return pages, files
+            else:
+                saved = merged.SavedListings(subscription.folder(self.settings.home))
+                pages = merged.MergedPages(index, pages, saved, catalog, timeout)
+        return pages
+
+    def with_files(self, files: FileFetcher) -> FileFetcher:
+        """Return upstream's files with the followed indexes in front of them. Call it once."""
+        if self.indexes:
+            files = FilesByScheme(files, SCHEME, self.indexes[0])
+        for subscription, index, timeout in self._last_first():
+            if not subscription.only:
+                saved = merged.SavedListings(subscription.folder(self.settings.home))
+                files = merged.MergedFiles(index, files, saved, timeout)
+                self.publishers.append(files)
+        return files
+
+    def _last_first(self) -> Iterator[tuple[Subscription, PublishedIndex, merged.PublisherTimeout]]:
+        texts = self.settings.followed_indexes
+        for text, index in zip(texts[::-1], self.indexes[::-1], strict=True):
+            timeout = merged.PublisherTimeout(self.settings.timeouts.publisher)
+            yield Subscription.parse(text), index, self._timeouts.setdefault(text, timeout)
 
     async def has_closed(self, name: str) -> bool:
         """Return whether a closed index has a project. Raises UpstreamUnavailable."""
@@ -161,7 +167,7 @@ class FollowedIndexes:
                 found.append(f"{index.label}: {': '.join(unreadable)}")
         return "; ".join(found)
 
-    async def compare(self, pages: Pages) -> None:
+    async def compare(self, pages: PageCache) -> None:
         """Expire the pages that a new head has changed since the last call."""
         for index in self.indexes:
             new, old = await asyncio.to_thread(_root, index), self.roots.get(index.label)
@@ -174,7 +180,7 @@ class FollowedIndexes:
                 await self._expire_changed(old, new, pages)
             self.roots[index.label] = new
 
-    async def _expire_changed(self, old: CID, new: CID, pages: Pages) -> None:
+    async def _expire_changed(self, old: CID, new: CID, pages: PageCache) -> None:
         def changed() -> set[str]:
             return set(changed_entries(self.blocks, old, new))
 

@@ -24,14 +24,15 @@ from urllib.parse import quote, unquote, urlsplit
 import msgspec
 
 from dpip.errors import DpipError
-from dpip.index.pages.sources import FilesByUrl
-from dpip.index.protocols import PageFilter
+from dpip.index.files.fetchers import FilesByUrl
+from dpip.index.protocols import FilteringFetcher
 from dpip.ipfs.names.records import write_atomically
 from dpip.published.subscribed import SCHEME, NoHead
-from dpip.simple.client.upstream import Fetched, Validators
+from dpip.simple.client.index_client import Fetched
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.model import Project, versions_of
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.response import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.tombstones import QUARANTINED
 
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
 
     from dpip.index.protocols import FileFetcher, PageFetcher
     from dpip.published.subscribed import PublishedIndex
-    from dpip.simple.client.upstream import FileStream
+    from dpip.simple.client.index_client import FileStream
     from dpip.simple.model import ProjectEntry
     from dpip.store.catalog.catalog import Catalog
 
@@ -227,7 +228,7 @@ class MergedPages:
 
     async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
         """Treat a page from a peer like one from upstream."""
-        if isinstance(self._upstream, PageFilter):
+        if isinstance(self._upstream, FilteringFetcher):
             fetched = await self._upstream.filter_page(name, fetched)
         return await self._merged(name, await self._listing_in_time(name), fetched)
 
@@ -235,7 +236,7 @@ class MergedPages:
         """Return whether upstream's part of a page was filtered by the current rules."""
         if etag and etag.startswith(_MERGED):
             etag = _upstream_etag(etag)
-        return not isinstance(self._upstream, PageFilter) or self._upstream.is_current(etag)
+        return not isinstance(self._upstream, FilteringFetcher) or self._upstream.is_current(etag)
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the names of both sides; a name may appear twice."""
@@ -272,7 +273,8 @@ class MergedPages:
     async def _merged(self, name: str, listing: IndexListing | None, fetched: Fetched) -> Fetched:
         if listing is None:
             return fetched
-        validators = Validators(f'{listing.prefix}{quote(fetched.validators.etag or "", safe="")}"')
+        etag = f'{listing.prefix}{quote(fetched.validators.etag or "", safe="")}"'
+        validators = Validators(etag, sender=fetched.validators.sender)
         if fetched.project is None:
             return replace(fetched, validators=validators)
         page, left_out = merge(listing.page, fetched.project, fetched.left_out)
@@ -299,7 +301,7 @@ class MergedPages:
         hidden = {file.filename for file in page.files} - {file.filename for file in files}
         left_out = dict.fromkeys(hidden, _OUTAGE) | listing.refused
         page = replace(page, files=files, versions=(), last_serial=record.serial)
-        return Fetched(page, Validators(), left_out, stale=True)
+        return Fetched(page, Validators(sender=record.sender), left_out, stale=True)
 
 
 def _upstream_validators(
@@ -311,7 +313,7 @@ def _upstream_validators(
         return known
     if known is None or not known.etag or not known.etag.startswith(listing.prefix):
         return None
-    return Validators(_upstream_etag(known.etag))
+    return Validators(_upstream_etag(known.etag), sender=known.sender)
 
 
 def _upstream_etag(merged: str) -> str | None:

@@ -35,7 +35,7 @@ from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
-from dpip.store.catalog.catalog import ArchiveRecord
+from dpip.store.catalog.records import ArchiveRecord
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

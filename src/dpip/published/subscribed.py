@@ -18,14 +18,14 @@ from urllib.parse import quote, unquote
 
 from msgspec import structs
 
-from dpip.index.protocols import PageFilter
+from dpip.index.protocols import FilteringFetcher
 from dpip.ipfs.cid import RAW
 from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
 from dpip.ipfs.gateway.client import in_thread
 from dpip.ipfs.unixfs import dag, files
 from dpip.published.tree import JSON_PAGE, MAX_PAGE, PAGE
 from dpip.simple import html_codec, json_codec, root
-from dpip.simple.client.upstream import Fetched, FileStream, Range, Validators
+from dpip.simple.client.index_client import Fetched, FileStream, Range
 from dpip.simple.model import is_valid_name
 from dpip.simple.repository import (
     FileNotFound,
@@ -33,6 +33,7 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
+from dpip.simple.response import Validators
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
@@ -342,12 +343,14 @@ class OrderedIndexes:
                 with contextlib.suppress(UpstreamInvalid):
                     await source.fetch(name)
                 raise UpstreamUnavailable(f"{name!r} comes from a closed index")
-        return await last.filter_page(name, fetched) if isinstance(last, PageFilter) else fetched
+        return (
+            await last.filter_page(name, fetched) if isinstance(last, FilteringFetcher) else fetched
+        )
 
     def is_current(self, etag: str | None) -> bool:
         """Return whether a page was filtered by upstream's current rules."""
         last = self._sources[-1]
-        return last.is_current(etag) if isinstance(last, PageFilter) else True
+        return last.is_current(etag) if isinstance(last, FilteringFetcher) else True
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the names of all indexes; a name may appear several times."""

@@ -25,7 +25,7 @@ from dpip.resolution.search.requirement_chain import PROJECT_KEY
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable, Sequence
 
-    from dpip.resolution.fetch.project_pages import IndexClient, SharedPages
+    from dpip.resolution.fetch.project_pages import ProjectPages, SharedPages
     from dpip.resolution.metadata.direct_url import DirectUrlReader
     from dpip.resolution.metadata.sources import MetadataReader
     from dpip.resolution.search.facts import (
@@ -51,7 +51,7 @@ class FactFetcher:
 
     def __init__(
         self,
-        pages: IndexClient | SharedPages,
+        pages: ProjectPages | SharedPages,
         metadata: Callable[[], MetadataReader],
         direct_urls: Callable[[], DirectUrlReader],
         *,

@@ -17,7 +17,7 @@ from dpip.http.transport import Transport
 from dpip.resolution.errors import BuildFailed
 from dpip.resolution.fetch.downloads import Downloads
 from dpip.resolution.fetch.find_links import FindLinks, is_on_disk
-from dpip.resolution.fetch.project_pages import IndexClient, ProxyKind, SharedPages
+from dpip.resolution.fetch.project_pages import ProjectPages, ProxyKind, SharedPages
 from dpip.resolution.fetcher import FactFetcher
 from dpip.resolution.markers.environment import current_target
 from dpip.resolution.metadata import records
@@ -178,9 +178,9 @@ class Resolver:
         )
 
     @cached_property
-    def indexes(self) -> IndexClient:
+    def indexes(self) -> ProjectPages:
         """Reads project pages."""
-        return IndexClient(
+        return ProjectPages(
             self.config.indexes,
             self.transport,
             self.cache,

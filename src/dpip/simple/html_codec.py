@@ -213,3 +213,14 @@ def _fragment(hashes: Mapping[str, str]) -> str:
 def encode_entry(entry: ProjectEntry) -> bytes:
     """Encode an entry of the project list."""
     return f'    <a href="{normalize(entry.name)}/">{escape(entry.name)}</a><br>\n'.encode()
+
+
+_PLAIN_LINK = re.compile(
+    rb'<a href="([^"<>]*+)"(?:\s++(?!href=)[a-z-]++="[^"<>]*+"|(?!))*+\s*+>[^<>]*+</a>'
+)
+
+
+def with_urls_containing(body: bytes, text: str) -> bytes:
+    """Return a page without the links whose URL lacks some text. Unusual markup stays."""
+    wanted = text.encode()
+    return _PLAIN_LINK.sub(lambda link: link[0] if wanted in link[1] else b"", body)

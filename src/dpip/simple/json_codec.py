@@ -267,3 +267,19 @@ def encode_entry(entry: ProjectEntry) -> bytes:
     if entry.last_serial is not None:
         row["_last-serial"] = entry.last_serial
     return _encoder.encode(row)
+
+
+class _Link(msgspec.Struct, gc=False):
+    url: str = ""
+
+
+def with_urls_containing(body: bytes, text: str) -> bytes:
+    """Return a page with only the files whose URL has some text. An invalid page stays as it is."""
+    try:
+        page = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
+        files = msgspec.json.decode(page["files"], type=list[msgspec.Raw])
+        links = msgspec.json.decode(page["files"], type=list[_Link])
+    except (ValueError, KeyError, RecursionError, msgspec.DecodeError):
+        return body
+    kept = [file for file, link in zip(files, links, strict=True) if text in link.url]
+    return msgspec.json.encode({**page, "files": kept})

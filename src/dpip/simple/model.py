@@ -19,6 +19,8 @@ from dpip.simple.names import normalize
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+MEDIA_PREFIX = "application/vnd.pypi.simple."
+"""Start of the media types of pages (PEP 691)."""
 API_VERSION = "1.4"
 VERSION_WITH_NAMESPACES = "1.5"
 VERSION_WITHOUT_SIZES = "1.0"
@@ -152,6 +154,12 @@ class Project:
         if not known:
             return VERSION_WITHOUT_SIZES
         return API_VERSION if self.namespaces is None else VERSION_WITH_NAMESPACES
+
+
+def with_files(project: Project, files: Iterable[File]) -> Project:
+    """Return a page with some of its files, and only their versions."""
+    kept = tuple(files)
+    return replace(project, files=kept, versions=versions_of(kept))
 
 
 def keep_yanked(page: Project, other: Project) -> Project:

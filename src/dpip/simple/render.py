@@ -10,18 +10,15 @@ from __future__ import annotations
 import gzip
 import hashlib
 import re
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from string import ascii_letters, digits
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-import msgspec
-
 from dpip.simple import html_codec, json_codec
-from dpip.simple.repository import StoredPage
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Sequence
 
     from dpip.simple.model import File, Project
 
@@ -32,6 +29,22 @@ _SHA256 = re.compile(r"[0-9a-f]{64}")
 _HEX = b"0123456789abcdef"
 _UNRESERVED = f"{ascii_letters}{digits}._~-".encode()
 _KEY = re.compile(r"(?:url-)?[0-9a-f]{64}")
+
+
+@dataclass(slots=True)
+class RenderedPage:
+    """A project page as the node sends it.
+
+    `etag` is the quoted ETag; each encoding adds its own suffix. The other encodings are empty
+    until somebody needs them: see `add_gzip` and `add_html`.
+    """
+
+    json: bytes
+    etag: str
+    last_serial: int | None = None
+    json_gzip: bytes = b""
+    html: bytes = b""
+    html_gzip: bytes = b""
 
 
 def file_key(file: File) -> str:
@@ -57,7 +70,7 @@ def is_file_key(text: str) -> bool:
     return _KEY.fullmatch(text) is not None
 
 
-def _served_urls(files: Sequence[File]) -> list[str]:
+def served_urls(files: Sequence[File]) -> list[str]:
     """Return the URLs of files on the node, relative to the project page."""
     names = [file.filename for file in files]
     if not _consist_of(names, _UNRESERVED):
@@ -69,37 +82,17 @@ def _consist_of(texts: Sequence[str], characters: bytes) -> bool:
     return not "".join(texts).encode().translate(None, characters)
 
 
-def render(project: Project) -> StoredPage:
-    """Render an upstream page. Call it in a thread if there are thousands of files."""
+def render(project: Project, urls: Sequence[str] | None = None) -> RenderedPage:
+    """Render a page with a URL for each file; by default, the node's own.
+
+    Call it in a thread if there are thousands of files.
+    """
     if project.status == "quarantined":
-        project = replace(project, files=())
-    json = json_codec.encode_project(project, _served_urls(project.files))
-    return StoredPage(project.name, json, _etag(json), project.last_serial)
-
-
-def encode_page(served: Project) -> StoredPage:
-    """Encode a page whose URLs are those of the node."""
-    json = json_codec.encode_project(served)
-    return StoredPage(served.name, json, _etag(json), served.last_serial)
-
-
-def with_content(page: StoredPage, content: Mapping[str, object]) -> StoredPage:
-    """Return a page with other JSON content, and an ETag for that."""
-    json = msgspec.json.encode(content)
-    return StoredPage(page.name, json, _etag(json), page.last_serial, page.stale)
-
-
-def _etag(json: bytes) -> str:
+        project, urls = replace(project, files=()), ()
+    json = json_codec.encode_project(project, served_urls(project.files) if urls is None else urls)
     # Most processors have instructions for SHA-256.
-    return f'"{hashlib.sha256(json).hexdigest()[:24]}"'
-
-
-def with_links(page: StoredPage, link: Callable[[str, str], str]) -> StoredPage:
-    """Return a page with other file URLs. `link` gets the name of a file and its present URL."""
-    content = msgspec.json.decode(page.json)
-    for row in content["files"]:
-        row["url"] = link(row["filename"], row["url"])
-    return with_content(page, content)
+    etag = f'"{hashlib.sha256(json).hexdigest()[:24]}"'
+    return RenderedPage(json, etag, project.last_serial)
 
 
 def compress(body: bytes) -> bytes:
@@ -107,12 +100,12 @@ def compress(body: bytes) -> bytes:
     return gzip.compress(body, GZIP_LEVEL, mtime=0)
 
 
-def add_gzip(page: StoredPage) -> None:
+def add_gzip(page: RenderedPage) -> None:
     """Compress the JSON of a page, unless that is done."""
     page.json_gzip = page.json_gzip or compress(page.json)
 
 
-def add_html(page: StoredPage) -> None:
+def add_html(page: RenderedPage) -> None:
     """Make the HTML of a page, unless that is done."""
     if not page.html_gzip:
         page.html = html_codec.encode_project(json_codec.decode_project(page.json))

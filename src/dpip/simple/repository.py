@@ -1,6 +1,6 @@
 """Interfaces between the index server and its data sources, and their errors.
 
-Features of an index are wrappers around a `PageSource`. The server uses only these interfaces.
+The server uses only these interfaces, and the `PageSource` of `page.py`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
     from dpip.ipfs.disk.archive_store import StoredArchive
-    from dpip.simple.model import ProjectEntry
 
 
 class ProjectNotFound(DpipError):
@@ -123,61 +122,6 @@ class ForbiddenAddress(UpstreamInvalid):
     default_hint = (
         "nodes follow such URLs only from private indexes, because other clients may use the node"
     )
-
-
-@dataclass(slots=True)
-class StoredPage:
-    """A rendered project page.
-
-    `etag` is the quoted ETag; each encoding adds its own suffix. `stale` means that upstream was
-    not reachable and the page may be outdated. The other encodings are empty until somebody needs
-    them: see `add_gzip` and `add_html` in `simple/render.py`.
-    """
-
-    name: str
-    json: bytes
-    etag: str
-    last_serial: int | None = None
-    stale: bool = False
-    json_gzip: bytes = b""
-    html: bytes = b""
-    html_gzip: bytes = b""
-    complete: StoredPage | None = None
-    """The page with all files, if some are left out here because of an outage."""
-
-
-class PageSource(Protocol):
-    """Source of rendered project pages. `cached` never waits."""
-
-    def cached(self, name: str) -> StoredPage | None:
-        """Return a fresh page from memory, or None. Never blocks or raises."""
-        ...
-
-    async def page(self, name: str) -> StoredPage:
-        """Return a page, and ask upstream if it is due.
-
-        Raises ProjectNotFound, UpstreamUnavailable (temporary) and UpstreamInvalid.
-        """
-        ...
-
-    async def confirmed(self, name: str) -> StoredPage:
-        """Return a page as upstream has it now.
-
-        If upstream does not answer soon, return the stored page as stale. Raises the errors of
-        `page`.
-        """
-        ...
-
-    async def only_stored(self, name: str) -> StoredPage:
-        """Return a page with the files that are stored here, without asking another server.
-
-        Raises ProjectNotFound if there are none.
-        """
-        ...
-
-    def projects(self) -> AsyncIterator[ProjectEntry]:
-        """Yield the project list, sorted by name."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)

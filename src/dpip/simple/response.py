@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from dpip.simple import html_codec, json_codec
+from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.repository import UpstreamInvalid
-from dpip.simple.server.negotiation import PREFIX
 
 if TYPE_CHECKING:
     from dpip.simple.model import Project
@@ -20,11 +20,20 @@ HEADERS = (
     "www-authenticate", "x-pypi-last-serial",
 )  # fmt: skip
 """The headers that mean something to a package tool."""
-_JSON = frozenset({f"{PREFIX}v1+json", "application/json"})
-_HTML = frozenset({f"{PREFIX}v1+html", "text/html", "application/xhtml+xml"})
+_JSON = frozenset({f"{MEDIA_PREFIX}v1+json", "application/json"})
+_HTML = frozenset({f"{MEDIA_PREFIX}v1+html", "text/html", "application/xhtml+xml"})
 _CHARSET = re.compile(r"""charset=["']?((?:utf|iso|windows|cp|latin)[\w-]{1,20})""", re.IGNORECASE)
 """Not every codec of Python is an encoding of text, or takes linear time."""
 _MAX_AGE = re.compile(r"(?<![\w-])max-age=(\d{1,9})")
+
+
+@dataclass(frozen=True, slots=True)
+class Validators:
+    """ETag and Last-Modified headers of a response, and its `PageResponse.sender`."""
+
+    etag: str | None = None
+    last_modified: str | None = None
+    sender: str = ""
 
 
 class PageResponse(msgspec.Struct, frozen=True):
@@ -41,6 +50,8 @@ class PageResponse(msgspec.Struct, frozen=True):
     has_login: bool = False
     cookies: tuple[str, ...] = ()
     """The Set-Cookie headers. They are for one client, and are never stored."""
+    sender: str = ""
+    """Who claims that the index has sent this; empty if that is certain. See `senders.py`."""
 
     @property
     def content_type(self) -> str:
@@ -65,6 +76,14 @@ class PageResponse(msgspec.Struct, frozen=True):
         directives = self.headers.get("cache-control", "").lower()
         found = _MAX_AGE.search(directives)
         return int(found[1]) if found and "no-" not in directives else 0
+
+    def with_files_named(self, filename: str) -> PageResponse:
+        """Return the response without the files whose URL lacks a name; it decodes much faster.
+
+        This may miss a file whose URL is quoted in an unusual way. Raises UpstreamInvalid.
+        """
+        codec = json_codec if self.is_json else html_codec
+        return msgspec.structs.replace(self, body=codec.with_urls_containing(self.body, filename))
 
     def decode(self, name: str) -> Project:
         """Return the page of the project `name`, with absolute URLs. Raises UpstreamInvalid."""

@@ -17,10 +17,9 @@ from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+    from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.repository import PageSource, StoredPage
 
 
 DEFAULT_SOURCE = "upstream"
@@ -101,48 +100,6 @@ class ProjectLister(Protocol):
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Yield the project list, sorted by name."""
         ...
-
-
-class RoutedPages:
-    """A PageSource that uses the routed source for each project.
-
-    `routes` is called for each request, so that the table can change at run time. Raises UsageError
-    if a source in the table does not exist.
-    """
-
-    def __init__(self, routes: Callable[[], Routes], sources: Mapping[str, PageSource]) -> None:
-        _require(routes(), sources)
-        self._routes = routes
-        self._sources = sources
-
-    def cached(self, name: str) -> StoredPage | None:
-        """Return the page from the project's source if it is in memory."""
-        return self._source(name).cached(name)
-
-    async def page(self, name: str) -> StoredPage:
-        """Return the page from the project's source."""
-        return await self._source(name).page(name)
-
-    async def confirmed(self, name: str) -> StoredPage:
-        """Return the page as the project's source has it now."""
-        return await self._source(name).confirmed(name)
-
-    async def only_stored(self, name: str) -> StoredPage:
-        """Return the page with the files that are stored here."""
-        return await self._source(name).only_stored(name)
-
-    def projects(self) -> AsyncIterator[ProjectEntry]:
-        """Yield all projects, each from its own source."""
-        return routed_entries(self._routes(), self._sources)
-
-    def _source(self, name: str) -> PageSource:
-        return self._sources[self._routes().source_of(name)]
-
-
-def _require(routes: Routes, sources: Mapping[str, object]) -> None:
-    missing = sorted(routes.sources - sources.keys())
-    if missing:
-        raise UsageError(f"unknown source in the routing table: {missing[0]!r}")
 
 
 async def routed_entries(

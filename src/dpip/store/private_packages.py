@@ -16,11 +16,12 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from dpip.errors import DpipError
-from dpip.simple.client.upstream import Fetched, Validators
+from dpip.simple.client.index_client import Fetched
 from dpip.simple.filenames import release_key
 from dpip.simple.model import File, Project, ProjectEntry
 from dpip.simple.names import normalize
 from dpip.simple.repository import ProjectNotFound
+from dpip.simple.response import Validators
 from dpip.simple.server.upload import FileExists, TokenPermissions
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from dpip.simple.filenames import project_from_filename
 from dpip.simple.json_codec import decode_project
 from dpip.simple.model import File, Project
 from dpip.simple.routing import PRIVATE
-from dpip.store.catalog.catalog import ArchiveRecord, PageRecord
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.soundness import hash_archive
 
 if TYPE_CHECKING:

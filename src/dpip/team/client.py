@@ -18,8 +18,8 @@ from dpip.errors import DpipError
 from dpip.http.async_transport import AsyncPool, AsyncTransport
 from dpip.http.credentials import FixedLogin
 from dpip.http.pip_config import connection_settings
+from dpip.simple.client.index_client import IndexClient
 from dpip.simple.client.transport import ask, body
-from dpip.simple.client.upstream import Upstream
 from dpip.simple.repository import NodeRefused, UpstreamUnavailable
 from dpip.team import protocol
 
@@ -81,7 +81,7 @@ class TeamClient:
         self._pool = AsyncPool()
         self._connection = connection
         self._login = {"Authorization": f"Bearer {invitation.token}"}
-        self._files: Upstream | None = None
+        self._files: IndexClient | None = None
         self._proven_at = 0.0
         self._clock_offset = _clock_offset()
         self._has_dead_connections = False
@@ -152,7 +152,7 @@ class TeamClient:
             self._proven_at = time.time()
         return None if isinstance(answer, protocol.CannotAnswer) else answer
 
-    def files(self) -> Upstream:
+    def files(self) -> IndexClient:
         """Return the client for files, which sends the token. Raises TeamError unless connected."""
         if self._files is None or not self.is_connected:
             raise self.why_not()
@@ -222,7 +222,7 @@ class TeamClient:
         if self._files is None:
             login = FixedLogin(url, self._login["Authorization"])
             with_token = transport(timeout=self._settings.upstream_timeout, login=login)
-            self._files = Upstream(url, transport=with_token)
+            self._files = IndexClient(url, transport=with_token)
         timeout = self._settings.timeouts.team_response + (protocol.HOLD if is_held else 0)
         return transport(timeout=timeout, login=FixedLogin(url, None))
 

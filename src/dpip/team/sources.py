@@ -14,9 +14,9 @@ from urllib.parse import quote
 import msgspec
 
 from dpip.errors import DpipError
+from dpip.index.files.fetchers import FilesByUrl
 from dpip.index.files.sources import BlobReader, OriginSource
-from dpip.index.pages.sources import FilesByUrl
-from dpip.simple.client.upstream import Fetched, decoded
+from dpip.simple.client.index_client import Fetched, decoded
 from dpip.simple.repository import (
     FileNotFound,
     ProjectNotFound,
@@ -24,6 +24,7 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
 )
 from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.senders import TEAM_SENDER
 from dpip.team.protocol import AskPage, PageAnswer
 
 if TYPE_CHECKING:
@@ -31,9 +32,8 @@ if TYPE_CHECKING:
 
     from dpip.index.files.sources import FileRequest, Sink, StoredCopy
     from dpip.index.protocols import FileFetcher
-    from dpip.simple.client.upstream import Validators
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.response import PageResponse
+    from dpip.simple.response import PageResponse, Validators
     from dpip.team.client import TeamClient
 
 log = logging.getLogger(__name__)
@@ -56,7 +56,8 @@ class TeamIndex(FilesByUrl):
         if answer.response.status == 304 and known is not None:
             return Fetched(None, known, index_url=self.url)
         # Its links are relative, and only the member knows by which URL it reaches the node.
-        response = msgspec.structs.replace(answer.response, url=f"{self.url}{name}/")
+        # It needs no `sender`: the page is stored under the source "team", and counts only there.
+        response = msgspec.structs.replace(answer.response, url=f"{self.url}{name}/", sender="")
         return await decoded(response, name, self.url)
 
     def projects(self) -> AsyncIterator[ProjectEntry]:
@@ -67,12 +68,18 @@ class TeamIndex(FilesByUrl):
         """Return the response of a public index for a page, if the team's node has it."""
         if not self.client.is_connected:
             return None
+        sender = TEAM_SENDER + self.client.invitation.key
+        # The team's node can vouch for its own copy and for the index's page, but not for a peer's.
+        etag = known.etag if known and known.sender in {"", sender} else None
         try:
-            answer = await self.client.ask(AskPage(name, index, known.etag if known else None))
+            answer = await self.client.ask(AskPage(name, index, etag))
         except DpipError as error:
             log.info("asking the index for %s: %s", name, error.message)
             return None
-        return answer.response if isinstance(answer, PageAnswer) else None
+        if not isinstance(answer, PageAnswer):
+            return None
+        is_page = answer.response.status == 200 or (answer.response.status == 304 and etag)
+        return msgspec.structs.replace(answer.response, sender=sender) if is_page else None
 
     def fetcher_for_url(self, url: str) -> FileFetcher:
         """Return the client that has the token. Raises TeamError."""

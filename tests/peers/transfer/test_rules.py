@@ -18,7 +18,8 @@ from dpip.peers.peer import Peer, PeerLocation
 from dpip.peers.transfer.rules import ancestors, ranked_before
 from dpip.peers.transfer.verification import DocumentVerifier, page_verifier
 from dpip.settings import Settings, cluster_address, coerce
-from dpip.simple.client.upstream import PageVersion, Validators
+from dpip.simple.client.index_client import PageVersion
+from dpip.simple.response import Validators
 
 
 def test_nodes_agree_on_one_tree_for_each_file() -> None:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import functools
 import time
+from dataclasses import replace
 
 import pytest
 from starlette.requests import Request
@@ -26,6 +27,7 @@ from tests.timeouts import patient, skip_time
 from tests.waiting import until_async
 
 from dpip.cli.main import main
+from dpip.client.trusted_senders import forget_untrusted
 from dpip.index.files import file_transfer
 from dpip.ipfs.names.keys import PrivateKey
 from dpip.node.access.peer_access import PeerAccess
@@ -36,6 +38,7 @@ from dpip.published.publish import ProjectChange, Publisher
 from dpip.published.tree import PublishedFile, put_file
 from dpip.settings import Settings
 from dpip.simple.model import File, Project
+from dpip.simple.page import PageRequest
 
 HEDGING = patient(peer_progress=0.15)
 """For a node that soon notices a slow peer."""
@@ -266,6 +269,24 @@ def test_pages_and_metadata_come_from_upstream_once(
     run(scenario)
 
 
+@pytest.mark.parametrize(("etag", "secret"), [("opaque", SECRET), ("gzip", "")])
+def test_a_signed_page_counts_only_while_the_secret_does(run: Run, etag: str, secret: str) -> None:
+    """A page whose ETag is its hash is the index's own, whoever has sent it."""
+
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.etag = etag
+        first, second = [await local.node(cluster_secret=secret, page_max_age=0) for _ in "ab"]
+        for url in (first, second, second) if secret else (first, second):
+            await local.install(url)
+        assert local.index.full_pages == 1
+        for url, is_kept in ((first, True), (second, not secret)):
+            node = local.nodes[url]
+            forget_untrusted(replace(node.settings, cluster_secret="new"), node.stored).result()
+            assert (node.stored.catalog.project("demo") is not None) == is_kept
+
+    run(scenario)
+
+
 def test_forged_metadata_is_refused(run: Run) -> None:
     async def scenario(local: LocalNetwork) -> None:
         local.index.switches.etag = False
@@ -295,7 +316,7 @@ def test_without_upstream_a_node_serves_what_its_peers_have(run: Run, offline: b
         async with contextlib.aclosing(
             build(Settings(home=home, index_url=local.index.url))
         ) as node:
-            await node.index.pages.page("demo")
+            await node.pages.get(PageRequest("demo"))
         local.index.stop()
         url = await local.node(offline=offline, page_max_age=0)
         assert newer.sha256 not in str(await local.get(f"{url}/simple/demo/"))
@@ -311,16 +332,16 @@ def test_a_stalling_peer_cannot_hide_a_release(run: Run) -> None:
         peer = await local.fake(FakePeer(""))
         timeouts = patient(stored_page=600, peer_update=600)
         url = await local.node(page_max_age=0, upstream_timeout=3600, timeouts=timeouts)
-        pages = local.nodes[url].index.pages
-        await pages.page("demo")
+        pages = local.nodes[url].pages
+        await pages.get(PageRequest("demo"))
         local.index.add("demo", newer := wheel("demo", "2.0"))
         peer.stage = "fetching"
         peer.seen.clear()
-        update = asyncio.create_task(pages.page("demo"))
+        update = asyncio.create_task(pages.get(PageRequest("demo")))
         await until_async(lambda: peer.seen)
         # Not before upstream has answered: it would count as silent.
         skip_time(600)
-        assert newer.sha256.encode() in (await update).json
+        assert newer.sha256 in {file.sha256 for file in (await update).content.project.files}
 
     run(scenario)
 

@@ -31,6 +31,7 @@ from dpip.http.pip_config import upstream_of
 from dpip.http.urls import index_root
 from dpip.invitation import Invitation
 from dpip.simple.routing import TEAM
+from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
 from dpip.store.databases import Databases
 from dpip.store.teams import Teams
 from dpip.team.client import TeamClient, TeamError
@@ -146,6 +147,7 @@ def _join(args: argparse.Namespace) -> Result:
         "The team's node sees this machine's name and address, and which packages you ask for. It"
         " can also ask in which folders a package is installed."
     )
+    lines.append("Public pages come from it too, so you trust it as you trust your index.")
     lines.append("To undo this: dpip leave")
     return {
         "url": invitation.url,
@@ -202,5 +204,6 @@ def _leave(_: argparse.Namespace) -> Result:
     config.apply(home, "team", config.change(home, "team", None))
     with Databases(home) as databases:
         Teams(databases.state).forget()
+        forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()
     lines = [f"Left {url}: its rules no longer hold, and its names may come from the public index"]
     return {"url": url, "restored": restored}, [*lines, *(f"Restored {n}" for n in restored)]

@@ -25,10 +25,10 @@ from dpip.index.files.file_transfer import FileTransfer
 from dpip.index.files.partial_download import Editions, PartialDownload, delete_part
 from dpip.index.files.sources import FileRequest, StoredCopy
 from dpip.index.files.traffic import Traffic
-from dpip.simple.client.upstream import is_retryable
+from dpip.simple.client.index_client import is_retryable
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
-from dpip.store.catalog.catalog import ArchiveRecord
 from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.soundness import is_sound, wrong_hash
 
 if TYPE_CHECKING:
@@ -73,9 +73,8 @@ class _InvalidFile:
 class Downloader:
     """Downloads files into the archives and the catalog.
 
-    `sources` are asked in order. `now` returns seconds since the epoch. `on_invalid` is called
-    with the project of a file whose hash differs from its page. `traffic` counts where files came
-    from. `audience` marks those that only the owner may read.
+    `sources` are asked in order. `now` returns seconds since the epoch. `traffic` counts where
+    files came from. `audience` marks those that only the owner may read.
     """
 
     def __init__(
@@ -89,7 +88,6 @@ class Downloader:
         timeouts: Timeouts,
         traffic: Traffic | None = None,
         audience: Audience | None = None,
-        on_invalid: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._sources = sources
         self._archives = archives
@@ -99,7 +97,6 @@ class Downloader:
         self._timeouts = timeouts
         self._traffic = traffic or Traffic()
         self._follow_ups: list[Callable[[FileRecord], Awaitable[None]]] = []
-        self._on_invalid = on_invalid
         self._audience = audience
         self.editions = Editions(catalog)
         self._invalid: LRUCache[str, _InvalidFile] = LRUCache(MAX_INVALID_FILES)
@@ -262,7 +259,6 @@ class Downloader:
         Its page is expired as well: the file may have been replaced.
         """
         await asyncio.wrap_future(self._catalog.expire_page_of(record))
-        self._on_invalid(record.project)
         before = self._invalid.pop(_download_id(record), None)
         times = before.times + 1 if before else 1
         self._invalid[_download_id(record)] = _InvalidFile(times, self._now(), error.message)

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from dpip.index.files.partial_download import Editions, PartialDownload
     from dpip.index.files.sources import BlobReader, FileRequest
-    from dpip.simple.client.upstream import Range
+    from dpip.simple.client.index_client import Range
     from dpip.timeouts import Timeouts
 
 MAX_MISMATCHES = 6

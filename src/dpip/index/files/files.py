@@ -24,7 +24,7 @@ from dpip.index.protocols import fetcher_for
 from dpip.ipfs.archive.zips import TAIL
 from dpip.ipfs.disk.archive_store import RemoteStoreError
 from dpip.simple.archive_metadata import MAX_METADATA
-from dpip.simple.client.upstream import metadata_url
+from dpip.simple.client.index_client import metadata_url
 from dpip.simple.repository import (
     AccessDenied,
     ArrivingFile,
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from dpip.index.files.partial_download import Editions, PartialDownload
     from dpip.index.protocols import FileFetcher
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
-    from dpip.simple.client.upstream import FileStream
+    from dpip.simple.client.index_client import FileStream
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
     from dpip.timeouts import Timeouts
@@ -78,13 +78,9 @@ class Files:
         timeouts: Timeouts,
         rebuild_archive: Callable[[str], StoredArchive | None] = lambda _: None,
         on_use: Callable[[str], None] = lambda _: None,
-        on_new_hashes: Callable[[str], None] = lambda _: None,
         share_metadata: ShareMetadata = lambda _, download: download(),
     ) -> None:
-        """`on_new_hashes` is called with a project whose page must be rendered again.
-
-        `share_metadata` gets a metadata file from peers, or calls its second argument for it.
-        """
+        """`share_metadata` gets a metadata file from peers, or calls its second argument for it."""
         self._share_metadata = share_metadata
         self._archives = archives
         self._catalog = catalog
@@ -94,7 +90,6 @@ class Files:
         self._timeouts = timeouts
         self._rebuild_archive = rebuild_archive
         self._on_use = on_use
-        self._on_new_hashes = on_new_hashes
         self._requested: FileRecord | None = None
         self._must_download = self._relays_metadata = False
         self._store_paused_until = 0.0
@@ -105,12 +100,10 @@ class Files:
         """Keys of wheels whose metadata is verified: by the hash on their page, or by the wheel."""
         self._metadata: dict[str, asyncio.Task[bytes]] = {}
 
-    def for_index(
-        self, catalog: Catalog, upstream: FileFetcher, on_new_hashes: Callable[[str], None]
-    ) -> Files:
-        """Return the files of another index, with the same store and downloader."""
+    def for_index(self, catalog: Catalog) -> Files:
+        """Return the stored files of another index. Downloads need a login: see `for_file`."""
         files = copy.copy(self)
-        files._catalog, files._upstream, files._on_new_hashes = catalog, upstream, on_new_hashes
+        files._catalog = catalog
         files._verified, files._metadata = set(), {}
         return files
 
@@ -390,8 +383,6 @@ class Files:
         key = record.key
         if record.sha256 is None and (found := self._find_stored(key, record.filename)) is not None:
             key = found.sha256
-        if record.sha256 is None or record.size is None:
-            self._on_new_hashes(record.project)
         if record.filename.endswith(".whl") and self._catalog.metadata(record.key) is not None:
             try:
                 await self.metadata(key, record.filename)
@@ -444,7 +435,6 @@ class Files:
             return
         with contextlib.suppress(DiskFull, HomeNotWritable):
             await asyncio.wrap_future(self._catalog.correct_metadata(record, None))
-            self._on_new_hashes(record.project)
 
     async def metadata_of(self, record: FileRecord) -> bytes:
         """Read and store the metadata of a file, even if no page lists it yet.
@@ -494,7 +484,6 @@ class Files:
         elif stored != body:
             log.warning("%s: the index serves other metadata than the wheel contains", filename)
             await asyncio.wrap_future(self._catalog.correct_metadata(record(), body))
-            self._on_new_hashes(record().project)
         self._mark_verified(key)
         return body
 

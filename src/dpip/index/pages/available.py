@@ -1,99 +1,156 @@
-"""Project pages while their index does not answer: only files that can be served.
+"""The filter for outages: a page offers only what can be served without its index.
 
-Installers take the newest release on a page, and fail if its file cannot be downloaded. So a page
-that is served during an outage, or by an offline node, lists the files that are stored here or at
-peers. It has an ETag of its own, and clients must ask for it again each time.
+Installers take the newest release on a page, and fail if its file cannot be downloaded. So during
+an outage, and on an offline node, they get only the files that are stored here or at peers.
+
+A tool that locks copies the files of a release from the page. From such a page it would remove the
+files of all other platforms from the lock, and replace locked versions that are not stored. It
+therefore gets all files, and releases without an available file are marked as yanked: tools do not
+choose these, but keep them if they are locked already.
 """
 
 from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.index.pages.page_cache import PageCache
-from dpip.simple.json_codec import decode_project
-from dpip.simple.model import version_in, versions_of
-from dpip.simple.render import encode_page
-from dpip.store.catalog.file_records import to_records
+from cachetools import TTLCache
+from msgspec import structs
+
+from dpip.simple.filenames import release_of
+from dpip.simple.model import version_in, with_files
+from dpip.simple.page import Freshness, Purpose
+from dpip.simple.render import file_key, file_keys
+from dpip.simple.repository import ProjectNotFound
+from dpip.store.catalog.file_records import to_record
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Set
+    from collections.abc import Awaitable, Callable, Hashable, Set
 
     from dpip.simple.model import File, Project
-    from dpip.simple.repository import StoredPage
+    from dpip.simple.page import Page, PageRequest
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
-    PeerFiles = Callable[[FileRecord], Awaitable[Set[str]]]
-
 SHARED_FOR = 2.0
-"""Seconds for which a page is reused: files may arrive at any time."""
+"""Seconds for which a selection is reused: files may arrive at any time."""
+MAX_SELECTIONS = 1000
+YANK_REASON = "not available offline"
+
+
+class Selection(NamedTuple):
+    """The keys of the files of a page that can be served, and of those whose metadata can."""
+
+    available: frozenset[str]
+    described: frozenset[str]
+    described_only: frozenset[str]
+    """Wheels of which nothing but the metadata is stored, although the index offers none."""
 
 
 class AvailableFiles:
-    """Selects the files of pages that can be served without the index.
+    """The PageFilter for outages, and for clients that ask what is stored.
 
-    `peers` returns the hashes of files that peers have stored, those of the project of a file that
-    is missing here. `now` returns seconds since the epoch.
+    `remote_files` gets a file that is missing here, and returns the hashes that others have of its
+    project: peers, or the publishers of followed indexes. `now` returns seconds.
     """
 
     def __init__(
-        self, catalog: Catalog, now: Callable[[], float], peers: PeerFiles | None = None
+        self,
+        catalog: Catalog,
+        remote_files: Callable[[FileRecord], Awaitable[Set[str]]],
+        now: Callable[[], float],
     ) -> None:
         self._catalog = catalog
-        self._now = now
-        self._peers = peers
-        self._cache = PageCache()
+        self._remote_files = remote_files
+        self._selections: TTLCache[Hashable, tuple[Selection, bool]] = TTLCache(
+            MAX_SELECTIONS, SHARED_FOR, now
+        )
 
-    async def select(self, page: StoredPage) -> StoredPage:
-        """Return a page with the files that can be served, as stale.
+    async def apply(self, page: Page, request: PageRequest) -> Page:
+        """Return a page for the purpose of a request.
 
-        If there are none, the releases with stored metadata stay, which is enough to lock them for
-        other platforms. Without these, all stay: the error for the file tells the user what is
-        wrong, while an empty page says that there is no such release.
+        Raises ProjectNotFound if only stored files are wanted, and there are none.
         """
-        selected = self._cache.get_fresh(page.name, self._now())
-        if selected is None or (selected.complete or selected).etag != page.etag:
-            project = await asyncio.to_thread(decode_project, page.json)
-            files = {_key(file): file for file in project.files}
-            keys = await asyncio.to_thread(self._catalog.stored_keys, files)
-            if self._peers is not None and (missing := [key for key in files if key not in keys]):
-                # The first, because peers with an older page know it too.
-                [record] = to_records(replace(project, files=(files[missing[0]],)))
-                keys |= await self._peers(record)
-            if keys.isdisjoint(files):
-                keys = await asyncio.to_thread(self._with_metadata, files)
-            selected = page
-            if 0 < len(keys & files.keys()) < len(files):
-                selected = await asyncio.to_thread(_with_files, project, keys)
-                selected.complete = page
-            self._cache.put(selected, self._now(), SHARED_FOR)
-        return replace(selected, stale=True)
+        only_stored = request.freshness is Freshness.STORED
+        if request.purpose is Purpose.INSPECT or not (page.is_outage or only_stored):
+            return page
+        if only_stored:
+            selection, is_complete = await self._select(page, only_stored=True)
+            if not selection.available:
+                raise ProjectNotFound(f"no file of {page.name!r} is stored")
+        else:
+            if (found := self._selections.get(page.content.version)) is None:
+                found = await self._select(page, only_stored=False)
+                self._selections[page.content.version] = found
+            selection, is_complete = found
+        page = replace(page, is_stale=True)
+        if is_complete and not selection.described_only:
+            return page
+        change = for_lock if request.purpose is Purpose.LOCK and not is_complete else for_install
+        return page.filtered(lambda project: change(project, selection), (change, selection))
 
-    def _with_metadata(self, files: dict[str, File]) -> set[str]:
-        """Return the keys of all files of releases for which metadata is stored."""
-        versions = {version_in(files[key].filename) for key in files if self._catalog.metadata(key)}
-        return {key for key, file in files.items() if version_in(file.filename) in versions}
+    async def _select(self, page: Page, *, only_stored: bool) -> tuple[Selection, bool]:
+        """Return what can be served of a page, and whether that is all of it."""
+        catalog = self._catalog.for_index(page.index_url)
+
+        def read() -> tuple[dict[str, File], set[str], set[str]]:
+            listed = page.content.project.files
+            files = dict(zip(file_keys(listed), listed, strict=True))
+            return files, catalog.stored_keys(files), catalog.keys_with_metadata(files)
+
+        files, stored, described = await asyncio.to_thread(read)
+        available = set(stored)
+        if not only_stored and (missing := [key for key in files if key not in stored]):
+            # The first, because peers with an older page know it too.
+            record = to_record(page.name, files[missing[0]], page.index_url)
+            available |= files.keys() & await self._remote_files(record)
+        if only_stored:
+            available = available or described
+        elif not available:
+            # Metadata is enough to lock a release for other platforms. Without any, all files stay:
+            # the error for a file tells the user what is wrong, and an empty page would hide it.
+            versions = {version_in(files[key].filename) for key in described}
+            available = {key for key in files if version_in(files[key].filename) in versions}
+            available = available or set(files)
+        described_only = frozenset(
+            key
+            for key in described - stored
+            if files[key].is_wheel and files[key].core_metadata is None
+        )
+        selection = Selection(frozenset(available), frozenset(described), described_only)
+        return selection, len(available) == len(files)
 
 
-async def stored_files(page: StoredPage, catalog: Catalog) -> StoredPage | None:
-    """Return a page with the files that are stored, else with those whose metadata is; or None."""
-    project = await asyncio.to_thread(decode_project, page.json)
-    listed = list(map(_key, project.files))
-    keys = await asyncio.to_thread(
-        lambda: catalog.stored_keys(listed) or set(filter(catalog.metadata, listed))
-    )
-    if not keys:
-        return None
-    return replace(await asyncio.to_thread(_with_files, project, keys), stale=True)
+def for_install(project: Project, selection: Selection) -> Project:
+    """Return a page with only the available files."""
+    files = (file for file in project.files if file_key(file) in selection.available)
+    return with_files(project, (_offering_metadata(file, selection) for file in files))
 
 
-def _key(file: File) -> str:
-    """Return the key in the URL of a file on a rendered page."""
-    return file.url.rsplit("/", 2)[-2]
+def for_lock(project: Project, selection: Selection) -> Project:
+    """Return a page with all files, on which the releases without an available file are yanked."""
+    available = {file.filename for file in project.files if file_key(file) in selection.available}
+    described = {file.filename for file in project.files if file_key(file) in selection.described}
+    # A lock may also need older releases, for older versions of Python, and their metadata is
+    # enough for that. Tools prefer the newer releases, which install.
+    oldest = min(filter(None, map(release_of, available)), default=None)
+    older = {name for name in described if oldest and (release_of(name) or oldest) < oldest}
+    usable = set(map(version_in, available | older))
+
+    def marked(file: File) -> File:
+        if version_in(file.filename) not in usable:
+            file = structs.replace(file, yanked=file.yanked or YANK_REASON)
+        if file.core_metadata and file.filename not in described:
+            # No hash, because the node may send the metadata of another wheel of the release.
+            file = structs.replace(file, core_metadata={})
+        return _offering_metadata(file, selection)
+
+    return replace(project, files=tuple(map(marked, project.files)))
 
 
-def _with_files(project: Project, keys: Set[str]) -> StoredPage:
-    files = tuple(file for file in project.files if _key(file) in keys)
-    return encode_page(replace(project, files=files, versions=versions_of(files)))
+def _offering_metadata(file: File, selection: Selection) -> File:
+    # Tools have read this metadata by ranges, which only the index can answer.
+    if selection.described_only and file_key(file) in selection.described_only:
+        return structs.replace(file, core_metadata={})
+    return file

@@ -1,31 +1,41 @@
-"""When to ask upstream for a page again. Pure.
+"""When to ask an index for a page again. Pure.
 
-A page is fresh for `max_age` seconds after upstream confirmed it, and is revalidated afterwards. A
+A page is fresh for `max_age` seconds after the index confirmed it, and is revalidated afterwards. A
 client may ask for a confirmed page, to see a release made a minute ago; then it is fresh for
-`CONFIRMED_FOR` seconds, so that one request to upstream answers all clients of that moment. If
-upstream fails, the stored page is served stale, and the delay before the next request to upstream
-doubles with each failure: an outage slows down one request, not all. Without a stored page the
-delay stays short. A 404 is cached for a shorter time, because new releases are often installed at
-once.
+`confirmed_for` seconds, so that one request to the index answers all clients of that moment. If
+the index fails, the stored page is served stale, and the delay before the next request doubles with
+each failure: an outage slows down one request, not all. Without a stored page the delay stays
+short. A 404 is cached for a shorter time, because new releases are often installed at once.
+
+A tool behind the proxy believes that it talks to the index itself. The same rule applies to it,
+with the numbers of `FreshnessPolicy.for_tool`: it gets nothing that its own HTTP cache could not
+have given it.
 """
 
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from math import inf
+from typing import TYPE_CHECKING
+
+from dpip.simple.page import Freshness
+
+if TYPE_CHECKING:
+    from dpip.simple.page import PageRequest
 
 CONFIRMED_FOR = 2.0
-"""Seconds for which upstream's response is shared by clients that ask for a confirmed page."""
+"""Seconds for which an index's response is shared by clients that ask for a confirmed page."""
 
 
 class FreshnessDecision(enum.Enum):
     """How to answer a request for a page."""
 
     FRESH = "serve the stored page"
-    ABSENT = "not found: upstream returned 404 a moment ago"
-    ASK = "ask upstream; the stored page, if any, is the fallback"
-    STALE = "serve the stored page as stale, without asking upstream"
-    REFUSE = "fail: no page is stored, and upstream is not asked"
+    ABSENT = "not found: the index returned 404 a moment ago"
+    ASK = "ask the index; the stored page, if any, is the fallback"
+    PAUSE = "do as after the last request, which failed a moment ago"
+    OFFLINE = "the index must not be asked"
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,54 +44,89 @@ class FreshnessPolicy:
 
     max_age: float = 300.0
     max_absent_age: float = 20.0
+    confirmed_for: float = CONFIRMED_FOR
     first_delay: float = 2.0
     max_delay: float = 120.0
+    obeys_index: bool = False
+    """Whether a page is fresh no longer than the index allows by Cache-Control."""
     offline: bool = False
+    is_local: bool = False
+    """Whether the source is in the home, so that reading it asks nobody."""
 
-    def for_confirmed_pages(self) -> FreshnessPolicy:
-        """Return the policy for clients that ask for a page which upstream has just confirmed."""
-        return replace(
-            self,
-            max_age=min(self.max_age, CONFIRMED_FOR),
-            max_absent_age=min(self.max_absent_age, CONFIRMED_FOR),
-            max_delay=min(self.max_delay, CONFIRMED_FOR),
+    @classmethod
+    def for_tool(cls, max_age: float, *, has_login: bool, offline: bool) -> FreshnessPolicy:
+        """Return the policy for a tool that takes the node for the index."""
+        return cls(
+            # The login may be another one than last time, or may have been revoked.
+            max_age=0.0 if has_login else max_age,
+            max_absent_age=0.0,
+            confirmed_for=0.0,
+            max_delay=0.0,
+            obeys_index=True,
+            offline=offline,
         )
 
 
 @dataclass(frozen=True, slots=True)
 class PageState:
-    """What is known about a page; times are seconds on one clock.
-
-    `confirmed_at` is the time of upstream's last successful response, None if there was none.
-    `failures` counts failed requests since then, the last one at `failed_at`. `outage`: it was not
-    answered, or with a temporary error.
-    """
+    """What is known about a page and its index; times are seconds on one clock."""
 
     confirmed_at: float | None = None
+    """When the index last confirmed the page; None if that does not count for this client."""
     stored: bool = False
     absent: bool = False
-    failed_at: float = 0.0
     failures: int = 0
-    outage: bool = False
+    """Requests for the page that have failed since then."""
+    failed_at: float = 0.0
+    index_max_age: float = 0.0
+    """Seconds for which the index allows caches to use the page."""
+    is_index_answering: bool = False
+    is_index_failing: bool = False
 
 
-def decide(known: PageState, now: float, policy: FreshnessPolicy) -> FreshnessDecision:
+def decide(
+    request: PageRequest, known: PageState, now: float, policy: FreshnessPolicy
+) -> FreshnessDecision:
     """Return how to answer a request for a page at time `now`."""
-    if policy.offline:
-        return FreshnessDecision.STALE if known.stored else FreshnessDecision.REFUSE
-    if _age(known, now) < (policy.max_absent_age if known.absent else policy.max_age):
+    if policy.offline or (request.freshness is Freshness.STORED and not policy.is_local):
+        return FreshnessDecision.OFFLINE
+    if _age(known, now) < _max_age(request, known, policy):
         return FreshnessDecision.ABSENT if known.absent else FreshnessDecision.FRESH
-    if retry_after(known, now, policy) > 0:
-        return FreshnessDecision.STALE if known.stored else FreshnessDecision.REFUSE
+    if retry_after(request, known, now, policy) > 0:
+        return FreshnessDecision.PAUSE
     return FreshnessDecision.ASK
 
 
-def retry_after(known: PageState, now: float, policy: FreshnessPolicy) -> float:
-    """Return the seconds until upstream may be asked again."""
+def _max_age(request: PageRequest, known: PageState, policy: FreshnessPolicy) -> float:
+    since = request.confirmed_since
+    if since is not None and known.stored and (known.confirmed_at or 0.0) >= since:
+        # pip asks for a confirmed page each time, also for the same page within one install.
+        return inf
+    max_age = policy.max_absent_age if known.absent else policy.max_age
+    if _needs_confirmation(request, known):
+        max_age = min(max_age, policy.confirmed_for)
+    if policy.obeys_index:
+        # Just after the network is gone, a page would offer files that cannot be downloaded.
+        return min(max_age, known.index_max_age) if known.is_index_answering else 0.0
+    return max_age
+
+
+def _needs_confirmation(request: PageRequest, known: PageState) -> bool:
+    # If another request has failed, this page may offer files that cannot be downloaded.
+    return request.freshness is Freshness.CONFIRMED or known.is_index_failing
+
+
+def retry_after(
+    request: PageRequest, known: PageState, now: float, policy: FreshnessPolicy
+) -> float:
+    """Return the seconds until the index may be asked again."""
     if not known.failures or known.failed_at > now:
         return 0.0
     # Without a stored page, clients retry within seconds: let them through.
-    return known.failed_at + retry_delay(known.failures if known.stored else 1, policy) - now
+    delay = retry_delay(known.failures if known.stored else 1, policy)
+    if _needs_confirmation(request, known):
+        delay = min(delay, policy.confirmed_for)
+    return known.failed_at + delay - now
 
 
 def retry_delay(failures: int, policy: FreshnessPolicy) -> float:
@@ -103,5 +148,5 @@ def is_older(before: int | None, serial: int | None, *, empty: bool) -> bool:
 def _age(known: PageState, now: float) -> float:
     if known.confirmed_at is None or known.confirmed_at > now:
         # If the clock was set back, the page must not stay fresh for ever.
-        return float("inf")
+        return inf
     return now - known.confirmed_at

@@ -8,14 +8,11 @@ from typing import TYPE_CHECKING
 
 from dpip.simple.model import keep_yanked
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog.catalog import PageRecord
+from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import removal_reasons
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from dpip.simple.client.upstream import Fetched
-    from dpip.simple.model import Project
+    from dpip.simple.client.index_client import Fetched
     from dpip.store.catalog.catalog import Catalog
 
 
@@ -26,22 +23,19 @@ async def store_page(
     *,
     now: float,
     source: str = DEFAULT_SOURCE,
-    before_storing: Callable[[Project], None] | None = None,
 ) -> None:
     """Store a changed page with its tombstones. Raises the errors of the catalog.
 
     `source` is the name of its source in the routing table, `now` seconds since the epoch.
-    `before_storing` gets the page as the catalog will return it.
     """
     assert fetched.project is not None, "an unchanged page is not stored"
     project = dataclasses.replace(fetched.project, name=name)
-    before = catalog.page_record(name)
+    before, sender = catalog.page_record(name), fetched.validators.sender
     if before is not None and before.source == source and before.has_serial(project.last_serial):
         # The stored yanks may be news from a peer, which a cache in front of the index lacks.
         stored = await asyncio.to_thread(catalog.project, name)
-        project = project if stored is None else keep_yanked(project, stored)
-    if before_storing is not None:
-        before_storing(catalog.with_known_facts(project))
+        if stored is not None and (with_yanks := keep_yanked(project, stored)) != project:
+            project, sender = with_yanks, before.sender or sender
     record = PageRecord(
         name=name,
         confirmed_at=now,
@@ -51,9 +45,9 @@ async def store_page(
         status=project.status,
         source=source,
         origin=fetched.index_url,
+        sender=sender,
     )
     # Filters and merges replace the project, and then the response no longer stands for it.
-    response, decoded = fetched.received or (None, None)
-    response = response if project == decoded else None
+    response = fetched.response if project == fetched.decoded else None
     reasons = removal_reasons(project, fetched.left_out)
     await asyncio.wrap_future(catalog.put_page(record, project, reasons, response))

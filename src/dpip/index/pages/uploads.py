@@ -20,9 +20,10 @@ from dpip.http.urls import without_credentials
 from dpip.ipfs.unixfs.importer import FileHasher
 from dpip.simple.archive_metadata import describe
 from dpip.simple.filenames import is_distribution_of
+from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes
 from dpip.simple.server.upload import FileExists, Upload, UploadForbidden
-from dpip.store.catalog.catalog import ArchiveRecord
+from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.content_store import ipfs_errors
 from dpip.store.private_packages import format_time
 
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from dpip.index.files.restricted_files import PrivateFiles
-    from dpip.index.pages.sources import PageSources
+    from dpip.index.pages.cache import PageCache
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.private_packages import ImportedFile, PrivatePackages
@@ -41,8 +42,9 @@ READ_SIZE = 2**20
 class PrivateUploads:
     """Stores verified uploads. `on_route_change` applies the new routing table.
 
-    `on_use` notes the use of archives. One that was downloaded before it is uploaded is then not
-    removed by a running round of the size limit.
+    `pages_of` returns the pages of a source in that table. `on_use` notes the use of archives. One
+    that was downloaded before it is uploaded is then not removed by a running round of the size
+    limit.
     """
 
     def __init__(
@@ -51,7 +53,8 @@ class PrivateUploads:
         private: PrivatePackages,
         archives: ArchiveStore,
         catalog: Catalog,
-        sources: PageSources,
+        routes: Callable[[], Routes],
+        pages_of: Callable[[str], PageCache],
         on_route_change: Callable[[], None],
         private_files: PrivateFiles,
         on_use: Callable[[list[str]], None],
@@ -59,8 +62,9 @@ class PrivateUploads:
         self._private = private
         self._archives = archives
         self._catalog = catalog
-        self._sources = sources
-        self._pages = sources.pages[PRIVATE]
+        self._routes = routes
+        self._pages_of = pages_of
+        self._pages = pages_of(PRIVATE)
         self._on_route_change = on_route_change
         self._private_files = private_files
         self._on_use = on_use
@@ -97,13 +101,13 @@ class PrivateUploads:
 
     async def _check_complete(self, name: str, files: Sequence[ImportedFile]) -> None:
         """Raise UploadForbidden unless the files include all that the name has now."""
-        source = self._sources.routes.source_of(name)
+        source = self._routes().source_of(name)
         if source == PRIVATE:
             return
         if source != DEFAULT_SOURCE:
             # Upstream is not asked, as that would reveal the name.
             with contextlib.suppress(DpipError):
-                await self._sources.pages[source].confirmed(name)
+                await self._pages_of(source).get(PageRequest(name, Freshness.CONFIRMED))
         record, page = self._catalog.page_record(name), self._catalog.project(name)
         if record is None or record.absent or record.source != source or page is None:
             return
@@ -131,7 +135,7 @@ class PrivateUploads:
         self._private.add_project(zip(files, uploads, strict=True), source, format_time(now))
 
     def _check_team(self, name: str) -> None:
-        if self._sources.routes.source_of(name) == TEAM:
+        if self._routes().source_of(name) == TEAM:
             raise UploadForbidden(
                 f"{name!r} comes only from the team's node", hint="publish it there"
             )

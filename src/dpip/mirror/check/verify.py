@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 
     from dpip.ipfs.disk.archives import Archives
     from dpip.ipfs.disk.fsck import Expected
-    from dpip.store.catalog.catalog import ArchiveRecord, Catalog
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.records import ArchiveRecord
     from dpip.store.databases import Databases
 
 MARK = "verify"

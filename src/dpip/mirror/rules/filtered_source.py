@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from dpip.simple.client.upstream import Validators
 from dpip.simple.model import ProjectEntry
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -20,7 +19,8 @@ if TYPE_CHECKING:
     from dpip.index.protocols import PageFetcher
     from dpip.mirror.rules.read_metadata import MetadataFilter
     from dpip.mirror.rules.scope import MirrorScope
-    from dpip.simple.client.upstream import Fetched
+    from dpip.simple.client.index_client import Fetched
+    from dpip.simple.response import Validators
     from dpip.store.catalog.catalog import Catalog
 
 _MARK = "rules-"
@@ -39,7 +39,7 @@ def validators_under_rules(known: Validators | None, rules: str) -> Validators |
     mark, _, etag = known.etag.partition(" ")
     if not rules or mark != _MARK + rules:
         return None
-    return Validators(etag or None, known.last_modified)
+    return replace(known, etag=etag or None)
 
 
 def has_rules(etag: str | None) -> bool:

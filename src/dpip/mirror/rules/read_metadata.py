@@ -15,7 +15,7 @@ from dpip.index.files.archive_metadata import NotAnSdist, NotAWheel
 from dpip.mirror.rules.filters import NO_RELEASES
 from dpip.mirror.rules.metadata_rules import field_values
 from dpip.simple.archive_metadata import MAX_METADATA
-from dpip.simple.client.upstream import metadata_url
+from dpip.simple.client.index_client import metadata_url
 from dpip.simple.render import file_key
 from dpip.simple.repository import FileNotFound
 from dpip.store.catalog.file_records import to_records
@@ -23,7 +23,6 @@ from dpip.store.catalog.file_records import to_records
 if TYPE_CHECKING:
     from packaging.version import Version
 
-    from dpip.index.files.files import Files
     from dpip.index.protocols import FileFetcher
     from dpip.mirror.rules.filters import ExcludedReleases, ParsedFile
     from dpip.mirror.rules.metadata_rules import MetadataRules
@@ -79,15 +78,6 @@ class MetadataFilter:
             return await self._read(record)
         except (FileNotFound, NotAWheel, NotAnSdist):
             return None
-
-
-def read_through(files: Callable[[], Files]) -> ReadMetadata:
-    """Return a function that reads metadata like the server does; `files` is called lazily."""
-
-    def read(record: FileRecord) -> Awaitable[bytes]:
-        return files().metadata_of(record)
-
-    return read
 
 
 def read_sidecars(upstream: FileFetcher) -> ReadMetadata:

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING
 
 from dpip.index.pages.storing import store_page
 from dpip.mirror.rules.read_metadata import known_exclusions
-from dpip.simple.client.upstream import Fetched, Validators
+from dpip.simple.client.index_client import Fetched
+from dpip.simple.response import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog.catalog import PageRecord
+from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import Reason
 
 if TYPE_CHECKING:
@@ -39,15 +40,15 @@ async def _project(
     reason = scope.excludes(name)
     if reason is not None:
         absent = PageRecord(name, now, absent=True)
-        buried = catalog.put_page_record(absent, reason=Reason.FILTERED, detail=reason)
+        buried = catalog.put_absence(absent, reason=Reason.FILTERED, detail=reason)
         await asyncio.wrap_future(buried)
         await asyncio.wrap_future(queue.remove(name))
         return True
-    page = catalog.project(name)
-    if page is None:
+    record, page = catalog.page_record(name), catalog.project(name)
+    if record is None or page is None:
         return False
     project, left_out = scope.filter_page(page, known_exclusions(catalog, scope, page))
     if left_out:
-        fetched = Fetched(project, Validators(), left_out)
+        fetched = Fetched(project, Validators(sender=record.sender), left_out)
         await store_page(catalog, name, fetched, now=now)
     return bool(left_out)

@@ -17,10 +17,9 @@ from dpip.index.pages.storing import store_page
 from dpip.mirror.rules.filtered_source import FilteredPages
 from dpip.mirror.sync.due import PageSummary, RetryDelays, is_absence_confirmed, judge_page
 from dpip.mirror.sync.plan import SyncPlanner
-from dpip.simple.client.upstream import Fetched, Validators
 from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog.catalog import ArchiveRecord, PageRecord
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED
 from dpip.store.soundness import hash_archive
 
@@ -35,6 +34,7 @@ if TYPE_CHECKING:
     from dpip.mirror.sync.due import FollowedProject
     from dpip.mirror.sync.plan import FindChangelog
     from dpip.mirror.sync.queue import SyncQueue
+    from dpip.simple.client.index_client import Fetched
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
@@ -203,7 +203,7 @@ class Sync:
         record = self._catalog.page_record(one.name)
         stored = record is not None and not record.absent and record.source == DEFAULT_SOURCE
         stored = stored and record is not None and record.is_from(self._index_url())
-        known = Validators(record.etag, record.last_modified) if record and stored else None
+        known = record.validators if record and stored else None
         before = None
         if record is not None and stored:
             before = PageSummary(record.serial, empty=not self._catalog.files(one.name))
@@ -213,7 +213,7 @@ class Sync:
             if not is_absence_confirmed(listed=one.listed, stored=stored, failures=one.failures):
                 return "upstream lists the project, but its page is missing"
             absent = PageRecord(one.name, self._now(), absent=True)
-            await asyncio.wrap_future(self._catalog.put_page_record(absent))
+            await asyncio.wrap_future(self._catalog.put_absence(absent))
             return ""
         return await self._record(one, record, before, fetched)
 
@@ -228,8 +228,7 @@ class Sync:
         if page is None:
             if before is None or record is None:
                 raise UpstreamInvalid(f"upstream answers 304 for {one.name!r}, which is not stored")
-            confirmed = dataclasses.replace(record, confirmed_at=now)
-            await asyncio.wrap_future(self._catalog.put_page_record(confirmed))
+            await asyncio.wrap_future(self._catalog.confirm_page(record, now))
             return judge_page(before, before, one.serial, one.failures).problem
         blank = not page.files and not fetched.left_out and page.status != QUARANTINED
         answer = PageSummary(page.last_serial, empty=blank)

@@ -27,11 +27,11 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.guard.serving import GuardedPages
     from dpip.ipc.owner import Owner
     from dpip.ipfs.blockstore import Blockstore
     from dpip.node.access.private_packages import PackageAccess
     from dpip.node.guarding import Guarding
+    from dpip.simple.page import PageSource
     from dpip.simple.repository import FileSource
     from dpip.simple.server.responses import Handler
 
@@ -61,7 +61,7 @@ class View:
     """What one kind of caller may have."""
 
     is_reader: bool
-    pages: GuardedPages | PublicPages
+    pages: PageSource
     files: FileSource
     blocks: Blockstore
 
@@ -98,9 +98,10 @@ class Policy:
         access: PackageAccess,
         guarding: Guarding,
         owner: Owner,
+        pages: PageSource,
         files: FileSource,
-        with_remote: Callable[[Blockstore], Blockstore],
         *,
+        with_remote: Callable[[Blockstore], Blockstore],
         require_rules: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._require_rules = require_rules
@@ -113,12 +114,10 @@ class Policy:
         def guarded(blocks: Blockstore) -> Blockstore:
             return GuardedBlockstore(with_remote(blocks), guarding.content)
 
-        self.readers = View(
-            True, guarding.pages, access.reader_files(files), guarded(access.reader_blocks)
-        )
+        self.readers = View(True, pages, access.reader_files(files), guarded(access.reader_blocks))
         self.everybody = View(
             False,
-            PublicPages(guarding.pages, access.index.is_private),
+            PublicPages(pages, access.index.is_private),
             access.public_files(files),
             guarded(access.public_blocks),
         )

@@ -33,14 +33,13 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
-    from dpip.guard.serving import GuardedPages
     from dpip.index.files.restricted_files import PrivateFiles
     from dpip.ipc.owner import Owner
     from dpip.node.index import Index
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.repository import ArrivingFile, FileSource, StoredPage, WholeFile
-    from dpip.simple.routing import RoutedPages
+    from dpip.simple.page import Page, PageRequest, PageSource
+    from dpip.simple.repository import ArrivingFile, FileSource, WholeFile
     from dpip.simple.server.file_responses import FileHandler, ServeFile
     from dpip.simple.server.responses import Handler
     from dpip.store.stores import Stores
@@ -243,38 +242,27 @@ class BlockAccessControl:
 class PublicPages:
     """A PageSource without the projects for which `hidden` is true."""
 
-    def __init__(self, pages: RoutedPages | GuardedPages, hidden: Callable[[str], bool]) -> None:
+    def __init__(self, pages: PageSource, hidden: Callable[[str], bool]) -> None:
         self._pages = pages
         self._hidden = hidden
         self._key = secrets.token_bytes(16)
 
-    def cached(self, name: str) -> StoredPage | None:
-        """Return a page that is in memory."""
-        return None if self._hidden(name) else self._pages.cached(name)
-
-    async def page(self, name: str) -> StoredPage:
+    async def get(self, request: PageRequest) -> Page:
         """Return a page. Raises ProjectNotFound for hidden projects, as for unknown ones."""
-        return await self._read(name, self._pages.page)
-
-    async def confirmed(self, name: str) -> StoredPage:
-        """Return a page as its source has it now."""
-        return await self._read(name, self._pages.confirmed)
-
-    async def only_stored(self, name: str) -> StoredPage:
-        """Return a page with the files that are stored here."""
-        return await self._read(name, self._pages.only_stored)
-
-    async def _read(self, name: str, read: Callable[[str], Awaitable[StoredPage]]) -> StoredPage:
+        name = request.name
         if not self._hidden(name):
-            return await read(name)
+            return await self._pages.get(request)
         # The random name is always the same for a project, so that the node caches its absence,
         # as for any unknown name.
         unknown = hmac.digest(self._key, name.encode(), "sha256").hex()
         try:
-            await read(unknown)
+            await self._pages.get(replace(request, name=unknown))
         except DpipError as error:
             message = error.message.replace(unknown, name)
-            raise type(error)(message, hint=error.hint, retry_after=error.retry_after) from None
+            context = {key: value for key, value in error.context.items() if value != unknown}
+            raise type(error)(
+                message, hint=error.hint, retry_after=error.retry_after, **context
+            ) from None
         raise ProjectNotFound(f"there is no project {name!r}")
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:

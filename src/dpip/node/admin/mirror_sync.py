@@ -9,10 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.http.pip_config import connection_settings
 from dpip.mirror import mirror
-from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
+from dpip.mirror.rules.read_metadata import MetadataFilter
 from dpip.mirror.sync.queue import SyncQueue
 from dpip.mirror.sync.sync import Sync, SyncLimits
-from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -21,6 +20,7 @@ if TYPE_CHECKING:
     from dpip.index.files.files import Files
     from dpip.index.files.traffic import Traffic
     from dpip.node.index import Index
+    from dpip.node.pages import Pages
     from dpip.settings import Settings
     from dpip.store.stores import Stores
 
@@ -36,6 +36,7 @@ class NodeSync:
         stored: Stores,
         index: Index,
         *,
+        pages: Pages,
         downloader: Downloader,
         files: Files,
         traffic: Traffic,
@@ -43,6 +44,7 @@ class NodeSync:
         self._settings = settings
         self._stored = stored
         self._index = index
+        self._pages = pages
         self._downloader = downloader
         self._files = files
         self._traffic = traffic
@@ -81,17 +83,17 @@ class NodeSync:
         # What clients got from peers meanwhile is counted too.
         work.round.from_peers = min(work.round.files, traffic.total["peer_files"] - files)
         work.round.bytes_saved = max(0, min(work.round.bytes, traffic.saved_by_deltas - saved))
-        self._index.sources.pages[DEFAULT_SOURCE].clear_cache()
         yield {"round": work.round, "done": True}
 
     def _build(self, configured: mirror.ConfiguredMirror, limits: SyncLimits) -> Sync:
         catalog, upstream = self._stored.catalog, self._index.upstream
-        queue, pages = SyncQueue(catalog), self._index.unfiltered()
+        queue, pages = SyncQueue(catalog), self._pages.unfiltered()
         scope = mirror.scope_of(configured, queue)
+        is_only_source = not self._index.following.indexes
         return Sync(
             upstream=pages,
             # Upstream's changelog does not cover followed indexes.
-            changelog=upstream.changelog if scope.config.changelog and pages is upstream else None,
+            changelog=upstream.changelog if scope.config.changelog and is_only_source else None,
             index_url=lambda: upstream.root,
             scope=scope,
             rules=scope.fingerprint,
@@ -100,7 +102,7 @@ class NodeSync:
             queue=queue,
             archives=self._stored.contents.files,
             downloader=self._downloader,
-            metadata_filter=MetadataFilter(catalog, read_through(lambda: self._files)),
+            metadata_filter=MetadataFilter(catalog, self._files.metadata_of),
             now=time.time,
             limits=limits,
             owner_only=self._stored.owner_files,

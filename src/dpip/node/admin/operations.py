@@ -17,11 +17,13 @@ from koinode.signing import key_id
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
+    from concurrent.futures import Future
 
     from dpip.guard.rules import Notice
     from dpip.node.admin.application import Operations
     from dpip.node.guarding import Guarding
     from dpip.node.index import Index
+    from dpip.node.pages import Pages
     from dpip.peers.koi_node import KoiNode
     from dpip.store.databases import Databases
     from dpip.store.state import State
@@ -31,7 +33,10 @@ if TYPE_CHECKING:
 class StateOperations:
     """Makes the changes of `changes.py`, and applies each before it is answered."""
 
-    def __init__(self, databases: Databases, index: Index, guarding: Guarding) -> None:
+    def __init__(
+        self, databases: Databases, index: Index, pages: Pages, guarding: Guarding
+    ) -> None:
+        self._pages = pages
         self._databases = databases
         self._index = index
         self._guarding = guarding
@@ -49,7 +54,7 @@ class StateOperations:
 
         async def accept() -> None:
             imported = msgspec.convert(files, list[ImportedFile])
-            await self._index.uploads.accept_project(name, imported, source, user)
+            await self._pages.uploads.accept_project(name, imported, source, user)
             await self.reload_rules()
 
         # If the command is interrupted, what was listed must still be applied.
@@ -59,7 +64,7 @@ class StateOperations:
     async def reload(self) -> None:
         """Apply what a command has changed by itself."""
         await self.reload_rules()
-        await self._index.refresh_uploads()
+        await self._pages.refresh_uploads()
 
     async def reload_rules(self) -> None:
         """Apply changed routes and rulings."""
@@ -74,7 +79,7 @@ class StateOperations:
             result = await asyncio.to_thread(change, **arguments)
             await self.reload_rules()
             if function in PAGE_CHANGES:
-                await self._index.refresh_upload(result)
+                await self._pages.refresh_upload(result)
             return result
 
         return update_wrapper(operation, change)  # for the signature
@@ -146,14 +151,16 @@ def team_questions(koi_node: KoiNode, membership: Membership | None, state: Stat
     return {one.__name__: one for one in (key, team)}
 
 
-def peer_changes(koi_node: KoiNode) -> Operations:
+def peer_changes(koi_node: KoiNode, forget_untrusted: Callable[[], Future[None]]) -> Operations:
     """Return the operations of `dpip peers`. Each returns the RID that it was about."""
 
     async def add_peer(argument: str) -> str:
         return await asyncio.to_thread((await koi_node.commands()).add, argument)
 
     async def remove_peer(argument: str) -> str:
-        return await asyncio.to_thread((await koi_node.commands()).remove, argument)
+        rid = await asyncio.to_thread((await koi_node.commands()).remove, argument)
+        await asyncio.wrap_future(forget_untrusted())
+        return rid
 
     async def forget_object(argument: str) -> str:
         return await asyncio.to_thread((await koi_node.commands()).forget, argument)

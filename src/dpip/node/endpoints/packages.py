@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.node.endpoints.as_upstream import AsUpstream
-from dpip.node.endpoints.stored_files import StoredFiles, counting_hits
+from dpip.index.files.hits import counting_hits
+from dpip.node.endpoints.stored_files import StoredFiles
+from dpip.node.relay.host_paths import HostPaths
 from dpip.simple.server.file_server import FileServer
 from dpip.simple.server.integrity import ProvenanceResponses
 from dpip.simple.server.page_responses import PageResponses
@@ -23,8 +24,9 @@ if TYPE_CHECKING:
     from dpip.index.files.provenance import ProvenanceStore
     from dpip.index.files.traffic import Traffic
     from dpip.node.access.policy import View
-    from dpip.node.endpoints.as_upstream import UpstreamHosts
     from dpip.node.index import Index
+    from dpip.node.pages import Pages
+    from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.settings import Settings
     from dpip.simple.server.file_responses import FileHandler, ServeFile
     from dpip.store.stores import Stores
@@ -37,16 +39,17 @@ class PackageHandlers:
     settings: Settings
     stored: Stores
     index: Index
+    own_pages: Pages
     files: Files
     provenances: ProvenanceStore
     guard: Guard
-    hosts: UpstreamHosts
+    defaults: DefaultIndexes
     traffic: Traffic
     is_owner: Callable[[Request], bool]
 
     def pages(self, view: View) -> PageResponses:
         """Build what answers `/simple/`."""
-        return PageResponses(view.pages, self.stored.catalog.metadata)
+        return PageResponses(view.pages, self.own_pages.rendered)
 
     def archives(self, view: View) -> FileHandler:
         """Build what serves a file of the node's own index, behind the rule `Access.FILES`."""
@@ -60,7 +63,7 @@ class PackageHandlers:
         stored = StoredFiles(server.answer, files=self.files, archives=contents, metadata=metadata)
         return counting_hits(stored.answer, self.traffic)
 
-    def as_upstream(self, serve_file: ServeFile, view: View) -> AsUpstream:
+    def host_paths(self, serve_file: ServeFile, view: View) -> HostPaths:
         """Build what answers `/upstream/`. It hands requests for files to `serve_file`."""
 
         def may_pass_on(name: str) -> bool:
@@ -72,10 +75,11 @@ class PackageHandlers:
                 key, filename
             )
 
-        return AsUpstream(
-            self.hosts,
+        return HostPaths(
+            self.defaults,
             view.pages,
             self.stored.catalog,
+            rendered=self.own_pages.rendered,
             serve_file=serve_file,
             read_metadata=read_metadata,
             is_private=self.index.is_private,
@@ -87,7 +91,7 @@ class PackageHandlers:
 
     def uploads(self) -> UploadServer:
         """Build what answers `/legacy/`."""
-        stored, uploads = self.stored, self.index.uploads
+        stored, uploads = self.stored, self.own_pages.uploads
         scratch, limit = stored.contents.files.scratch, self.settings.max_file_size
         return UploadServer(stored.private, uploads, scratch, max_file_size=limit)
 
@@ -98,5 +102,5 @@ class PackageHandlers:
 
     def _is_unrestricted(self) -> bool:
         # A rule that hides a file also holds for its host.
-        has_rules = self.index.filtered.has_rules or self.guard.policy.has_rules
+        has_rules = self.index.is_mirror or self.guard.policy.has_rules
         return not (self.settings.offline or has_rules)

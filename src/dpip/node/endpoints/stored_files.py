@@ -7,7 +7,6 @@ with 504. Other requests are counted.
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import TYPE_CHECKING
 
 from starlette.responses import Response
@@ -17,7 +16,6 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
-    from dpip.index.files.traffic import Traffic
     from dpip.ipfs.disk.archives import Archives
     from dpip.simple.repository import FileSource
     from dpip.simple.server.file_responses import FileHandler, RequestedFile
@@ -55,17 +53,3 @@ class StoredFiles:
         if file.is_metadata:
             return self._metadata(file.key) is not None
         return self._archives.find(file.key) is not None
-
-
-def counting_hits(serve: FileHandler, traffic: Traffic) -> FileHandler:
-    """Return `serve`, with its cache hits counted."""
-
-    async def counted(request: Request, file: RequestedFile) -> Response:
-        response = await serve(request, file)
-        is_download = request.method == "GET" and not (file.is_metadata or file.only_stored)
-        # A file that is passed on without being stored has no ranges.
-        if is_download and response.status_code == 200 and "accept-ranges" in response.headers:
-            traffic.count_response(file.key, int(response.headers["content-length"]), time.time())
-        return response
-
-    return counted

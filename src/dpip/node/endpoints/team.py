@@ -15,12 +15,12 @@ from dpip.guard.rules import Action, short_line
 from dpip.guard.team_rules import TeamRules, encode_rules
 from dpip.http.urls import without_urls
 from dpip.node.http.limits import Limits, raise_file_limit
-from dpip.simple.model import is_valid_name
+from dpip.simple.model import MEDIA_PREFIX, is_valid_name
 from dpip.simple.names import normalize
+from dpip.simple.page import Freshness, PageRequest, Purpose
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.response import PageResponse
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
-from dpip.simple.server.negotiation import PREFIX
 from dpip.simple.server.requests import BadRequest, header, read_body
 from dpip.simple.server.responses import uncached
 from dpip.simple.server.upload import token_from_header
@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 
     from dpip.node.guarding import Guarding
     from dpip.node.index import Index
+    from dpip.node.pages import Pages
     from dpip.settings import Settings
     from dpip.simple.routing import Routes
     from dpip.store.stores import Stores
@@ -61,12 +62,15 @@ class TeamServer:
         stored: Stores,
         index: Index,
         guarding: Guarding,
+        *,
+        pages: Pages,
         key: Callable[[], Awaitable[PrivateKey]],
     ) -> None:
         self._settings = settings
         self._stored = stored
         self._index = index
         self._guarding = guarding
+        self._pages = pages
         self._key = key
         self._max_waiting = raise_file_limit(Limits().connections) // 2
         """Members that wait leave half of the connections to everybody else."""
@@ -130,8 +134,9 @@ class TeamServer:
         return await self._public_page(question) if question.index else Nothing()
 
     async def _own_page(self, question: AskPage) -> Answer:
-        page = await self._guarding.pages.confirmed(question.name)
-        headers = {"content-type": f"{PREFIX}v1+json", "etag": page.etag}
+        wanted = PageRequest(question.name, Freshness.CONFIRMED, Purpose.INSTALL)
+        page = await self._pages.rendered.get(await self._pages.get(wanted))
+        headers = {"content-type": f"{MEDIA_PREFIX}v1+json", "etag": page.etag}
         if page.etag == question.etag:
             return PageAnswer(PageResponse("", 304, headers))
         return PageAnswer(PageResponse("", 200, headers, page.json))
@@ -143,16 +148,20 @@ class TeamServer:
             return Nothing()
         try:
             page = await asyncio.wait_for(
-                self._index.pages.confirmed(name), self._settings.timeouts.team_page
+                self._pages.upstream.get(PageRequest(name, Freshness.CONFIRMED)),
+                self._settings.timeouts.team_page,
             )
         except TimeoutError:
             return Nothing()
-        record, stored = catalog.page_record(name), await asyncio.to_thread(catalog.response, name)
+        record, stored = (
+            catalog.page_record(name),
+            await asyncio.to_thread(lambda: page.content.response),
+        )
         if record is None or stored is None or stored.url != f"{question.index}{name}/":
             return Nothing()
         if stored.has_login or not stored.accepts_json:
             return Nothing()
-        headers = stored.headers | (_STALE if page.stale else {})
+        headers = stored.headers | (_STALE if page.is_stale else {})
         if question.etag is not None and question.etag == record.etag:
             stored = PageResponse(stored.url, 304, headers)
         # A client certificate or a VPN may protect the index. The member then shares as little.

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from dpip.node.guarding import Guarding
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
+    from dpip.node.pages import Pages
     from dpip.node.supervisor import Supervisor
     from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
@@ -94,6 +95,7 @@ class Metrics:
     settings: Settings
     catalog: Catalog
     index: Index
+    pages: Pages
     origin: OriginSource
     traffic: Traffic
     stats: RequestStats
@@ -117,7 +119,7 @@ class Metrics:
             "dpip_archive_bytes": ("Bytes of the stored archives.", stored["archive_bytes"]),
             "dpip_upstream_questions": (
                 "Requests to upstream for project pages since start.",
-                self.index.sources.requests,
+                self.pages.requests,
             ),
             "dpip_upstream_transfers": (
                 "File downloads started since start.",
@@ -142,7 +144,7 @@ class Metrics:
         if not self.settings.offline:
             values["dpip_upstream_up"] = (
                 "1 if the upstream index answered the last request, else 0.",
-                self.index.upstream.failure is None,
+                self.index.upstream.health.failure is None,
             )
         values |= _download_metrics(self.traffic)
         for name, (text, value) in values.items():

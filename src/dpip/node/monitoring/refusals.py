@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
-from dpip.node.endpoints.as_upstream import NotOnThisIndex
+from dpip.node.relay.errors import NotOnThisIndex
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.repository import FileNotFound, NotStored, ProjectNotFound, UpstreamUnavailable
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.guard.rules import Notice
+    from dpip.index.protocols import PageFetcher
     from dpip.node.index import Index
     from dpip.store.stores import Stores
     from dpip.timeouts import Timeouts
@@ -146,6 +147,7 @@ class Refusals:
         stored: Stores,
         *,
         timeouts: Timeouts,
+        mirrored: PageFetcher,
         untrusted_peer: Callable[[str], str | None],
         withheld: Callable[[list[str]], Notice | None] = lambda _: None,
     ) -> None:
@@ -153,6 +155,7 @@ class Refusals:
         self._withheld = withheld
         self._recent = recent
         self._index = index
+        self._mirrored = mirrored
         self._stored = stored
         self._untrusted_peer = untrusted_peer
 
@@ -237,7 +240,7 @@ class Refusals:
             return Refusal(name, refusal.error, message, "see `dpip rules route list`")
         if refusal.error in _UNKNOWN and (rule := await self._rule(name)) is not None:
             return rule
-        if refusal.error in _UNAVAILABLE and (failure := self._index.upstream.failure):
+        if refusal.error in _UNAVAILABLE and (failure := self._index.upstream.health.failure):
             message = f"The upstream index does not answer. {failure.message}"[:LONGEST_TEXT]
             if name not in failure.message:
                 # The last request that failed was for another project.
@@ -250,14 +253,14 @@ class Refusals:
 
     async def _rule(self, name: str) -> Refusal | None:
         """Return the rule of a mirror that excludes a project, or most of its missing files."""
-        if not self._index.filtered.has_rules or self._index.is_private(name):
+        if not self._index.is_mirror or self._index.is_private(name):
             return None
         left_out: Counter[str] = Counter()
         with contextlib.suppress(DpipError, TimeoutError):
             try:
                 # A stored page does not tell what is missing from it.
                 async with asyncio.timeout(self._timeouts.refusal_reason):
-                    left_out.update((await self._index.filtered.fetch(name)).left_out.values())
+                    left_out.update((await self._mirrored.fetch(name)).left_out.values())
             except ProjectNotFound as error:
                 return Refusal(name, error.slug, error.message, error.hint) if error.hint else None
         for reason, _ in left_out.most_common(1):

@@ -174,7 +174,7 @@ class Readiness:
         return self._disk
 
     def _upstream(self) -> Problem | None:
-        failure = self._index.upstream.failure
+        failure = self._index.upstream.health.failure
         if failure is None or self._settings.offline:
             return None
         return Problem(

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from packaging.metadata import RawMetadata
 
     from dpip.simple.model import File, Project
-    from dpip.store.catalog.catalog import ArchiveRecord
+    from dpip.store.catalog.records import ArchiveRecord
     from dpip.store.stores import Stores
 
 MAX_METADATA = 256 * 1024

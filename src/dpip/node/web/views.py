@@ -165,7 +165,7 @@ class Views:
             "peers": peers,
             "picture": arrange(peers),
             "upstream": site.index.upstream.url if visitor.is_owner else "",
-            "upstream_fails": site.index.upstream.failure is not None,
+            "upstream_fails": site.index.upstream.health.failure is not None,
             "week": plot_week(site.traffic.hours, time.time()),
         }
 

@@ -20,10 +20,9 @@ if TYPE_CHECKING:
 
 _DDL = """
 CREATE TABLE IF NOT EXISTS pending (name TEXT PRIMARY KEY, stamp INTEGER NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS applied (name TEXT PRIMARY KEY, etag TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS meta (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 """
-FORMAT = DatabaseFormat(PEER_DATABASE_FORMAT, lambda: _DDL, ("pending", "applied", "meta"))
+FORMAT = DatabaseFormat(PEER_DATABASE_FORMAT, lambda: _DDL, ("pending", "meta"))
 _CURSOR = "cursor"
 
 
@@ -73,14 +72,13 @@ class PeerDatabase:
         """Unmark a project, unless there was more news since `stamp`."""
         self._run("DELETE FROM pending WHERE name=? AND stamp=?", name, stamp)
 
-    def applied_etag(self, name: str) -> str | None:
-        """Return the ETag of the last page that was imported from a peer."""
-        row = self._one("SELECT etag FROM applied WHERE name=?", name)
-        return row[0] if row else None
+    def sender(self, name: str) -> str:
+        """Return the key hash of the peer that has last described a project; "" for this node."""
+        return self.get_value(f"sender of {name}")
 
-    def set_applied_etag(self, name: str, etag: str) -> None:
-        """Store the ETag of a page imported from a peer, so that it is not published as our own."""
-        self._run("REPLACE INTO applied VALUES (?,?)", name, etag)
+    def set_sender(self, name: str, key_hash: str) -> None:
+        """Store which peer has described a project. The KOI cache does not keep that."""
+        self.set_value(f"sender of {name}", key_hash)
 
     def _one(self, query: str, *values: Any) -> Any:
         rows = self._all(query, *values)

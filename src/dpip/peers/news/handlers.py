@@ -37,9 +37,10 @@ log = logging.getLogger(__name__)
 class NewsHandlers:
     """Handles news from peers.
 
-    `on_news` is called with a project's name when its news is stored. `on_hint` is called with the
-    name, the page's CID (None: deleted) and the sender if an untrusted peer has another version.
-    Both are called on the KOI node's processing thread.
+    `on_news` is called with a project's name when its news is stored, and with the sender if the
+    news describes the whole project. `on_hint` is called with the name, the page's CID (None:
+    deleted) and the sender if an untrusted peer has another version. Both are called on the KOI
+    node's processing thread.
     """
 
     def __init__(
@@ -47,7 +48,7 @@ class NewsHandlers:
         trust: Trust,
         heads: IndexHeads,
         *,
-        on_news: Callable[[str], None],
+        on_news: Callable[[str, KoiNetNode | None], None],
         on_hint: Callable[[str, str | None, KoiNetNode | None], None],
     ) -> None:
         self._trust = trust
@@ -120,7 +121,8 @@ class NewsHandlers:
             return None
         name = project_of(kobj.rid)
         if name is not None:
-            self._on_news(name)
+            # The record of a project has a digest of its files, so its sender answers for all.
+            self._on_news(name, kobj.sender if isinstance(kobj.rid, PypiProject) else None)
         return None
 
     def catch_up(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> Outcome:

@@ -14,19 +14,21 @@ from typing import TYPE_CHECKING
 from dpip.peers.news import records
 from dpip.peers.news.publisher import page_cid
 from dpip.peers.news.records import is_newer, page_of
-from dpip.simple.client.upstream import Fetched, Validators
+from dpip.simple.client.index_client import Fetched
 from dpip.simple.model import keep_yanked
 from dpip.simple.repository import UpstreamUnavailable
+from dpip.simple.response import Validators
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.senders import PEER_SENDER
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from dpip.index.pages.pages import Pages
+    from dpip.index.pages.cache import PageCache
     from dpip.peers.news.database import PeerDatabase
     from dpip.peers.news.records import ProjectClaim
+    from dpip.peers.news.trust import Trust
     from dpip.simple.model import Project
-    from dpip.store.catalog.catalog import Catalog, PageRecord
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.records import PageRecord
     from koinode import Cache, KoiNetNode
 
 log = logging.getLogger(__name__)
@@ -36,7 +38,7 @@ MAX_RECHECKS = 10_000
 
 
 class NewsImporter:
-    """Imports news of projects from the default source. `is_private`: a name is private here."""
+    """Imports news of projects from the default source, as far as `trust` allows."""
 
     def __init__(
         self,
@@ -44,15 +46,15 @@ class NewsImporter:
         catalog: Catalog,
         database: PeerDatabase,
         cache: Cache,
-        pages: Pages,
-        is_private: Callable[[str], bool],
+        pages: PageCache,
+        trust: Trust,
         loop: asyncio.AbstractEventLoop | None = None,
     ) -> None:
         self._catalog = catalog
         self._database = database
         self._cache = cache
         self._pages = pages
-        self._is_private = is_private
+        self._trust = trust
         self._loop = loop or asyncio.get_running_loop()
         self._work = asyncio.Event()
         self._rechecks: dict[str, str | None] = {}
@@ -60,8 +62,10 @@ class NewsImporter:
         self.untrusted: dict[str, KoiNetNode] = {}
         """The last projects that untrusted peers have reported, each with its last peer."""
 
-    def add_news(self, name: str) -> None:
+    def add_news(self, name: str, sender: KoiNetNode | None) -> None:
         """Mark a project as having news, durably. Thread-safe."""
+        if sender is not None:
+            self._database.set_sender(name, sender.id)
         self._database.add_pending(name)
         self._loop.call_soon_threadsafe(self._work.set)
 
@@ -106,7 +110,7 @@ class NewsImporter:
 
     async def _import(self, name: str) -> None:
         record = self._catalog.page_record(name)
-        if self._is_private(name) or (record is not None and record.source != DEFAULT_SOURCE):
+        if self._trust.is_private(name) or (record is not None and record.source != DEFAULT_SOURCE):
             return
         found = records.project(self._cache, name)
         if found is None:
@@ -137,13 +141,12 @@ class NewsImporter:
             await self._store(project, record.confirmed_at)
 
     async def _store(self, project: Project, at: float) -> None:
-        name = project.name
-        await self._pages.store_news(
-            name,
-            Fetched(project, Validators()),
-            at=at,
-            on_rendered=lambda etag: self._database.set_applied_etag(name, etag),
-        )
+        name, peer = project.name, self._database.sender(project.name)
+        # The KOI cache still has the news of a peer that is no longer trusted.
+        if not self._trust.believes(peer):
+            return
+        fetched = Fetched(project, Validators(sender=PEER_SENDER + peer))
+        await self._pages.store_news(name, fetched, at)
         log.info("imported %s from a peer: %d files", name, len(project.files))
 
     async def _expire_all(self) -> None:
@@ -160,7 +163,7 @@ class NewsImporter:
     def _differs(self, name: str, claimed: str | None) -> bool:
         """Return whether the stored page differs from the reported one."""
         record = self._catalog.page_record(name)
-        if self._is_private(name) or record is None or record.source != DEFAULT_SOURCE:
+        if self._trust.is_private(name) or record is None or record.source != DEFAULT_SOURCE:
             return False
         if record.absent:
             return claimed is not None

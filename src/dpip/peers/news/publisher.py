@@ -26,14 +26,16 @@ from dpip.peers.news.records import is_newer, news_of, removal_news
 from dpip.peers.news.rids import PypiProject
 from dpip.simple.json_codec import decode_project
 from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.senders import PEER_SENDER
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.peers.news.database import PeerDatabase
     from dpip.simple.model import Project
-    from dpip.simple.repository import StoredPage
-    from dpip.store.catalog.catalog import Catalog, PageRecord
+    from dpip.simple.render import RenderedPage
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.records import PageRecord
     from koinode import Cache, KnowledgeObject
     from koinode.processor.interface import ProcessorInterface
 
@@ -132,16 +134,20 @@ class NewsPublisher:
             known = records.file_rids(self._cache, name)
             was_published = any(map(self._cache.read, (PypiProject(name), *known)))
             return removal_news(name, known) if was_published else []
-        if self._database.applied_etag(name) == page.etag or self._is_outdated(record):
+        if record.sender.startswith(PEER_SENDER) or self._is_known(record, page):
             return []
+        self._database.set_sender(name, "")
         return self._page_news(record, page)
 
-    def _is_outdated(self, record: PageRecord) -> bool:
-        """Return whether the network has newer news than this page, which may be from a cache."""
-        newest = records.project(self._cache, record.name)
-        return newest is not None and is_newer(*newest, record)
+    def _is_known(self, record: PageRecord, page: RenderedPage) -> bool:
+        """Return whether a peer has published the same page, or the network has a newer one."""
+        if (newest := records.project(self._cache, record.name)) is None:
+            return False
+        # The same news with a later time would undo a deletion that another node has seen.
+        is_repeated = self._database.sender(record.name) and newest[0].page == page_cid(page.json)
+        return bool(is_repeated) or is_newer(*newest, record)
 
-    def _page_news(self, record: PageRecord, page: StoredPage) -> list[KnowledgeObject]:
+    def _page_news(self, record: PageRecord, page: RenderedPage) -> list[KnowledgeObject]:
         project = with_origins(decode_project(page.json), self._catalog)
         if any(self._is_secret(file.url, record.origin) for file in project.files):
             # Peers download from these URLs and write them into lock files, so no others will do.

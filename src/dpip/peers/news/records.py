@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from datetime import datetime
 
-    from dpip.store.catalog.catalog import PageRecord
+    from dpip.store.catalog.records import PageRecord
     from koinode import Cache
 
 

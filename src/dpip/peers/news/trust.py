@@ -86,6 +86,10 @@ class Trust:
         """Return whether a node is trusted; unsigned messages never are."""
         return sender is not None and sender.names_key and sender.id in self.nodes
 
+    def believes(self, key_hash: str) -> bool:
+        """Return whether what the node with a key hash has said before still counts."""
+        return key_hash in self.nodes and KoiNetNode("peer", key_hash) not in self.blocked
+
     def is_hidden(self, rid: str) -> bool:
         """Return whether the news with a RID, as text, is kept from peers."""
         if not rid.startswith((f"{PypiProject.text}:", f"{PypiFile.text}:")):

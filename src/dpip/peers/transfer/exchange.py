@@ -24,7 +24,8 @@ from dpip.peers.peer import PeerFailed
 from dpip.peers.protocol import PREFIX_LENGTH, ContentKind, Stage
 from dpip.peers.transfer.follow import SLOW_PENALTY, Follower, Wanted
 from dpip.peers.transfer.server import SharedContent
-from dpip.peers.transfer.verification import DigestVerifier, page_verifier
+from dpip.peers.transfer.verification import DigestVerifier, SignatureVerifier, page_verifier
+from dpip.store.catalog.senders import cluster_sender
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from dpip.peers.peer import Peer
     from dpip.peers.transfer.deltas import Recipes
     from dpip.peers.transfer.verification import DocumentVerifier
-    from dpip.simple.client.upstream import PageVersion
+    from dpip.simple.client.index_client import PageVersion
     from dpip.store.catalog.file_records import FileRecord
 
     IsShared = Callable[[], Awaitable[bool]]
@@ -178,6 +179,12 @@ class PeerExchange:
     def has_pages(self) -> bool:
         """Whether there are peers, and their pages can be verified."""
         return self._can_verify_pages and bool(self._table.usable())
+
+    def sender(self, version: PageVersion) -> str:
+        """Return the name of the cluster if a page is believed for its signature; else ""."""
+        secret = self._network.local.secret
+        is_signed = isinstance(page_verifier(version, secret), SignatureVerifier)
+        return cluster_sender(secret) if is_signed else ""
 
     def page(
         self, project: str, version: PageVersion, *, is_update: bool

@@ -56,7 +56,7 @@ class ProxyKind(enum.Enum):
     FILTER = "it is a cache that also withholds releases, so only its own pages count"
 
 
-class IndexClient:
+class ProjectPages:
     """Reads project pages from all indexes. Thread-safe.
 
     `urls` are in order of priority and may contain credentials. `now` is used as the current time
@@ -260,7 +260,7 @@ def max_age(headers: Mapping[str, str]) -> float:
 class SharedPages:
     """Project pages, cached in memory for all builds of a run."""
 
-    def __init__(self, pages: IndexClient) -> None:
+    def __init__(self, pages: ProjectPages) -> None:
         self._pages = pages
         self._kept: dict[str, ProjectPage | UnavailableFact] = {}
         self._lock = threading.Lock()

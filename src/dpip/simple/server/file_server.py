@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from dataclasses import replace
 from typing import TYPE_CHECKING, Literal
@@ -12,6 +11,9 @@ from starlette.responses import Response
 
 from dpip.errors import DpipError
 from dpip.simple.filenames import release_of
+from dpip.simple.model import version_in
+from dpip.simple.page import Freshness, PageRequest, Purpose
+from dpip.simple.render import file_key, file_keys
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
@@ -21,7 +23,7 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
 )
 from dpip.simple.server.file_responses import METADATA_SUFFIX, FileResponses
-from dpip.simple.server.lock_writers import locks_all_files, same_release
+from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.page_responses import naming_outage
 from dpip.simple.server.requests import BadRequest
 
@@ -30,7 +32,8 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
-    from dpip.simple.repository import FileSource, PageSource
+    from dpip.simple.page import PageSource
+    from dpip.simple.repository import FileSource
     from dpip.simple.server.file_responses import RequestedFile
 
 _AGAIN = "again"
@@ -97,17 +100,23 @@ class FileServer:
         wheel = filename.removesuffix(METADATA_SUFFIX)
         if wheel == filename or not (release := release_of(wheel)):
             return None
+        # Tools read the metadata of any wheel of a release.
         with contextlib.suppress(ProjectNotFound):
-            page = await self._source.only_stored(release[0])
-            for key, other in await asyncio.to_thread(same_release, page, wheel):
+            stored = PageRequest(release[0], Freshness.STORED, Purpose.INSTALL)
+            for key, other in await self._wheels_of_release(stored, wheel):
                 return key, other + METADATA_SUFFIX
         # Of releases for other platforms, `dpip prefetch` stores only metadata.
         with contextlib.suppress(DpipError):
-            page = await self._source.page(release[0])
-            for key, other in await asyncio.to_thread(same_release, page.complete or page, wheel):
+            for key, other in await self._wheels_of_release(PageRequest(release[0]), wheel):
                 if self._stored_metadata(key) is not None:
                     return key, other + METADATA_SUFFIX
         return None
+
+    async def _wheels_of_release(self, request: PageRequest, wheel: str) -> list[tuple[str, str]]:
+        """Return key and name of the wheels on a page that have the version of another."""
+        project, version = await (await self._source.get(request)).decode(), version_in(wheel)
+        wheels = (file for file in project.files if file.is_wheel)
+        return [(file_key(f), f.filename) for f in wheels if version_in(f.filename) == version]
 
     async def _listed(self, key: str, filename: str) -> Literal["yes", "no", "maybe"]:
         """Fetch the project page of a file, and return whether it lists the file.
@@ -119,11 +128,12 @@ class FileServer:
         if release is None:
             return "no"
         try:
-            page = await self._source.confirmed(release[0])
+            page = await self._source.get(PageRequest(release[0], Freshness.CONFIRMED))
+            project = await page.decode()
         except UpstreamUnavailable:
             return "no" if self._offline else "maybe"
         except DpipError:
             return "no"
-        if key.encode() in page.json:
+        if key in file_keys(project.files):
             return "yes"
-        return "maybe" if page.stale and not self._offline else "no"
+        return "maybe" if page.is_stale and not self._offline else "no"

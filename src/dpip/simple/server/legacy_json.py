@@ -12,6 +12,7 @@ look as if there were none.
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
@@ -20,25 +21,24 @@ from packaging.version import InvalidVersion, Version
 from starlette.responses import Response
 
 from dpip.errors import DpipError
-from dpip.simple import json_codec
 from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize
-from dpip.simple.render import file_key
+from dpip.simple.page import PageRequest, Purpose
+from dpip.simple.render import file_key, served_urls
 from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvalid
 from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.requests import PUBLIC_URL, header
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
 
     from starlette.requests import Request
 
     from dpip.simple.model import File, Project
-    from dpip.simple.repository import PageSource, StoredPage
+    from dpip.simple.page import Page, PageSource
 
     ReadMetadata = Callable[[str, str], Awaitable[bytes]]
-    Relink = Callable[[StoredPage], Awaitable[StoredPage]]
 
 UNKNOWN_TIME = "1970-01-01T00:00:00Z"
 """Used if the upload time is unknown, because clients require one."""
@@ -56,7 +56,7 @@ class NoVulnerabilityData(DpipError):
 
 
 class JsonResponses:
-    """Answers requests for the JSON API from rendered pages.
+    """Answers requests for the JSON API from project pages.
 
     Single versions need `read_metadata`, which returns the metadata of a file by its key and name.
     """
@@ -65,35 +65,46 @@ class JsonResponses:
         self._pages = pages
         self._read_metadata = read_metadata
 
-    async def answer(
-        self, request: Request, name: str, version: str = "", *, relink: Relink | None = None
-    ) -> Response:
-        """Describe a project, or one version. Raises the errors of PageSource.page.
+    async def answer(self, request: Request, name: str, version: str = "") -> Response:
+        """Describe a project, or one version. Raises the errors of `PageSource.get`."""
+        page = await self.read(request, name, version)
+        files = (await page.decode()).files
+        return await self.respond(request, page, served_urls(files), version)
 
-        `relink` returns a page with the links that the client needs, instead of the node's.
+    async def read(self, request: Request, name: str, version: str) -> Page:
+        """Return the page that an answer is made from.
+
+        It has all files even during an outage: tools copy them into lock files, and poetry caches
+        them for ever.
         """
         if version and not (self._read_metadata and locks_all_files(request)):
             raise NoVulnerabilityData("this node does not know all about a release")
         if not is_valid_name(name):
             raise ProjectNotFound(f"invalid project name {name[:200]!r}")
-        page = await self._pages.page(normalize(name))
-        stored = json_codec.decode_project(page.json)
-        if stored.status == "quarantined":
-            raise ProjectNotFound(f"{name!r} is quarantined")
-        available = {file.filename for file in stored.files}
-        if page.complete is not None:
-            # Tools copy these files into lock files, and poetry caches them for ever.
-            page = page.complete
-            stored = json_codec.decode_project(page.json)
-        linked = page if relink is None else await relink(page)
-        project = stored if linked is page else json_codec.decode_project(linked.json)
-        content = legacy(project, _origin(request), page.last_serial)
+        return await self._pages.get(PageRequest(normalize(name), purpose=Purpose.INSPECT))
+
+    async def respond(
+        self, request: Request, page: Page, urls: Sequence[str], version: str
+    ) -> Response:
+        """Describe a page with a URL for each of its files, or one version on it."""
+        project = await page.decode()
+        if project.status == "quarantined":
+            raise ProjectNotFound(f"{page.name!r} is quarantined")
+        pairs = zip(project.files, urls, strict=True)
+        files = tuple(msgspec.structs.replace(file, url=url) for file, url in pairs)
+        content = legacy(replace(project, files=files), _origin(request), project.last_serial)
         if version:
-            content = await self._release(content, version, stored, available)
+            content = await self._release(content, version, project, await self._available(page))
         headers = {"content-type": "application/json", "cache-control": "max-age=10"}
-        if page.last_serial is not None:
-            headers["x-pypi-last-serial"] = str(page.last_serial)
+        if project.last_serial is not None:
+            headers["x-pypi-last-serial"] = str(project.last_serial)
         return Response(msgspec.json.encode(content), 200, headers)
+
+    async def _available(self, page: Page) -> set[str]:
+        """Return the names of the files on a page that can be downloaded now."""
+        if page.is_outage:
+            page = await self._pages.get(PageRequest(page.name, purpose=Purpose.INSTALL))
+        return {file.filename for file in (await page.decode()).files}
 
     async def _release(
         self, content: dict[str, Any], version: str, project: Project, available: set[str]

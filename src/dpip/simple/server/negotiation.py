@@ -10,8 +10,7 @@ from enum import Enum
 from functools import lru_cache
 
 from dpip.errors import DpipError
-
-PREFIX = "application/vnd.pypi.simple."
+from dpip.simple.model import MEDIA_PREFIX
 
 
 class NotAcceptable(DpipError):
@@ -19,15 +18,15 @@ class NotAcceptable(DpipError):
 
     slug = "not-acceptable"
     http_status = 406
-    default_hint = f"use text/html, {PREFIX}v1+html or {PREFIX}v1+json"
+    default_hint = f"use text/html, {MEDIA_PREFIX}v1+html or {MEDIA_PREFIX}v1+json"
 
 
 class PageFormat(Enum):
     """Format of an index page. The value is its Content-Type."""
 
     TEXT_HTML = "text/html; charset=utf-8"
-    HTML = f"{PREFIX}v1+html"
-    JSON = f"{PREFIX}v1+json"
+    HTML = f"{MEDIA_PREFIX}v1+html"
+    JSON = f"{MEDIA_PREFIX}v1+json"
 
     @property
     def is_json(self) -> bool:
@@ -38,10 +37,10 @@ class PageFormat(Enum):
 # In order of preference, for clients that accept several with the same quality.
 _OFFERS: tuple[tuple[str, PageFormat], ...] = (
     ("text/html", PageFormat.TEXT_HTML),
-    (f"{PREFIX}v1+json", PageFormat.JSON),
-    (f"{PREFIX}v1+html", PageFormat.HTML),
-    (f"{PREFIX}latest+json", PageFormat.JSON),
-    (f"{PREFIX}latest+html", PageFormat.HTML),
+    (f"{MEDIA_PREFIX}v1+json", PageFormat.JSON),
+    (f"{MEDIA_PREFIX}v1+html", PageFormat.HTML),
+    (f"{MEDIA_PREFIX}latest+json", PageFormat.JSON),
+    (f"{MEDIA_PREFIX}latest+html", PageFormat.HTML),
 )
 
 

@@ -14,31 +14,35 @@ import zlib
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qs
 
+from cachetools import LRUCache
 from starlette.responses import Response
 
 from dpip.simple import root
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
-from dpip.simple.render import add_gzip, add_html
+from dpip.simple.page import Freshness, PageRequest, Purpose
+from dpip.simple.render import add_gzip, add_html, render
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server.conditions import is_not_modified
-from dpip.simple.server.lock_writers import locks_all_files, with_all_files
+from dpip.simple.server.lock_writers import locks_all_files
 from dpip.simple.server.negotiation import PageFormat, accepts_gzip, choose_format
 from dpip.simple.server.requests import BadRequest, client_address, header
 from dpip.simple.server.responses import StreamedResponse, begun
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable
+    from collections.abc import AsyncGenerator, Hashable
 
     from starlette.requests import Request
 
-    from dpip.simple.repository import PageSource, StoredPage
-    from dpip.simple.server.lock_writers import StoredMetadata
+    from dpip.simple.page import Page, PageSource
+    from dpip.simple.render import RenderedPage
 
 ONLY_STORED = "only-if-cached"
-REFRESH = frozenset({"max-age=0", "no-cache"})
+_REFRESH = frozenset({"max-age=0", "no-cache"})
 PAGE_MAX_AGE = 10
 """In seconds. Long enough for one install, short enough to see new releases."""
+MAX_RENDERED = 48 * 2**20
+"""Bytes of rendered pages in memory."""
 STALE_MARK = "x-dpip-stale"
 STALE = {"warning": '110 - "Response is Stale"', STALE_MARK: "1"}
 _VARY = {"vary": "Accept, Accept-Encoding"}
@@ -48,38 +52,39 @@ _GZIP_WINDOW = 31
 _CONTROL = re.compile(rb"[\x00-\x20\x7f]")
 
 
+class RenderedPages:
+    """The pages that were sent lately, with the node's own links."""
+
+    def __init__(self) -> None:
+        self._pages: LRUCache[Hashable, RenderedPage] = LRUCache(MAX_RENDERED, _size)
+
+    async def get(self, page: Page) -> RenderedPage:
+        """Return a page, which is decoded and rendered only once. Raises UpstreamInvalid."""
+        content = page.content
+        if (rendered := self._pages.get(content.version)) is None:
+            rendered = await asyncio.to_thread(lambda: render(content.project))
+            self._pages[content.version] = rendered
+        return rendered
+
+
 class PageResponses:
     """Answers requests for pages. Clients may cache a page for `max_age` seconds."""
 
     def __init__(
-        self, pages: PageSource, stored_metadata: StoredMetadata, *, max_age: int = PAGE_MAX_AGE
+        self, pages: PageSource, rendered: RenderedPages, *, max_age: int = PAGE_MAX_AGE
     ) -> None:
-        self._stored_metadata = stored_metadata
         self._pages = pages
+        self._rendered = rendered
         self._fresh = f"max-age={max_age}"
 
     async def project(self, request: Request, name: str) -> Response:
         """Answer `/simple/<name>`. `name` is as the client has written it, such as "Flask/"."""
         if (redirect := redirect_to_normalized(request, name)) is not None:
             return redirect
-        return await self.respond(request, await self.read(request, name.removesuffix("/")))
+        page = await self._pages.get(page_request(request, name.removesuffix("/")))
+        return await self.respond(request, await self._rendered.get(page), is_stale=page.is_stale)
 
-    async def read(self, request: Request, name: str, *, is_confirmed: bool = False) -> StoredPage:
-        """Return the page of a normalized name, as current and as complete as the client needs it.
-
-        `is_confirmed` says that upstream has been asked for this very install already.
-        """
-        read = _reader_for(request, self._pages, is_confirmed=is_confirmed)
-        page = self._pages.cached(name) if read == self._pages.page else None
-        if page is None:
-            if not is_valid_name(name):
-                raise _unknown(name)
-            page = await read(name)
-        if page.complete is not None and locks_all_files(request):
-            return await asyncio.to_thread(with_all_files, page, self._stored_metadata)
-        return page
-
-    async def respond(self, request: Request, page: StoredPage) -> Response:
+    async def respond(self, request: Request, page: RenderedPage, *, is_stale: bool) -> Response:
         """Return a page in the format that the client prefers, or 304 if the client has it."""
         form, gzipped, known = _request_options(request)
         etag = f'{page.etag[:-1]}-{_SUFFIX[form]}"'
@@ -90,10 +95,10 @@ class PageResponses:
             gzipped = False
         if gzipped:
             etag = f'{etag[:-1]}-gz"'
-        headers = {"etag": etag, "cache-control": "no-cache" if page.stale else self._fresh} | _VARY
+        headers = {"etag": etag, "cache-control": "no-cache" if is_stale else self._fresh} | _VARY
         if page.last_serial is not None:
             headers["x-pypi-last-serial"] = str(page.last_serial)
-        if page.stale:
+        if is_stale:
             headers |= STALE
         if known is not None and is_not_modified(known, etag):
             return Response(None, 304, headers)
@@ -124,18 +129,26 @@ async def redirect_to_root(_request: Request) -> Response:
     return Response(None, 301, {"location": "simple/"})
 
 
-def _reader_for(
-    request: Request, pages: PageSource, *, is_confirmed: bool
-) -> Callable[[str], Awaitable[StoredPage]]:
-    """Return the method that reads pages as current as a request asks for by Cache-Control."""
-    directives = header(request, b"cache-control")
-    # pip demands a current page with every request, but once for an install is enough.
-    if directives is None or (is_confirmed and directives == "max-age=0"):
-        return pages.page
-    wanted = {directive.strip() for directive in directives.lower().split(",")}
+def page_request(request: Request, name: str, confirmed_since: float | None = None) -> PageRequest:
+    """Return what a client needs of the page of a normalized name. Raises for an invalid name."""
+    if not is_valid_name(name):
+        raise _unknown(name)
+    purpose = Purpose.LOCK if locks_all_files(request) else Purpose.INSTALL
+    return PageRequest(name, freshness_of(request), purpose, confirmed_since)
+
+
+def freshness_of(request: Request) -> Freshness:
+    """Return how current a page must be, by the Cache-Control header of a request."""
+    directives = (header(request, b"cache-control") or "").lower().split(",")
+    wanted = set(map(str.strip, directives))
     if ONLY_STORED in wanted:
-        return pages.only_stored
-    return pages.confirmed if wanted & REFRESH else pages.page
+        return Freshness.STORED
+    return Freshness.CONFIRMED if wanted & _REFRESH else Freshness.RECENT
+
+
+def _size(page: RenderedPage) -> int:
+    # With the other encodings, which may be added later.
+    return min(2 * len(page.json), MAX_RENDERED)
 
 
 async def _compressed(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
@@ -171,7 +184,7 @@ def _override(request: Request) -> str | None:
     return values[-1] if values else None
 
 
-async def _body(page: StoredPage, form: PageFormat, gzipped: bool) -> bytes:
+async def _body(page: RenderedPage, form: PageFormat, gzipped: bool) -> bytes:
     if form.is_json:
         if gzipped and not page.json_gzip:
             await asyncio.to_thread(add_gzip, page)

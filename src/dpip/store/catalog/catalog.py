@@ -6,7 +6,8 @@ files, of which an install needs one, so there is no row for each. Two tables le
     listings   the start of the key of each listed file, and its page
     files      a full row for each file that was downloaded, or that its page no longer lists
 
-Looking up any other file decodes its page. All three change in one transaction.
+Looking up any other file decodes its page. All three change in one transaction: see
+`page_rows.py`.
 
 Reads run on the caller's thread (WAL mode); all writes go through one writer thread.
 """
@@ -16,16 +17,14 @@ from __future__ import annotations
 import copy
 import hashlib
 import json
-import secrets
 import sqlite3
 import zlib
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from dpip.simple.model import Project
-from dpip.simple.render import file_keys
+from dpip.simple.render import render
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog import arrivals, schema, tombstones
+from dpip.store.catalog import page_rows, schema
 from dpip.store.catalog.file_records import (
     OWN_INDEX,
     PREFIX_LENGTH,
@@ -36,16 +35,25 @@ from dpip.store.catalog.file_records import (
     to_records,
     with_known_facts,
 )
+from dpip.store.catalog.page_rows import (
+    FILE_COLUMNS,
+    FILES_OF_PROJECT,
+    OF_PAGE,
+    OF_PROJECT,
+    PUT_FILE,
+    RECORD_COLUMNS,
+)
 from dpip.store.catalog.page_values import (
     DecodedPage,
     DecodedPages,
+    StoredContent,
     encode_value,
     offered,
     project_in,
-    response_in,
 )
 from dpip.store.catalog.read_pool import ReadPool
-from dpip.store.catalog.tombstones import QUARANTINED, Reason, RemovalReasons, Tombstone
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
+from dpip.store.catalog.tombstones import Reason, RemovalReasons, Tombstone
 from dpip.store.catalog.writer import Writer
 from dpip.store.sqlite import handle_sqlite_error
 
@@ -54,61 +62,13 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
     from pathlib import Path
 
-    from dpip.simple.model import File
-    from dpip.simple.repository import StoredPage
+    from dpip.simple.page import PageContent
+    from dpip.simple.render import RenderedPage
     from dpip.simple.response import PageResponse
     from dpip.store.catalog.writer import Write
 
 
-@dataclass(frozen=True, slots=True)
-class PageRecord:
-    """The last response of an index about a page. `confirmed_at` is seconds since the epoch.
-
-    `source` is the project's entry in the routing table, `origin` the URL of the index that has
-    answered, if known. An `absent` page has the `http_status` and `location` of that answer.
-    """
-
-    name: str
-    confirmed_at: float
-    absent: bool = False
-    etag: str | None = None
-    last_modified: str | None = None
-    serial: int | None = None
-    status: str = "active"
-    source: str = DEFAULT_SOURCE
-    origin: str = ""
-    http_status: int = 404
-    location: str = ""
-
-    def is_from(self, index_url: str) -> bool:
-        """Return whether the page is from the index at a URL, as far as both are known."""
-        return not (self.origin and index_url) or self.origin == index_url
-
-    def has_serial(self, serial: int | None) -> bool:
-        """Return whether the page has this serial; False if either is unknown."""
-        return serial is not None and serial == self.serial
-
-
-@dataclass(frozen=True, slots=True)
-class ArchiveRecord:
-    """A stored archive: its origin, and its CID once computed."""
-
-    sha256: str
-    filename: str
-    size: int
-    cid: str | None
-    origin: str
-    stored_at: float
-
-
-_RECORD = (
-    "name, confirmed_at, absent, etag, last_modified, serial, status, source, origin, http_status,"
-    " location"
-)
-_FILE = ", ".join(FileRecord._fields)
 _ARCHIVE = "sha256, filename, size, cid, origin, stored_at"
-_OF_PAGE = "WHERE index_url=? AND name=?"
-_OF_PROJECT = "WHERE index_url=? AND project=?"
 
 
 class Catalog:
@@ -159,7 +119,7 @@ class Catalog:
 
     def page_record(self, name: str) -> PageRecord | None:
         """Return the last response of the index about a project's page."""
-        row = self._one(f"SELECT {_RECORD} FROM projects {_OF_PAGE}", self.index_url, name)
+        row = self._one(f"SELECT {RECORD_COLUMNS} FROM projects {OF_PAGE}", self.index_url, name)
         return None if row is None else PageRecord(row[0], row[1], bool(row[2]), *row[3:])
 
     def confirmed_at(self, name: str) -> float:
@@ -167,49 +127,54 @@ class Catalog:
         record = self.page_record(name)
         return record.confirmed_at if record else 0.0
 
-    def response(self, name: str) -> PageResponse | None:
-        """Return a page as its index has sent it, if it is stored in that form."""
-        row = self._one(f"SELECT value FROM pages {_OF_PAGE}", self.index_url, name)
-        return response_in(row[0]) if row else None
+    def content(self, name: str) -> PageContent | None:
+        """Return a page as it is now, without decoding it."""
+        page = self.index_url, name
+        if (unsaved := self._decoded.get(page, None)) is not None:
+            return unsaved
+        if (row := self._one(f"SELECT value, revision FROM pages {OF_PAGE}", *page)) is None:
+            return None
+        value, revision = row
+
+        def decode() -> Project | None:
+            decoded = self._decoded.get(page, revision) or self._decode_value(name, value, revision)
+            return decoded.project if decoded else None
+
+        return StoredContent(revision, value, decode)
 
     def project(self, name: str) -> Project | None:
         """Return a page with the URLs of its index, and with what downloads have shown."""
         decoded = self._decode(name)
         return decoded.project if decoded else None
 
-    def page(self, name: str) -> StoredPage | None:
-        """Return a page as the node serves it."""
-        decoded = self._decode(name)
-        return self._decoded.render(decoded) if decoded else None
-
-    def validator(self, name: str) -> str | None:
-        """Return the ETag of `page`, mostly without decoding it."""
-        revision = self._revision(name)
-        if revision is not None and (etag := self._decoded.etag(revision)):
-            return etag
-        page = self.page(name)
-        return page.etag if page else None
+    def page(self, name: str) -> RenderedPage | None:
+        """Return a page as the node serves it, before any rule. This renders it each time."""
+        project = self.project(name)
+        return render(project) if project else None
 
     def with_known_facts(self, project: Project) -> Project:
         """Return a page as `project` will return it once it is stored."""
         return with_known_facts(offered(project), self._rows_of(project.name))
 
-    def _revision(self, name: str) -> int | None:
-        row = self._one(f"SELECT revision FROM pages {_OF_PAGE}", self.index_url, name)
+    def revision(self, name: str) -> int | None:
+        """Return a number that changes with a page, and with what is known about its files."""
+        row = self._one(f"SELECT revision FROM pages {OF_PAGE}", self.index_url, name)
         return int(row[0]) if row else None
 
     def _decode(self, name: str) -> DecodedPage | None:
         page = self.index_url, name
-        if (decoded := self._decoded.get(page, self._revision(name))) is not None:
+        if (decoded := self._decoded.get(page, self.revision(name))) is not None:
             return decoded
-        row = self._one(f"SELECT value, revision FROM pages {_OF_PAGE}", *page)
-        if row is None:
-            return None
-        if (project := project_in(row[0], name)) is None:
+        row = self._one(f"SELECT value, revision FROM pages {OF_PAGE}", *page)
+        return self._decode_value(name, *row) if row else None
+
+    def _decode_value(self, name: str, value: bytes, revision: int) -> DecodedPage | None:
+        page = self.index_url, name
+        if (project := project_in(value, name)) is None:
             # The value is damaged; the index sends it again.
-            self._execute(f"{_EXPIRE} {_OF_PAGE}", page)
+            self._execute(f"{_EXPIRE} {OF_PAGE}", page)
             return None
-        decoded = DecodedPage(self.with_known_facts(project), row[1])
+        decoded = DecodedPage(self.with_known_facts(project), revision)
         self._decoded.put(page, decoded)
         return decoded
 
@@ -238,95 +203,51 @@ class Catalog:
 
         def write(connection: sqlite3.Connection) -> None:
             value = encode_value(project, response)
-            decoded = self._write_page(connection, record, project, value, reasons or {})
+            decoded = page_rows.write_page(
+                connection, self.index_url, record, project, value, reasons=reasons or {}
+            )
             self._decoded.put(page, decoded)
 
         def on_done(done: Future[None]) -> None:
             unsaved = None
             if done.exception() is not None:
-                unsaved = DecodedPage(with_known_facts(offered(project), ()), _new_revision())
+                unsaved = DecodedPage(
+                    with_known_facts(offered(project), ()), page_rows.new_revision()
+                )
             self._decoded.set_unsaved(page, unsaved)
 
         done = self._writer.submit(write)
         done.add_done_callback(on_done)
         return done
 
-    def put_page_record(
+    def put_absence(
         self, record: PageRecord, *, reason: Reason = Reason.DELETED, detail: str = ""
     ) -> Future[None]:
-        """Record that a page is unchanged (304), or absent: then the stored page is deleted."""
+        """Record that a page is absent, and delete the stored one."""
+        assert record.absent, "a page is stored with `put_page`"
         page = self.index_url, record.name
 
         def write(connection: sqlite3.Connection) -> None:
-            if record.absent:
-                self._decoded.set_unsaved(page, None)
-                empty = Project(record.name)
-                self._write_page(connection, record, empty, b"", {}, default=(reason, detail))
-                connection.execute(f"DELETE FROM pages {_OF_PAGE}", page)
-            else:
-                self._write_record(connection, record)
+            self._decoded.set_unsaved(page, None)
+            empty = Project(record.name)
+            page_rows.write_page(
+                connection, self.index_url, record, empty, b"", reasons={}, default=(reason, detail)
+            )
+            connection.execute(f"DELETE FROM pages {OF_PAGE}", page)
 
         return self._writer.submit(write)
 
-    def _write_record(self, connection: sqlite3.Connection, record: PageRecord) -> None:
-        values = [getattr(record, column) for column in _RECORD.split(", ")]
-        connection.execute(
-            f"REPLACE INTO projects (index_url, {_RECORD}) VALUES (?{',?' * len(values)})",
-            (self.index_url, *values),
+    def confirm_page(self, record: PageRecord, now: float) -> Future[None]:
+        """Record that a page is unchanged (304), unless it has been replaced since `record`."""
+        return self._execute(
+            f"UPDATE projects SET confirmed_at=? {OF_PAGE} AND confirmed_at=? AND etag IS ?",
+            (now, self.index_url, record.name, record.confirmed_at, record.etag),
         )
 
-    def _write_page(
-        self,
-        connection: sqlite3.Connection,
-        record: PageRecord,
-        project: Project,
-        value: bytes,
-        reasons: RemovalReasons,
-        *,
-        default: tuple[Reason, str] | None = None,
-    ) -> DecodedPage:
-        """Replace a page with all that derives from it. `default` is why other files are gone."""
-        name, now, page = record.name, record.confirmed_at, (self.index_url, record.name)
-        query = "SELECT 1 FROM projects WHERE index_url=? AND name=? AND source!=?"
-        has_new_source = connection.execute(query, (*page, record.source)).fetchall()
-        self._write_record(connection, record)
-        query = f"SELECT {_FILE} FROM files {_OF_PROJECT}"
-        rows = [FileRecord(*row) for row in connection.execute(query, page)]
-        stored = connection.execute(f"SELECT value FROM pages {_OF_PAGE}", page).fetchone()
-        old = with_known_facts((stored and project_in(stored[0], name)) or Project(name), rows)
-        new = DecodedPage(with_known_facts(offered(project), rows), _new_revision())
-        before, after = _by_key_and_name(old), _by_key_and_name(new.project)
-        ((number,),) = connection.execute(_PUT_PAGE, (*page, new.revision, value)).fetchall()
-        gone = [file for pair, file in before.items() if pair not in after]
-        prefixes = json.dumps([key_prefix(key) for key, _ in before.keys() - after.keys()])
-        connection.execute(_UNLIST, (number, prefixes))
-        # Files that stay are listed again only if one of the same content may be gone.
-        added = after if gone else {pair: after[pair] for pair in after.keys() - before.keys()}
-        sizes = sorted((key_prefix(key), file.size or 0) for (key, _), file in added.items())
-        connection.execute(_LIST, (number, json.dumps(sizes)))
-        current = [after[row[:2]] for row in rows if row[:2] in after]
-        changed = (to_record(name, file, self.index_url) for file in (*gone, *current))
-        connection.executemany(_PUT_FILE, changed)
-        known = [(row.filename, row.sha256) for row in rows]
-        known += [(file.filename, file.sha256) for file in old.files]
-        if not record.absent:
-            arrivals.record_arrivals(
-                connection, page, known, new.project.files, now, had_files=bool(old.files)
-            )
-        is_quarantined = record.status == QUARANTINED
-        tombstones.update_tombstones(
-            connection,
-            page,
-            {filename: key for key, filename in before},
-            {filename: key for key, filename in after},
-            reasons,
-            now=now,
-            default=default or (Reason.QUARANTINED if is_quarantined else Reason.DELETED, ""),
-        )
-        if has_new_source:
-            tombstones.note_new_source(connection, page)
-        _note_change(connection, *page)
-        return new
+    def delete_page(self, connection: sqlite3.Connection, name: str) -> None:
+        """Delete a page as if it had never been stored, in a transaction of `write`."""
+        self._decoded.set_unsaved((self.index_url, name), None)
+        page_rows.delete_page(connection, self.index_url, name)
 
     @property
     def epoch(self) -> int:
@@ -368,7 +289,7 @@ class Catalog:
 
     def expire_page_of(self, file: FileRecord) -> Future[None]:
         """Expire the page that lists a file, because its entry for the file is wrong."""
-        return self._execute(f"{_EXPIRE} {_OF_PAGE}", (file.index_url, file.project))
+        return self._execute(f"{_EXPIRE} {OF_PAGE}", (file.index_url, file.project))
 
     # Files
 
@@ -382,14 +303,14 @@ class Catalog:
 
     def files_with_key(self, key: str) -> list[FileRecord]:
         """Return the files with this key that any page lists or listed."""
-        query = f"SELECT {_FILE} FROM files WHERE key=? AND index_url=?"
+        query = f"SELECT {FILE_COLUMNS} FROM files WHERE key=? AND index_url=?"
         found = [FileRecord(*row) for row in self._all(query, key, self.index_url)]
         others = self._listing(key) - {file.project for file in found}
         return found + [file for name in sorted(others) for file in self._listed(name, key)]
 
     def files_with_hash(self, sha256: str) -> list[FileRecord]:
         """Return `files_with_key`, and downloaded files with this hash that have another key."""
-        query = f"SELECT {_FILE} FROM files WHERE sha256=? AND key!=sha256 AND index_url=?"
+        query = f"SELECT {FILE_COLUMNS} FROM files WHERE sha256=? AND key!=sha256 AND index_url=?"
         others = [FileRecord(*row) for row in self._all(query, sha256, self.index_url)]
         return self.files_with_key(sha256) + others
 
@@ -440,7 +361,7 @@ class Catalog:
 
         With `listed`, leave out those that the page does not list any more.
         """
-        query = f"SELECT {_FILE} FROM files {_OF_PROJECT} AND filename=?"
+        query = f"SELECT {FILE_COLUMNS} FROM files {OF_PROJECT} AND filename=?"
         rows = [FileRecord(*row) for row in self._all(query, self.index_url, project, filename)]
         found = [] if listed else [row for row in rows if project in self._listing(row.key)]
         if not found and (page := self.project(project)):
@@ -450,19 +371,19 @@ class Catalog:
 
     def was_downloaded(self, file: FileRecord) -> bool:
         """Return whether a file has been downloaded from the URL that it has on its page."""
-        query = f"SELECT 1 FROM files {_OF_PROJECT} AND key=? AND downloaded_from=?"
+        query = f"SELECT 1 FROM files {OF_PROJECT} AND key=? AND downloaded_from=?"
         values = file.index_url, file.project, file.key, file.url.partition("?")[0]
         return bool(self._all(query, *values))
 
     def arrivals(self, project: str) -> dict[str, float]:
         """Return when files appeared on a project's page, by name; see `arrivals.py`."""
-        query = f"SELECT filename, at FROM arrivals {_OF_PROJECT}"
+        query = f"SELECT filename, at FROM arrivals {OF_PROJECT}"
         return dict(self._all(query, self.index_url, project))
 
     def tombstones(self, project: str) -> list[Tombstone]:
         """Return the tombstones of a project."""
         rows = self._all(
-            f"SELECT project, filename, key, reason, detail, since FROM tombstones {_OF_PROJECT}"
+            f"SELECT project, filename, key, reason, detail, since FROM tombstones {OF_PROJECT}"
             " ORDER BY filename",
             self.index_url, project,
         )  # fmt: skip
@@ -470,7 +391,7 @@ class Catalog:
 
     def tombstone(self, file: FileRecord) -> tuple[Reason | None, str]:
         """Return the reason and detail of a file's tombstone; None if it has none."""
-        query = f"SELECT reason, detail FROM tombstones {_OF_PROJECT} AND filename=? AND key=?"
+        query = f"SELECT reason, detail FROM tombstones {OF_PROJECT} AND filename=? AND key=?"
         row = self._one(query, file.index_url, file.project, file.filename, file.key)
         return (Reason(row[0]), row[1]) if row else (None, "")
 
@@ -496,7 +417,7 @@ class Catalog:
         return {key for (key,) in rows if not self._one(listed, key_prefix(key))}
 
     def _rows_of(self, project: str) -> list[FileRecord]:
-        rows = self._all(f"SELECT {_FILE} FROM files {_OF_PROJECT}", self.index_url, project)
+        rows = self._all(FILES_OF_PROJECT, self.index_url, project)
         return [FileRecord(*row) for row in rows]
 
     def _listing(self, key: str) -> set[str]:
@@ -508,7 +429,7 @@ class Catalog:
         """Return the files on a page whose key begins with `start`."""
         if len(start) < PREFIX_LENGTH:
             return []
-        revision = self._revision(project)
+        revision = self.revision(project)
         files = None if revision is None else self._decoded.found(revision, start)
         if files is None:
             decoded = self._decode(project)
@@ -601,10 +522,10 @@ class Catalog:
                 " ON CONFLICT (key) DO UPDATE SET value=value+1"
             )
             if file is not None:
-                _write_download(connection, file, record)
+                page_rows.write_download(connection, file, record)
             listing = connection.execute(_LISTING, (key_prefix(record.sha256), OWN_INDEX))
             for (name,) in listing.fetchall():
-                _note_change(connection, OWN_INDEX, name)
+                page_rows.note_change(connection, OWN_INDEX, name)
 
         return self._writer.submit(write)
 
@@ -619,6 +540,14 @@ class Catalog:
         query = "SELECT body FROM metadata WHERE index_url=? AND key=?"
         row = self._one(query, self.index_url, key)
         return zlib.decompress(row[0]) if row else None
+
+    def keys_with_metadata(self, keys: Iterable[str]) -> set[str]:
+        """Return those of the file keys whose metadata is stored."""
+        query = (
+            "SELECT value FROM json_each(?) CROSS JOIN metadata"
+            " WHERE metadata.key=value AND index_url=?"
+        )
+        return {key for (key,) in self._all(query, json.dumps(list(keys)), self.index_url)}
 
     def put_metadata(self, key: str, body: bytes) -> Future[None]:
         """Store the METADATA bytes of a wheel."""
@@ -645,8 +574,8 @@ class Catalog:
             if body is not None:
                 sha256 = hashlib.sha256(body).hexdigest()
                 connection.execute(_PUT_METADATA, (file.index_url, file.key, zlib.compress(body)))
-            connection.execute(_PUT_FILE, file._replace(metadata_sha256=sha256))
-            _revise_page(connection, file)
+            connection.execute(PUT_FILE, file._replace(metadata_sha256=sha256))
+            page_rows.revise_page(connection, file)
 
         return self._writer.submit(write)
 
@@ -702,70 +631,7 @@ listings CROSS JOIN pages ON id=page LEFT JOIN archives
 WHERE index_url=?
 """
 _PUT_METADATA = "REPLACE INTO metadata VALUES (?,?,?)"
-_PUT_PAGE = """
-INSERT INTO pages (index_url, name, revision, value) VALUES (?,?,?,?)
-ON CONFLICT (name, index_url) DO UPDATE SET revision=excluded.revision, value=excluded.value
-RETURNING id
-"""
-# One statement for a whole page: each one takes Python's global lock from the event loop.
-_LIST = """
-REPLACE INTO listings (page, prefix, size)
-SELECT ?, json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?)
-"""
-_UNLIST = "DELETE FROM listings WHERE page=? AND prefix IN (SELECT value FROM json_each(?))"
-_PUT_FILE = f"""
-INSERT INTO files ({_FILE}) VALUES ({",".join("?" * len(FileRecord._fields))})
-ON CONFLICT (index_url, project, filename, key) DO UPDATE SET url=excluded.url,
-  sha256=coalesce(excluded.sha256, sha256), size=coalesce(excluded.size, size),
-  metadata_sha256=coalesce(excluded.metadata_sha256, metadata_sha256), sidecar=excluded.sidecar,
-  provenance=excluded.provenance, other_hashes=excluded.other_hashes
-"""
-
-
-def _write_download(
-    connection: sqlite3.Connection, file: FileRecord, archive: ArchiveRecord
-) -> None:
-    """Write the row of a downloaded file, and let its page have the hash and size it lacked."""
-    page, sha256 = (file.index_url, file.project), archive.sha256
-    query = f"SELECT sha256 FROM files {_OF_PROJECT} AND filename=? AND key=?"
-    earlier = connection.execute(query, (*page, file.filename, file.key)).fetchone()
-    for key in {file.key, sha256}:
-        connection.execute(_PUT_FILE, file._replace(key=key, sha256=sha256, size=archive.size))
-        connection.execute(
-            f"UPDATE files SET downloaded_from=? {_OF_PROJECT} AND filename=? AND key=?",
-            (file.url.partition("?")[0], *page, file.filename, key),
-        )
-    if file.key != sha256:
-        connection.execute(
-            "UPDATE OR REPLACE listings SET prefix=? WHERE prefix=?"
-            f" AND page=(SELECT id FROM pages {_OF_PAGE})",
-            (key_prefix(sha256), key_prefix((earlier and earlier[0]) or file.key), *page),
-        )
-    if file.key != sha256 or file.size is None:
-        _revise_page(connection, file)
-
-
-def _revise_page(connection: sqlite3.Connection, file: FileRecord) -> None:
-    """Give the page of a file a new revision, because more is known about the file now."""
-    page = file.index_url, file.project
-    connection.execute(f"UPDATE pages SET revision=? {_OF_PAGE}", (_new_revision(), *page))
-    _note_change(connection, *page)
-
-
-def _note_change(connection: sqlite3.Connection, index_url: str, name: str) -> None:
-    if index_url == OWN_INDEX:
-        connection.execute("REPLACE INTO changes (name) VALUES (?)", (name,))
-
-
-def _new_revision() -> int:
-    # Random, because other processes write pages too.
-    return secrets.randbits(62)
 
 
 def _pair(file: FileRecord) -> tuple[str, str]:
     return file.key, file.filename
-
-
-def _by_key_and_name(project: Project) -> dict[tuple[str, str], File]:
-    keys = file_keys(project.files)
-    return {(key, file.filename): file for key, file in zip(keys, project.files, strict=True)}

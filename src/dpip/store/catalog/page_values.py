@@ -9,21 +9,22 @@ from __future__ import annotations
 import threading
 from dataclasses import replace
 from functools import cached_property
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 import zstandard
 from cachetools import LRUCache
 
 from dpip.simple.model import Project
-from dpip.simple.render import file_keys, render
+from dpip.simple.render import file_keys
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.response import PageResponse
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from dpip.simple.model import File
-    from dpip.simple.repository import StoredPage
 
     PageId = tuple[str, str]
     """Index and project."""
@@ -32,7 +33,6 @@ MAX_FILES = 10_000
 """Files on the decoded pages in memory; each takes about 1.5 kB."""
 MAX_UNSAVED = 20_000
 """Files on the pages that could not be stored. These cannot be decoded again."""
-MAX_ETAGS = 10_000
 MAX_FOUND = 2000
 _decoder = msgspec.msgpack.Decoder(tuple[PageResponse | None, Project | None])
 
@@ -42,11 +42,6 @@ def encode_value(project: Project, response: PageResponse | None = None) -> byte
     response = response and msgspec.structs.replace(response, cookies=())
     value = msgspec.msgpack.encode((response, None if response else project))
     return zstandard.ZstdCompressor(level=1, write_checksum=True).compress(value)
-
-
-def response_in(value: bytes) -> PageResponse | None:
-    """Return the response in a value; None if it has none, or is damaged."""
-    return _decode(value)[0]
 
 
 def project_in(value: bytes, name: str) -> Project | None:
@@ -71,17 +66,33 @@ def _decode(value: bytes) -> tuple[PageResponse | None, Project | None]:
         return None, None
 
 
-class DecodedPage:
-    """A page with all known facts, in one revision."""
+class DecodedPage(NamedTuple):
+    """A page with all known facts, in one revision. As a PageContent, it has no response."""
 
-    def __init__(self, project: Project, revision: int) -> None:
-        self.project = project
-        self.revision = revision
+    project: Project
+    version: int
+    response: None = None
+
+
+class StoredContent:
+    """The PageContent of a value. `decode` returns the page in it, with all known facts."""
+
+    def __init__(self, revision: int, value: bytes, decode: Callable[[], Project | None]) -> None:
+        self.version = revision
+        self._value = value
+        self._decode = decode
 
     @cached_property
-    def rendered(self) -> StoredPage:
-        """The page as the node serves it."""
-        return render(self.project)
+    def response(self) -> PageResponse | None:
+        """The response in the value; None if it has none, or is damaged."""
+        return _decode(self._value)[0]
+
+    @cached_property
+    def project(self) -> Project:
+        """The page in the value. Raises UpstreamInvalid if it is damaged."""
+        if (project := self._decode()) is None:
+            raise UpstreamInvalid("the stored page is damaged, and is fetched again", retry_after=0)
+        return project
 
 
 class DecodedPages:
@@ -91,7 +102,6 @@ class DecodedPages:
         self._lock = threading.Lock()
         self._pages: LRUCache[PageId, DecodedPage] = LRUCache(MAX_FILES, _weight)
         self._unsaved: LRUCache[PageId, DecodedPage] = LRUCache(MAX_UNSAVED, _weight)
-        self._etags: LRUCache[int, str] = LRUCache(MAX_ETAGS)
         self._found: LRUCache[tuple[int, str], list[File]] = LRUCache(MAX_FOUND, _count)
 
     def get(self, page: PageId, revision: int | None) -> DecodedPage | None:
@@ -99,7 +109,7 @@ class DecodedPages:
         with self._lock:
             found = self._pages.get(page)
             return self._unsaved.get(page) or (
-                found if found and found.revision == revision else None
+                found if found and found.version == revision else None
             )
 
     def put(self, page: PageId, decoded: DecodedPage) -> None:
@@ -121,11 +131,6 @@ class DecodedPages:
         with self._lock:
             return [name for index, name in self._unsaved if index == index_url]
 
-    def etag(self, revision: int) -> str | None:
-        """Return the ETag of a revision that was rendered, which outlasts the page in memory."""
-        with self._lock:
-            return self._etags.get(revision)
-
     def found(self, revision: int, start: str) -> list[File] | None:
         """Return an earlier result of `find`, which outlasts the page in memory."""
         with self._lock:
@@ -137,15 +142,8 @@ class DecodedPages:
         pairs = zip(file_keys(files), files, strict=True)
         found = [file for key, file in pairs if key.startswith(start)]
         with self._lock:
-            self._found[decoded.revision, start] = found
+            self._found[decoded.version, start] = found
         return found
-
-    def render(self, decoded: DecodedPage) -> StoredPage:
-        """Return a page as the node serves it."""
-        page = decoded.rendered
-        with self._lock:
-            self._etags[decoded.revision] = page.etag
-        return page
 
 
 def _count(files: list[File]) -> int:

@@ -29,7 +29,7 @@ CREATE TABLE IF NOT EXISTS projects (
   etag TEXT, last_modified TEXT, serial INTEGER, status TEXT NOT NULL DEFAULT 'active',
   source TEXT NOT NULL DEFAULT 'upstream', origin TEXT NOT NULL DEFAULT '',
   http_status INTEGER NOT NULL DEFAULT 404, location TEXT NOT NULL DEFAULT '',
-  PRIMARY KEY (index_url, name)
+  sender TEXT NOT NULL DEFAULT '', PRIMARY KEY (index_url, name)
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS pages (
   id INTEGER PRIMARY KEY, index_url TEXT NOT NULL, name TEXT NOT NULL, revision INTEGER NOT NULL,
@@ -42,7 +42,7 @@ CREATE TABLE IF NOT EXISTS files (
   index_url TEXT NOT NULL, project TEXT NOT NULL, filename TEXT NOT NULL, key TEXT NOT NULL,
   sha256 TEXT, size INTEGER, url TEXT NOT NULL, metadata_sha256 TEXT, sidecar INTEGER NOT NULL,
   provenance TEXT, other_hashes TEXT NOT NULL DEFAULT '', downloaded_from TEXT,
-  UNIQUE (index_url, project, filename, key)
+  sender TEXT NOT NULL DEFAULT '', UNIQUE (index_url, project, filename, key)
 );
 CREATE INDEX IF NOT EXISTS files_by_key ON files (key, index_url);
 CREATE INDEX IF NOT EXISTS files_by_hash ON files (sha256, index_url) WHERE key!=sha256;
@@ -77,6 +77,17 @@ CREATE TABLE IF NOT EXISTS followed (
 CREATE INDEX IF NOT EXISTS followed_due ON followed (due_at) WHERE due_at IS NOT NULL;
 CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID;
 """
+_BY_SENDER = """
+CREATE INDEX IF NOT EXISTS projects_by_sender ON projects (sender) WHERE sender!='';
+CREATE INDEX IF NOT EXISTS files_by_sender ON files (sender) WHERE sender!='';
+"""
+# The format before did not say who had sent a page. Without its validators, each is fetched anew.
+_UPGRADE = f"""
+ALTER TABLE projects ADD COLUMN sender TEXT NOT NULL DEFAULT '';
+ALTER TABLE files ADD COLUMN sender TEXT NOT NULL DEFAULT '';
+UPDATE projects SET etag=NULL, last_modified=NULL;
+{_BY_SENDER}
+"""
 
 
 def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
@@ -90,7 +101,7 @@ def open_catalog(path: Path) -> tuple[sqlite3.Connection, Path | None]:
 
 def _schema() -> str:
     """Return the SQL that creates a catalog, with a random number that tells it from others."""
-    return f"{_DDL} {triggers.DDL} PRAGMA application_id={secrets.randbelow(2**31)};"
+    return f"{_DDL} {_BY_SENDER} {triggers.DDL} PRAGMA application_id={secrets.randbelow(2**31)};"
 
 
-FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES)
+FORMAT = DatabaseFormat(CATALOG_FORMAT, _schema, TABLES, upgrade=_UPGRADE)

@@ -1,6 +1,6 @@
-"""The relayed pages that are on their way into the catalog.
+"""The first pages of projects, on their way into the catalog.
 
-A tool never waits for its page to be stored, but later requests about that project do.
+A tool does not wait for such a page to be stored, but later requests about that project do.
 
 An install from a lock file requests no pages. The node fetches them all the same, for the hashes of
 the files, and storing them takes longer than the whole install. So all but the smallest are
@@ -15,7 +15,7 @@ import logging
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.simple.client.upstream import QUICK
+from dpip.simple.client.index_client import QUICK
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
@@ -58,11 +58,11 @@ class PageWrites:
                 self._pause = asyncio.get_running_loop().call_later(PAUSE, self._start_all)
 
     def add(
-        self, name: str, write: Callable[[], Awaitable[None]], size: int = 0, *, is_needed: bool
+        self, name: str, write: Callable[[], Awaitable[None]], size: int, *, postpone: bool
     ) -> None:
-        """Store a page of `size` bytes. Unless it `is_needed` now, that may be postponed."""
+        """Store a page of `size` bytes. With `postpone`, that may wait until tools pause."""
         is_large = size > QUICK
-        may_wait = size > SMALL and not is_needed and self._postponed + size <= MAX_POSTPONED
+        may_wait = postpone and size > SMALL and self._postponed + size <= MAX_POSTPONED
         postponed, due = size if may_wait else 0, asyncio.Event()
 
         async def store() -> None:
@@ -87,19 +87,19 @@ class PageWrites:
         tasks[task := asyncio.create_task(store())] = due
 
     def is_postponed(self, name: str) -> bool:
-        """Return whether all relayed pages of a project are postponed, and there are any."""
+        """Return whether all pages of a project are postponed, and there are any."""
         tasks = self._tasks.get(name, {})
         return bool(tasks) and not any(due.is_set() for due in tasks.values())
 
     async def finish(self, name: str) -> None:
-        """Wait until the relayed pages of a project are in the catalog."""
+        """Wait until the pages of a project are in the catalog."""
         if tasks := self._tasks.get(name):
             for due in tasks.values():
                 due.set()
             await asyncio.wait(tuple(tasks))
 
     async def finish_all(self) -> None:
-        """Wait until all relayed pages are in the catalog."""
+        """Wait until all pages are in the catalog."""
         self._start_all()
         for name in list(self._tasks):
             await self.finish(name)

@@ -14,16 +14,21 @@ from typing import TYPE_CHECKING
 from dpip.errors import DpipError
 from dpip.published.snapshot import FILE_LIST
 from dpip.published.subscribed import SCHEME
-from dpip.simple.json_codec import decode_project
+from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 
 if TYPE_CHECKING:
     from dpip.node.index import Index
+    from dpip.node.pages import Pages
     from dpip.simple.model import Project
 
 
-async def stand_in_files(index: Index, name: str) -> set[tuple[str, str | None]]:
-    """Return name and SHA-256 of the files that snapshots have of a project.
+SnapshotFiles = frozenset[tuple[str, str | None]]
+"""Name and SHA-256 of the files with which snapshots stand in for a host."""
+
+
+async def stand_in_files(index: Index, own: Pages, name: str) -> SnapshotFiles:
+    """Return the files that snapshots have of a project.
 
     The private packages of a snapshot are among the uploads, so these count, too.
     """
@@ -31,11 +36,11 @@ async def stand_in_files(index: Index, name: str) -> set[tuple[str, str | None]]
     pages: list[Project | None] = []
     if source == PRIVATE:
         with contextlib.suppress(DpipError):
-            pages.append(decode_project((await index.pages.page(name)).json))
+            pages.append(await (await own.of_source(PRIVATE).get(PageRequest(name))).decode())
     for followed in index.following.indexes if source == DEFAULT_SOURCE else ():
         with contextlib.suppress(DpipError):
             # The publisher of an index with a name could add the list, and any project.
             if followed.label == str(root := followed.root()):
                 await followed.read_range(f"{SCHEME}{root}/{FILE_LIST}", 0, 0)
                 pages.append((await followed.fetch(name)).project)
-    return {(file.filename, file.sha256) for page in pages if page for file in page.files}
+    return frozenset((f.filename, f.sha256) for page in pages if page for f in page.files)

@@ -7,14 +7,16 @@ import asyncio
 from tests.simple.asking import request_for
 from tests.timeouts import patient, skip_time
 
+from dpip.index.outages import HostHealth
 from dpip.ipc.relay_protocol import RelayContext
-from dpip.node.hosts import LOOKUPS, Hosts, ToolRequest
+from dpip.node.relay.connections import LOOKUPS, ToolConnections
+from dpip.node.relay.tool_request import ToolRequest
 from dpip.settings import Settings
 
 
 class Lookups:
     def __init__(self) -> None:
-        self._hosts = Hosts(Settings(timeouts=patient()))
+        self._hosts = ToolConnections(Settings(timeouts=patient()), HostHealth(patient()))
         self._tasks: list[asyncio.Task[None]] = []
         self.begun: list[str] = []
         self.may_end = asyncio.Event()

@@ -1,52 +1,16 @@
-"""The sources of the routing table: one `Pages` for each.
-
-A source is "upstream", "private" (uploaded packages), or the URL of an index. `simple.routing`
-decides which project has which source.
-"""
+"""FileFetchers that choose among others: by the project of a file, or by its URL."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, Routes
-
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable
     from contextlib import AbstractAsyncContextManager
 
-    from dpip.index.pages.pages import Pages
     from dpip.index.protocols import FileFetcher
-    from dpip.simple.client.upstream import FileStream, Range, Validators
-
-
-class PageSources:
-    """The current routing table, and the pages of every source in it.
-
-    `pages` is a live mapping: `set_routes` adds new sources before the table takes effect.
-    """
-
-    def __init__(self, table: Mapping[str, str], make: Callable[[str], Pages]) -> None:
-        self._make = make
-        self.pages: dict[str, Pages] = {name: make(name) for name in (DEFAULT_SOURCE, PRIVATE)}
-        self.routes = Routes()
-        self.set_routes(table)
-
-    def set_routes(self, table: Mapping[str, str]) -> None:
-        """Replace the routing table. Raises UsageError if it is invalid."""
-        routes = Routes.from_patterns(table)
-        for name in sorted(routes.sources - self.pages.keys()):
-            self.pages[name] = self._make(name)
-        self.routes = routes
-
-    @property
-    def requests(self) -> int:
-        """Requests to all sources since the node started."""
-        return sum(pages.requests for pages in self.pages.values())
-
-    async def close(self) -> None:
-        """Cancel running requests to the sources."""
-        for pages in self.pages.values():
-            await pages.close()
+    from dpip.simple.client.index_client import FileStream, Range
+    from dpip.simple.response import Validators
 
 
 class FilesByUrl:

@@ -12,10 +12,11 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
-from dpip.node.endpoints.as_upstream import NotForPackages
-from dpip.node.endpoints.relayed_pages import OtherSource, naming_routed, naming_withheld, relayed
+from dpip.index.pages.clients import IndexFailure
 from dpip.node.guarding import WITHHELD
-from dpip.simple.client.upstream import TEMPORARY_STATUSES
+from dpip.node.relay.errors import NotForPackages, OtherSource
+from dpip.node.relay.responses import naming_routed, relayed
+from dpip.simple.client.index_client import TEMPORARY_STATUSES
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server.legacy_json import NoVulnerabilityData
 from dpip.simple.server.lock_writers import locks_all_files
@@ -25,9 +26,11 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.guard.policy import Guard
-    from dpip.node.endpoints.as_upstream import AsUpstream, UpstreamHosts
-    from dpip.node.hosts import Hosts, ToolRequest
     from dpip.node.index import Index
+    from dpip.node.relay.connections import ToolConnections
+    from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.relay.host_paths import HostPaths
+    from dpip.node.relay.tool_request import ToolRequest
     from dpip.simple.response import PageResponse
 
 
@@ -38,22 +41,19 @@ class RelayedJson:
         self,
         index: Index,
         guard: Guard,
-        hosts: Hosts,
-        upstream_hosts: UpstreamHosts,
-        *,
-        own: AsUpstream,
-        offline: bool,
+        connections: ToolConnections,
+        defaults: DefaultIndexes,
+        own: HostPaths,
     ) -> None:
         self._index = index
         self._guard = guard
-        self._hosts = hosts
-        self._upstream_hosts = upstream_hosts
+        self._connections = connections
+        self._defaults = defaults
         self._own = own
-        self._offline = offline
 
     async def answer(self, request: ToolRequest, name: str) -> Response:
         """Answer a request about a project. Raises NotForPackages to leave it to the host."""
-        hosts = self._upstream_hosts
+        hosts = self._defaults
         is_public = hosts.is_public(request.location)
         is_own = hosts.is_json_api(request.location)
         may_answer = is_own and locks_all_files(request.http)
@@ -62,8 +62,7 @@ class RelayedJson:
         if not may_answer:
             raise NotForPackages("only the host knows all about a release")
         if hosts.replaces(hosts.roots[-1 if is_public else 0]):
-            own = await self._own.answer(request.http, request.location)
-            return await naming_withheld(own, self._guard, name)
+            return await self._own.answer(request.http, request.location)
         return await self._relay(request, name)
 
     async def _private(self, request: ToolRequest, name: str, *, may_answer: bool) -> Response:
@@ -93,18 +92,26 @@ class RelayedJson:
         elif await self._is_withheld(name, response, has_own=has_own):
             is_outage = False
         else:
-            return relayed(request, response, name)
+            return relayed(request, response, name, is_stale=response.is_stale)
         if isinstance(own, DpipError):
             raise own
-        return await naming_withheld(naming_outage(own) if is_outage else own, self._guard, name)
+        return naming_outage(own) if is_outage else own
 
     async def _hosts_answer(self, request: ToolRequest, name: str) -> PageResponse | None:
-        if self._offline:
+        """Return the host's response; None if it is down."""
+        health = self._connections.health(request)
+        if self._index.upstream.is_offline or health.is_silent(patient=True):
             return None
+        asking = asyncio.create_task(self._connections.page(request, name))
         try:
-            return await self._hosts.page(request, name, None, None, fallback=True)
+            await health.wait_for(asking, None)
+            return asking.result() if asking.done() else None
+        except IndexFailure as failure:
+            return failure.response
         except (UpstreamUnavailable, UpstreamInvalid):
             return None
+        finally:
+            asking.cancel()
 
     async def _own_answer(self, request: ToolRequest) -> Response | DpipError:
         try:

@@ -1,11 +1,11 @@
-"""The upstream index: its URL, and whether it is reachable.
+"""An index that the node asks in its own name: upstream, or the index of a route.
 
-The URL may come from pip's configuration. Reading that takes a second, so it happens in the
-background, and only requests to upstream wait for it.
+The URL of upstream may come from pip's configuration. Reading that takes a second, so it happens in
+the background, and only requests to upstream wait for it.
 
-A request that fails marks upstream as down. It is then repeated until upstream answers, so that the
-node notices without other requests. If upstream does not respond for a while, requests for files
-fail at once, with an error that installers do not retry.
+Each request is noted in the `HostHealth` of the index. One that fails is repeated until upstream
+answers, so that the node notices without other requests. If an index does not respond for a while,
+requests for files fail at once, with an error that installers do not retry.
 """
 
 from __future__ import annotations
@@ -17,26 +17,24 @@ import os
 import time
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
-
-import msgspec
 
 from dpip.cache_directory import state
 from dpip.errors import DpipError
-from dpip.http.async_transport import AsyncPool, AsyncTransport, accepts_connections
+from dpip.http.async_transport import AsyncPool, AsyncTransport
 from dpip.http.connection_settings import Identity
 from dpip.http.credentials import RenewedLogin
 from dpip.http.pip_config import configuration, public_index, upstream_of
 from dpip.http.urls import index_root, without_credentials
+from dpip.index.outages import HostHealth
 from dpip.index.sharing import UpstreamSharing
-from dpip.simple.client.upstream import TEMPORARY_STATUSES, Fetched, Upstream, decoded
+from dpip.simple.client.index_client import Fetched, IndexClient
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.repository import (
     AccessDenied,
     NoResponse,
     NotStored,
-    UpstreamInvalid,
     UpstreamUnavailable,
 )
 
@@ -46,13 +44,10 @@ if TYPE_CHECKING:
     from dpip.http.connection_settings import ConnectionSettings
     from dpip.settings import Settings
     from dpip.simple.client.changelog import Changelog
-    from dpip.simple.client.upstream import FileStream, PageExchange, Range, Validators
+    from dpip.simple.client.index_client import FileStream, PageExchange, Range
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.response import PageResponse
+    from dpip.simple.response import Validators
 
-    PageCopies = Callable[[str, str, Validators | None], Awaitable[PageResponse | None]]
-
-Role = Literal["upstream", "route", "extra"]
 
 log = logging.getLogger(__name__)
 FIRST_PAUSE = 1.0
@@ -68,20 +63,15 @@ class Probe:
     """
 
     project: str | None = None
-    repeat: Callable[[Upstream], Awaitable[object]] | None = None
+    repeat: Callable[[IndexClient], Awaitable[object]] | None = None
 
 
-class _ServerError(UpstreamUnavailable):
-    """Upstream counts as down, though its response is relayed."""
+class ConfiguredIndex:
+    """The index of the setting `index_url`, or else that of the user's pip.
 
-
-class ConfiguredUpstream:
-    """The configured upstream, or the index of the user's pip, which is asked in a thread.
-
-    A project for which `is_private` is true is never requested. `recovered` is called when an
-    upstream that was down answers again. With `offline`, no page is requested. Only the logins of
-    the `role` "upstream" concern `sharing`, and a "route" takes no page from another host.
-    `copy_of` returns a nearer node's copy of upstream's response for a page.
+    A project for which `is_private` is true is never requested to check on the index. With
+    `offline`, no page is requested. The index of a route takes no page from another host, and its
+    login does not concern `sharing`.
     """
 
     def __init__(
@@ -89,52 +79,42 @@ class ConfiguredUpstream:
         settings: Settings,
         *,
         is_private: Callable[[str], bool] = lambda _: False,
-        recovered: Callable[[], None] = lambda: None,
         offline: bool = False,
-        role: Role = "upstream",
-        copy_of: PageCopies | None = None,
+        is_route: bool = False,
     ) -> None:
         self.sharing = UpstreamSharing(settings)
-        self._role = role
-        self._offline = offline
+        self.health = HostHealth(settings.timeouts)
+        self.is_offline = offline
+        self._is_route = is_route
         self._settings = settings
         self._is_private = is_private
-        self._recovered = recovered
         self._pool = AsyncPool()
-        self._asked: asyncio.Task[Upstream] | None = None
+        self._asked: asyncio.Task[IndexClient] | None = None
         self._connection: ConnectionSettings | None = None
         self._configured: tuple[str, list[str]] = "", []
         """The URL with credentials, and the state of pip's files when it was read."""
         self._login: RenewedLogin | None = None
-        self._failed: Probe | None = None
-        self._has_failed = asyncio.Event()
-        self._is_watched = False
-        self.exchange: Callable[[], Awaitable[PageExchange | None]] | None = None
-        """Returns the peers that pages are shared with."""
-        self._copy_of = copy_of
-        self._down_since: float | None = None
-        self.failure: UpstreamUnavailable | None = None
-        """Why upstream is down; None if it answers, or was not asked yet."""
+        self._probe = Probe()
+        """The last request that has failed."""
+        self._network_check: asyncio.Task[None] | None = None
         self.url = without_credentials(settings.index_url or "")
         """The URL of upstream without credentials; empty until it is known."""
 
-    async def upstream(self) -> Upstream:
+    async def client(self) -> IndexClient:
         """Return the client for upstream. Raises UpstreamUnavailable if its URL cannot be found."""
         if self._asked is None or _failed(self._asked):
             self._asked = asyncio.create_task(self._open())
         return await asyncio.shield(self._asked)
 
     async def prepare(self) -> None:
-        """Wait until the URL of upstream is known, or cannot be found, and for the first peers."""
+        """Wait until the URL of upstream is known, or cannot be found."""
         with contextlib.suppress(UpstreamUnavailable):
-            await self.upstream()
-        if self.exchange is not None:
-            await self.exchange()
+            await self.client()
 
     async def url_with_login(self) -> str:
         """Return the URL of upstream as it is configured; "" if it cannot be found."""
         try:
-            await self.upstream()
+            await self.client()
         except UpstreamUnavailable:
             return ""
         return await asyncio.to_thread(self._current_url)
@@ -146,35 +126,25 @@ class ConfiguredUpstream:
 
     async def aclose(self) -> None:
         """Close all connections."""
+        if self._network_check is not None:
+            self._network_check.cancel()
         if self._asked is not None:
             self._asked.cancel()
             with contextlib.suppress(asyncio.CancelledError, DpipError):
                 await self._asked
         await self._pool.aclose()
 
-    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
-        """Return a page, or that it is not modified."""
-        if self._offline:
+    async def fetch(
+        self, name: str, known: Validators | None = None, peers: PageExchange | None = None
+    ) -> Fetched:
+        """Return a page, or that it is not modified. Its body may come from `peers`."""
+        if self.is_offline:
             raise UpstreamUnavailable("the node is offline", retry_after=0)
-        # While upstream is down, requests do not wait for pages that are stored.
-        insist = known is None or self.failure is None
-        await self.prepare()
-        copy = await self._nearer_copy(name, known)
-        if copy is None or copy.is_stale:
+        # While the index is down, requests do not wait for pages that are stored.
+        insist = known is None or self.health.failure is None
+        with self.health.noting():
             try:
-                return await self._ask(name, known, insist=insist)
-            except UpstreamUnavailable:
-                if copy is None:
-                    raise
-        if copy.status == 304 and known is not None:
-            return Fetched(None, known, index_url=self.root)
-        return await decoded(copy, name, self.root)
-
-    async def _ask(self, name: str, known: Validators | None, *, insist: bool) -> Fetched:
-        peers = await self.exchange() if self.exchange else None
-        with self._noting(Probe(name, lambda upstream: upstream.fetch(name))):
-            try:
-                return await (await self.upstream()).fetch(name, known, insist=insist, peers=peers)
+                return await (await self.client()).fetch(name, known, insist=insist, peers=peers)
             except AccessDenied as error:
                 # Indexes on object stores answer 403 for the names that they lack.
                 if known is not None or error.status != 403:
@@ -182,52 +152,14 @@ class ConfiguredUpstream:
                 unknown_name = error
         raise unknown_name
 
-    async def _nearer_copy(self, name: str, known: Validators | None) -> PageResponse | None:
-        """Return what upstream would answer for a page in JSON, if a nearer node knows it.
-
-        A stale copy is only better than no answer at all.
-        """
-        if self._copy_of is None:
-            return None
-        authorization = (await self.upstream()).authorization
-        # With a login, an index may show more.
-        if authorization or (self._connection and self._connection.client_certificate):
-            return None
-        copy = await self._copy_of(self.root, name, known)
-        if copy is not None and copy.has_login:
-            self._note_login()
-            copy = msgspec.structs.replace(copy, has_login=False)
-        return None if copy is None or (copy.is_stale and copy.status == 304) else copy
-
-    async def relay(
-        self, client: Upstream, url: str, name: str, known: Validators | None, *, as_json: bool
-    ) -> PageResponse:
-        """Return the response to a tool's request for a page, which `client` sends."""
-        is_usual = as_json and url == f"{self.root}{name}/"
-        copy = await self._nearer_copy(name, known) if is_usual else None
-        if copy is None:
-            return await self._relay(client, url, name, known)
-        if copy.is_stale:
-            with contextlib.suppress(UpstreamUnavailable):
-                response = await self._relay(client, url, name, known)
-                if response.status not in TEMPORARY_STATUSES:
-                    return response
-        return copy
-
-    async def _relay(
-        self, client: Upstream, url: str, name: str, known: Validators | None
-    ) -> PageResponse:
-        peers = await self.exchange() if self.exchange else None
-        response = None
-        with (
-            contextlib.suppress(_ServerError),
-            self._noting(Probe(name, lambda upstream: upstream.fetch(name))),
-        ):
-            response = await client.page_response(url, name, known, peers, follow=False)
-            if response.status in TEMPORARY_STATUSES:
-                raise _ServerError(f"{url} returned {response.status}")
-        assert response is not None
-        return response
+    @contextlib.contextmanager
+    def repeating(self, probe: Probe) -> Iterator[None]:
+        """Have `watch` repeat a request if the block fails."""
+        try:
+            yield
+        except UpstreamUnavailable:
+            self._probe = probe
+            raise
 
     @property
     def root(self) -> str:
@@ -241,6 +173,11 @@ class ConfiguredUpstream:
             return None
         return Identity.of(asked.result().authorization, self._connection, self.url)
 
+    @property
+    def is_unverified(self) -> bool:
+        """Whether the node is known to accept any TLS certificate of the index."""
+        return (identity := self.identity()) is not None and not identity.is_verified
+
     def has_changed(self, name: str) -> bool:
         """Return whether upstream has announced a new page that has not arrived yet."""
         asked = self._asked
@@ -250,12 +187,12 @@ class ConfiguredUpstream:
 
     async def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the root list."""
-        async for entry in (await self.upstream()).projects():
+        async for entry in (await self.client()).projects():
             yield entry
 
     async def changelog(self) -> Changelog | None:
         """Return a client for the changelog of upstream, if it may have one."""
-        return (await self.upstream()).changelog()
+        return (await self.client()).changelog()
 
     @contextlib.asynccontextmanager
     async def open_file(
@@ -266,53 +203,60 @@ class ConfiguredUpstream:
         probe = Probe(project, lambda upstream: upstream.read_range(url, 0, 1))
         await self.prepare()
         async with contextlib.AsyncExitStack() as stack:
-            with self._ending_retries(url), self._noting(probe):
-                opening = (await self.upstream()).open_file(url, offset=offset, known=known)
+            with self._ending_retries(url), self.repeating(probe), self.health.noting():
+                opening = (await self.client()).open_file(url, offset=offset, known=known)
                 stream = await stack.enter_async_context(opening)
             yield stream
 
     async def read(self, url: str, limit: int) -> bytes:
         """Return a small resource whole."""
         with self._ending_retries(url):
-            return await (await self.upstream()).read(url, limit)
+            return await (await self.client()).read(url, limit)
 
     async def read_tail(self, url: str, length: int) -> Range:
         """Return a file's last bytes."""
         with self._ending_retries(url):
-            return await (await self.upstream()).read_tail(url, length)
+            return await (await self.client()).read_tail(url, length)
 
     async def read_range(self, url: str, offset: int, length: int) -> Range:
         """Return bytes of a file."""
         with self._ending_retries(url):
-            return await (await self.upstream()).read_range(url, offset, length)
+            return await (await self.client()).read_range(url, offset, length)
 
-    async def accepts_connections(self) -> bool:
-        """Return whether upstream, or the proxy for it, can be reached. Sends no request."""
-        try:
-            await self.upstream()
-        except DpipError:
-            return False
-        assert self._connection is not None, "it is set with the URL"
-        return await accepts_connections(self.url, self._connection, self._settings.timeouts.probe)
+    def check_network(self) -> None:
+        """Find out in the background whether the index can be reached. Sends no request.
+
+        Otherwise, for some minutes after the network is gone, fresh pages would offer files that
+        cannot be downloaded.
+        """
+
+        async def check() -> None:
+            # This is no failure yet: the next command may not need upstream at all.
+            self.health.is_doubted = not await self.health.accepts_connections()
+
+        is_running = self._network_check is not None and not self._network_check.done()
+        if not (is_running or self.is_offline or self.health.failure):
+            self._network_check = asyncio.create_task(check())
 
     async def watch(self) -> None:
         """Find the URL of upstream; while upstream is down, check whether it answers again."""
-        with contextlib.suppress(DpipError), self._noting(Probe()):
-            await self.upstream()
-        self._is_watched = True
+        health = self.health
+        try:
+            await self.client()
+        except UpstreamUnavailable as error:
+            health.note_failure(error, time.monotonic())
+        health.is_watched = True
         while True:
-            await self._has_failed.wait()
+            await health.has_failed.wait()
             pause = FIRST_PAUSE
-            while (probe := self._failed) is not None:
+            while health.failure is not None:
                 await asyncio.sleep(pause)
                 pause = min(2 * pause, LONGEST_PAUSE)
-                if await self._is_answered(probe):
-                    self.failure = self._failed = self._down_since = None
-                    self._recovered()
-                elif self.failure is None:
-                    # Other requests succeeded meanwhile, so upstream is not down.
-                    self._failed = None
-            self._has_failed.clear()
+                if await self._is_answered(self._probe):
+                    health.note_answer()
+                    health.recoveries += 1
+            self._probe = Probe()
+            health.has_failed.clear()
 
     async def _is_answered(self, probe: Probe) -> bool:
         """Repeat a request, unless its project has become private."""
@@ -321,7 +265,10 @@ class ConfiguredUpstream:
             repeat = self._open_root
         try:
             async with asyncio.timeout(self._settings.timeouts.probe):
-                await repeat(await self.upstream())
+                await repeat(await self.client())
+        except AccessDenied:
+            # Many indexes refuse to list their projects.
+            return repeat == self._open_root
         except (UpstreamUnavailable, TimeoutError):
             return False
         except DpipError:
@@ -329,33 +276,15 @@ class ConfiguredUpstream:
             return True
         return True
 
-    async def _open_root(self, upstream: Upstream) -> None:
+    async def _open_root(self, upstream: IndexClient) -> None:
         """Request the root list without reading it."""
         async with upstream.open_file(self.url):
             return
 
     @contextlib.contextmanager
-    def _noting(self, probe: Probe) -> Iterator[None]:
-        """Record whether a request to upstream succeeds."""
-        started = time.monotonic()
-        try:
-            yield
-        except UpstreamUnavailable as error:
-            self.failure, self._failed = error, probe
-            self._down_since = self._down_since or started
-            self._has_failed.set()
-            raise
-        except UpstreamInvalid:
-            raise
-        except DpipError:
-            self.failure = self._down_since = None
-            raise
-        self.failure = self._down_since = None
-
-    @contextlib.contextmanager
     def _ending_retries(self, url: str) -> Iterator[None]:
         """Raise NotStored for a file if upstream has not responded for a while."""
-        if self._is_watched:
+        if self.health.is_watched:
             self._check_outage(url)
         try:
             yield
@@ -364,15 +293,14 @@ class ConfiguredUpstream:
             raise
 
     def _check_outage(self, url: str) -> None:
-        since, failure = self._down_since, self.failure
-        is_lasting = since and time.monotonic() - since > self._settings.timeouts.outage
-        if isinstance(failure, NoResponse) and is_lasting:
+        failure = self.health.failure
+        if failure is not None and self.health.is_lost(time.monotonic()):
             filename = unquote(urlsplit(url).path).rpartition("/")[2]
             raise NotStored(
                 f"{filename} is not stored, and upstream does not respond", hint=failure.hint
             )
 
-    async def _open(self) -> Upstream:
+    async def _open(self) -> IndexClient:
         states = _pip_files()
         try:
             found = await asyncio.to_thread(upstream_of, self._settings)
@@ -382,11 +310,12 @@ class ConfiguredUpstream:
             ) from None
         self.url = without_credentials(found.index_url)
         self._connection = found.connection
+        self.health.address = self.url, found.connection
         log.info("upstream is %s", self.url)
         self._configured = found.index_url, states
-        self._login = RenewedLogin(found.index_url, self._current_url, on_use=self._note_login)
+        self._login = RenewedLogin(found.index_url, self._current_url, on_use=self.note_login)
         if self._login.find(self.url) or found.connection.client_certificate:
-            self._note_login()
+            self.note_login()
         transport = AsyncTransport(
             self.url,
             found.connection,
@@ -394,17 +323,18 @@ class ConfiguredUpstream:
             pool=self._pool,
             login=self._login,
         )
-        upstream = Upstream(
+        upstream = IndexClient(
             self.url,
             transport=transport,
             max_page_size=self._settings.page_size_limit,
-            own_pages_only=self._role == "route",
+            own_pages_only=self._is_route,
         )
         await upstream.prepare()
         return upstream
 
-    def _note_login(self) -> None:
-        if self._role == "upstream" and not self._is_public_index:
+    def note_login(self) -> None:
+        """Note that pages or files have come with a login, and so are not for everybody."""
+        if not (self._is_route or self._is_public_index):
             self.sharing.note_login()
 
     @cached_property
@@ -431,5 +361,5 @@ def _pip_files() -> list[str]:
     return [state(str(path)) for path in configuration(None, os.environ)]
 
 
-def _failed(task: asyncio.Task[Upstream]) -> bool:
+def _failed(task: asyncio.Task[IndexClient]) -> bool:
     return task.done() and (task.cancelled() or task.exception() is not None)

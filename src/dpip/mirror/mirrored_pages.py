@@ -11,39 +11,37 @@ from typing import TYPE_CHECKING
 
 from dpip.errors import DpipError
 from dpip.home import Home
-from dpip.index.protocols import PageFilter
+from dpip.index.protocols import FilteringFetcher
 from dpip.mirror.mirror import LiveScope
 from dpip.mirror.rules.filtered_source import FilteredPages, has_rules, validators_under_rules
-from dpip.mirror.rules.read_metadata import MetadataFilter, read_through
+from dpip.mirror.rules.read_metadata import MetadataFilter
 from dpip.mirror.sync.queue import SyncQueue
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
     from pathlib import Path
 
-    from dpip.index.files.files import Files
     from dpip.index.protocols import PageFetcher
-    from dpip.simple.client.upstream import Fetched, Validators
+    from dpip.mirror.rules.read_metadata import ReadMetadata
+    from dpip.simple.client.index_client import Fetched
     from dpip.simple.model import ProjectEntry
+    from dpip.simple.response import Validators
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
 
 
-class FilteredUpstream:
-    """A PageSource: `upstream`, filtered if the home has rules.
+class MirroredPages:
+    """A PageFetcher: `upstream`, filtered if the home has rules, which may need metadata."""
 
-    `files` reads metadata for the rules; it has to be set before the first request.
-    """
-
-    def __init__(self, upstream: PageFetcher, home: Path, catalog: Catalog) -> None:
+    def __init__(
+        self, upstream: PageFetcher, home: Path, catalog: Catalog, read_metadata: ReadMetadata
+    ) -> None:
         self._upstream = upstream
         self._home = home
         self._catalog = catalog
+        self._read_metadata = read_metadata
         self._selected: FilteredPages | None = None
-        self._scope: LiveScope | None = None
-        self._seen = self._state()
-        self.files: Files | None = None
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return a page. Raises UsageError for invalid rules."""
@@ -56,13 +54,15 @@ class FilteredUpstream:
     async def filter_page(self, name: str, page: Fetched) -> Fetched:
         """Apply the rules to a page from another source, such as a peer."""
         source = self._source()
-        return await source.filter_page(name, page) if isinstance(source, PageFilter) else page
+        return (
+            await source.filter_page(name, page) if isinstance(source, FilteringFetcher) else page
+        )
 
     def is_current(self, etag: str | None) -> bool:
         """Return whether a page was stored with the current rules, or without rules."""
         try:
             source = self._source()
-            if isinstance(source, PageFilter):
+            if isinstance(source, FilteringFetcher):
                 return source.is_current(etag)
         except DpipError as error:
             # With invalid rules, stored pages are served unchanged.
@@ -70,37 +70,18 @@ class FilteredUpstream:
             return True
         return not has_rules(etag)
 
-    @property
-    def has_rules(self) -> bool:
-        """Whether the home is a mirror."""
-        return Home(self._home).mirror_config.is_file()
-
-    def changed(self) -> bool:
-        """Return whether the rules have changed since the last call."""
-        before, self._seen = self._seen, self._state()
-        return before != self._seen
-
-    def _state(self) -> object:
-        if self._scope is not None:
-            return self._scope.state()
-        return self.has_rules
-
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the root list."""
         return self._source().projects()
 
     def _source(self) -> PageFetcher:
-        if not self.has_rules:
+        if not Home(self._home).mirror_config.is_file():
             return self._upstream
         if self._selected is None:
             self._selected = self._select()
         return self._selected
 
     def _select(self) -> FilteredPages:
-        self._scope = scope = LiveScope(self._home, SyncQueue(self._catalog))
-        judging = MetadataFilter(self._catalog, read_through(self._reader))
+        scope = LiveScope(self._home, SyncQueue(self._catalog))
+        judging = MetadataFilter(self._catalog, self._read_metadata)
         return FilteredPages(self._upstream, scope, self._catalog, judging)
-
-    def _reader(self) -> Files:
-        assert self.files is not None, "set by `compose.build`"
-        return self.files

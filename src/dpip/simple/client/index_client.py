@@ -1,4 +1,4 @@
-"""Client for an upstream index: project pages, the project list, and files with ranges.
+"""Client for an index: project pages, the project list, and files with ranges.
 
 Requests JSON and accepts HTML (PEP 691). Responses include validators for conditional requests and
 for resuming downloads.
@@ -14,7 +14,7 @@ import http.client
 import io
 import re
 import zlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 from msgspec import structs
@@ -33,6 +33,7 @@ from dpip.http.urls import (
 )
 from dpip.simple.client.changelog import Changelog, changelog_url
 from dpip.simple.client.transport import ask, body
+from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
@@ -40,9 +41,8 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.simple.response import HEADERS, PageResponse
+from dpip.simple.response import HEADERS, PageResponse, Validators
 from dpip.simple.root import HtmlListReader, JsonListReader, ListReader
-from dpip.simple.server.negotiation import PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from dpip.simple.model import Project, ProjectEntry
 
 T = TypeVar("T")
-ACCEPT = f"{PREFIX}v1+json, {PREFIX}v1+html;q=0.2, text/html;q=0.1"
+ACCEPT = f"{MEDIA_PREFIX}v1+json, {MEDIA_PREFIX}v1+html;q=0.2, text/html;q=0.1"
 MEBIBYTE = 2**20
 QUICK = 2**18
 """Size of pages that are decoded in the event loop; larger ones in a thread."""
@@ -75,20 +75,12 @@ _CONTENT_RANGE = re.compile(r"bytes (\d+)-(\d+)/(\d+|\*)")
 
 
 @dataclass(frozen=True, slots=True)
-class Validators:
-    """ETag and Last-Modified headers of a response."""
-
-    etag: str | None = None
-    last_modified: str | None = None
-
-
-@dataclass(frozen=True, slots=True)
 class Fetched:
-    """Response to a conditional request. `project` is None if the page has not changed.
+    """Response to a conditional request. `project` is None if it is unchanged or not decoded.
 
     `left_out` has the files that a filter removed, with the reasons. `stale` means that the server
-    is a cache, such as another node, which could not ask the index itself. `received` is the
-    response of the index at `index_url`, and what it decodes to.
+    is a cache, such as another node, which could not ask the index itself. `response` is that of
+    the index at `index_url`, and `decoded` the page in it, which a filter may have replaced.
     """
 
     project: Project | None
@@ -96,7 +88,14 @@ class Fetched:
     left_out: Mapping[str, str] = field(default_factory=dict)
     stale: bool = False
     index_url: str = field(default="", compare=False)
-    received: tuple[PageResponse, Project] | None = field(default=None, compare=False)
+    response: PageResponse | None = field(default=None, compare=False)
+    decoded: Project | None = field(default=None, compare=False)
+
+    @property
+    def is_modified(self) -> bool:
+        """Whether there is a new page, decoded or not."""
+        has_body = self.response is not None and self.response.status == 200
+        return self.project is not None or has_body
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +137,10 @@ class PageExchange(Protocol):
         """Whether it is worth asking the index for the headers first."""
         ...
 
+    def sender(self, version: PageVersion) -> str:
+        """Return on whose word a page from peers is believed; empty if its ETag proves it."""
+        ...
+
     def page(
         self, project: str, version: PageVersion, *, is_update: bool
     ) -> contextlib.AbstractAsyncContextManager[bytes | None]:
@@ -149,7 +152,7 @@ class PageExchange(Protocol):
         ...
 
 
-class Upstream:
+class IndexClient:
     """Client for the index at a URL, including the files on its pages.
 
     `index_url` may contain credentials; without `connection` the settings of the environment are
@@ -218,8 +221,7 @@ class Upstream:
                 else self.page_response(url, name, known, peers)
             )
             if response.status == 304 and known is not None:
-                validators = _merge(known, _validators(response.headers))
-                return Fetched(None, validators, stale=response.is_stale, index_url=root)
+                return received(response, known, root)
             is_denied = response.status == 403 and url.startswith(DENIES_UNKNOWN_NAMES)
             if response.status in {404, 410} or is_denied:
                 raise ProjectNotFound(f"the index has no project {name!r}", project=name)
@@ -261,6 +263,9 @@ class Upstream:
         It is 304 if the page still matches `known`. With `peers`, the index may be asked only for
         the headers, and a peer for the body. Raises UpstreamUnavailable and UpstreamInvalid.
         """
+        # An index's 304 says that its own page has not changed. It cannot vouch for a copy that
+        # somebody else has sent with the same ETag.
+        copy, known = (known, None) if known and known.sender else (None, known)
         if peers is None or not peers.has_pages:
             return await self._get_page(url, name, known, peers, follow=follow)
         headers = _page_headers(known) | _GZIP
@@ -270,9 +275,14 @@ class Upstream:
             return head
         if head.status != 200:
             return await self._get_page(url, name, known, peers, follow=follow)
+        head = structs.replace(head, sender=peers.sender(_version(head)))
+        if copy == _page_validators(head):
+            # The cluster has signed the copy for this very version, and would only send it again.
+            return structs.replace(head, status=304)
         self.changed.append(name)
         try:
-            async with peers.page(name, _version(head), is_update=known is not None) as sent:
+            is_update = bool(known or copy)
+            async with peers.page(name, _version(head), is_update=is_update) as sent:
                 with contextlib.suppress(UpstreamInvalid):
                     page = structs.replace(head, body=await self._decompress(sent or b"", url))
                     # An ETag may be the hash of a date, say, which decodes as empty HTML.
@@ -426,12 +436,14 @@ async def decoded(response: PageResponse, name: str, index_url: str) -> Fetched:
         # The response may have been damaged in transit, so it is worth a retry.
         error.retry_after = 0.0
         raise
+    return replace(received(response, None, index_url), project=project, decoded=project)
+
+
+def received(response: PageResponse, known: Validators | None, index_url: str) -> Fetched:
+    """Return a response with the status 200 or 304, without decoding it."""
+    validators = known if response.status == 304 and known else _page_validators(response)
     return Fetched(
-        project,
-        _page_validators(response),
-        stale=response.is_stale,
-        index_url=index_url,
-        received=(response, project),
+        None, validators, stale=response.is_stale, index_url=index_url, response=response
     )
 
 
@@ -543,11 +555,7 @@ def _version(response: PageResponse) -> PageVersion:
 def _page_validators(response: PageResponse) -> Validators:
     """Return the validators of a page. One without gets an ETag, so that it is not stored anew."""
     if (validators := _validators(response.headers)) != Validators():
-        return validators
+        return replace(validators, sender=response.sender)
     serial = response.headers.get("x-pypi-last-serial")
     digest = hashlib.sha256(ascii((response.url, serial)).encode() + response.body)
-    return Validators(f'{_OWN_ETAG}{digest.hexdigest()[:32]}"')
-
-
-def _merge(known: Validators, new: Validators) -> Validators:
-    return Validators(new.etag or known.etag, new.last_modified or known.last_modified)
+    return Validators(f'{_OWN_ETAG}{digest.hexdigest()[:32]}"', sender=response.sender)

@@ -1,4 +1,4 @@
-"""When relayed pages are stored. `test_lock_installs.py` has what a tool sees of that."""
+"""When first pages are stored. `node/test_lock_installs.py` has what a tool sees of that."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from functools import partial
 
 import pytest
 
-from dpip.node import page_writes
-from dpip.node.page_writes import LARGE_AT_ONCE, MAX_POSTPONED, SMALL, PageWrites
-from dpip.simple.client.upstream import QUICK
+from dpip.index.pages import writes
+from dpip.index.pages.writes import LARGE_AT_ONCE, MAX_POSTPONED, SMALL, PageWrites
+from dpip.simple.client.index_client import QUICK
 
 LARGE = QUICK + 1
 
@@ -22,7 +22,7 @@ class Store:
         self.may_end.set()
 
     def add(self, name: str, size: int = LARGE, *, is_needed: bool = False) -> None:
-        self.writes.add(name, partial(self._write, name), size, is_needed=is_needed)
+        self.writes.add(name, partial(self._write, name), size, postpone=not is_needed)
 
     async def settled(self) -> list[str]:
         """Return the pages whose writes begin without any time passing."""
@@ -38,8 +38,8 @@ class Store:
 
 @pytest.fixture(autouse=True)
 def _no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(page_writes, "PAUSE", 0)
-    monkeypatch.setattr(page_writes, "MAX_DELAY", 3600)
+    monkeypatch.setattr(writes, "PAUSE", 0)
+    monkeypatch.setattr(writes, "MAX_DELAY", 3600)
 
 
 def test_large_pages_that_nobody_needs_wait_for_a_pause() -> None:
@@ -72,7 +72,7 @@ def test_a_request_about_a_project_ends_only_its_postponement() -> None:
 
 
 def test_a_node_that_never_pauses_stores_pages_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(page_writes, "MAX_DELAY", 0)
+    monkeypatch.setattr(writes, "MAX_DELAY", 0)
 
     async def story() -> None:
         store = Store()

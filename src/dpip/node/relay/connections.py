@@ -1,0 +1,208 @@
+"""Connections to the hosts of tools, with each tool's own login and settings."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, TypeVar
+
+import msgspec
+from cachetools import LRUCache
+
+from dpip.errors import DpipError
+from dpip.http.async_transport import AsyncPool, AsyncTransport
+from dpip.http.credentials import FixedLogin
+from dpip.http.urls import origin
+from dpip.index.outages import HostHealth
+from dpip.index.pages.clients import IndexFailure
+from dpip.simple.client.index_client import TEMPORARY_STATUSES, IndexClient
+from dpip.simple.repository import NoResponse, NotStored
+from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server.requests import header
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from dpip.http.connection_settings import ConnectionSettings
+    from dpip.node.relay.tool_request import ToolRequest
+    from dpip.settings import Settings
+    from dpip.simple.client.index_client import FileStream, PageExchange, Range
+    from dpip.simple.response import PageResponse, Validators
+
+LOOKUPS = 8
+"""Pages that the node requests at a time for the files of a lock file. uv requests fifty files at
+once, and a handshake for each of their pages would take longer than the pages themselves."""
+MAX_HOSTS = 256
+MAX_COOKIES = 1000
+_HINT = "stored packages can still be installed; check the network"
+Client = TypeVar("Client", bound=IndexClient)
+
+
+@dataclass(slots=True)
+class _Host:
+    """A host as it is reached with some settings."""
+
+    health: HostHealth
+    pool: AsyncPool = field(default_factory=AsyncPool)
+    lookups: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(LOOKUPS))
+
+
+class ToolConnections:
+    """Sends the requests of tools. Close it with `aclose`.
+
+    `upstream` is the health of the node's upstream, which the tools that reach it share.
+    """
+
+    def __init__(self, settings: Settings, upstream: HostHealth) -> None:
+        self._upstream = upstream
+        self._settings = settings
+        self._hosts: dict[tuple[tuple[str, str, int], ConnectionSettings], _Host] = {}
+        self._closing: set[asyncio.Task[None]] = set()
+        self._cookies: LRUCache[int, None] = LRUCache(MAX_COOKIES)
+        """The `_cookie_key` of cookies that came with pages."""
+
+    def has_session(self, request: ToolRequest) -> bool:
+        """Return whether a request has a cookie that may be a login.
+
+        One that came with a page, as from a load balancer, gives no more than that request had.
+        """
+        cookies = request.cookie.split(";") if request.cookie else ()
+        return any(_cookie_key(request, cookie) not in self._cookies for cookie in cookies)
+
+    def health(self, request: ToolRequest) -> HostHealth:
+        """Return what is known about the host of a request."""
+        return self._host(request).health
+
+    def is_down(self, request: ToolRequest) -> bool:
+        """Return whether the host must not be asked, or has failed to respond a moment ago."""
+        return self._settings.offline or request.wants_stored or self.health(request).is_down
+
+    @contextlib.asynccontextmanager
+    async def turn_for_lookup(self, request: ToolRequest) -> AsyncIterator[None]:
+        """Wait until few enough pages are being fetched that no tool has asked for."""
+        async with contextlib.AsyncExitStack() as stack:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self._settings.timeouts.lookup_turn):
+                    await stack.enter_async_context(self._host(request).lookups)
+            yield
+
+    async def page(
+        self,
+        request: ToolRequest,
+        name: str,
+        known: Validators | None = None,
+        peers: PageExchange | None = None,
+    ) -> PageResponse:
+        """Return the host's response, whatever its status, unless that is a temporary error.
+
+        Raises IndexFailure for those, and the errors of `IndexClient`.
+        """
+        client = self._client(request, IndexClient, {"Accept": request.accept})
+        with self.health(request).noting():
+            response = await client.page_response(request.url, name, known, peers, follow=False)
+            if response.status in TEMPORARY_STATUSES:
+                raise IndexFailure(response)
+        for cookie in () if self.has_session(request) else response.cookies:
+            self._cookies[_cookie_key(request, cookie.partition(";")[0])] = None
+        return msgspec.structs.replace(
+            response, accepts_json=request.accepts_json, has_login=request.has_login
+        )
+
+    def files(self, request: ToolRequest) -> IndexClient:
+        """Return a client for files with the login and the connection settings of a tool."""
+        client = self._client(request, _ToolFiles, {})
+        client.health, client.requested = self.health(request), request.url
+        return client
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        await asyncio.gather(*self._closing, *(host.pool.aclose() for host in self._hosts.values()))
+
+    def _client(self, request: ToolRequest, kind: type[Client], headers: dict[str, str]) -> Client:
+        if agent := header(request.http, b"user-agent"):
+            headers["User-Agent"] = agent
+        transport = AsyncTransport(
+            request.url,
+            request.context.connection,
+            timeout=max(self._settings.upstream_timeout, request.context.timeout),
+            pool=self._host(request).pool,
+            login=FixedLogin(request.url, request.authorization),
+            headers=headers,
+            cookie=request.cookie,
+        )
+        return kind(request.url, transport=transport, max_page_size=self._settings.page_size_limit)
+
+    def _host(self, request: ToolRequest) -> _Host:
+        key = origin(request.url), request.context.connection
+        # The last one in the dictionary is the one used last.
+        host = self._hosts.pop(key) if key in self._hosts else _Host(self._health_of(request))
+        self._hosts[key] = host
+        if len(self._hosts) > MAX_HOSTS:
+            oldest = self._hosts.pop(next(iter(self._hosts)))
+            self._closing.add(task := asyncio.create_task(oldest.pool.disconnect()))
+            task.add_done_callback(self._closing.discard)
+        return host
+
+    def _health_of(self, request: ToolRequest) -> HostHealth:
+        address = request.url, request.context.connection
+        with contextlib.suppress(DpipError):
+            if self._upstream.address and _way_to(*self._upstream.address) == _way_to(*address):
+                return self._upstream
+        health = HostHealth(self._settings.timeouts)
+        health.address = address
+        return health
+
+
+def _way_to(url: str, connection: ConnectionSettings) -> object:
+    """Return the host of a URL, and the proxy for it. Raises Unreachable for an unusable proxy."""
+    return origin(url), connection.proxy_for(url)
+
+
+def _cookie_key(request: ToolRequest, cookie: str) -> int:
+    return hash((origin(request.url), request.identity(request.url), cookie.strip()))
+
+
+class _ToolFiles(IndexClient):
+    """Fails with an error that tools do not retry if the host has not responded for a while."""
+
+    health: HostHealth
+    requested: str
+    """The tool's URL. Its query may be a newer signature or a token, so it is never stored."""
+
+    def _as_requested(self, url: str) -> str:
+        path, mark, query = self.requested.partition("?")
+        suffix = METADATA_SUFFIX if url.partition("?")[0].endswith(METADATA_SUFFIX) else ""
+        return path.removesuffix(METADATA_SUFFIX) + suffix + mark + query
+
+    async def read_tail(self, url: str, length: int) -> Range:
+        return await super().read_tail(self._as_requested(url), length)
+
+    async def read_range(self, url: str, offset: int, length: int) -> Range:
+        if self.health.is_silent(patient=True):
+            # Peers may have the file, and the tool must not wait for a time-out first.
+            raise NoResponse(f"{origin(self.requested)[1]} does not respond", retry_after=0)
+        return await super().read_range(self._as_requested(url), offset, length)
+
+    @contextlib.asynccontextmanager
+    async def open_file(
+        self, url: str, *, offset: int = 0, known: Validators | None = None
+    ) -> AsyncIterator[FileStream]:
+        health, name = self.health, url.partition("?")[0].rpartition("/")[2]
+        lost = NotStored(f"{name} is not stored, and its host does not respond", hint=_HINT)
+        if health.is_silent(patient=True):
+            raise lost
+        async with contextlib.AsyncExitStack() as stack:
+            began = time.monotonic()
+            try:
+                opening = super().open_file(self._as_requested(url), offset=offset, known=known)
+                stream = await stack.enter_async_context(opening)
+            except NoResponse as error:
+                # After a time-out, the tool may be more patient than the node.
+                health.note_failure(error, began)
+                if health.is_lost(began):
+                    raise lost from None
+                raise
+            health.note_answer()
+            yield stream

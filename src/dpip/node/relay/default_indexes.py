@@ -1,0 +1,173 @@
+"""Upstream and the public index: the two that the node can answer for, and their hosts."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote, urlsplit
+
+from dpip.errors import DpipError
+from dpip.http.pip_config import PipMissing, public_index
+from dpip.http.urls import index_root, location_of
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.names import normalize
+from dpip.simple.page import PageRequest
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.server.file_responses import METADATA_SUFFIX
+
+if TYPE_CHECKING:
+    from dpip.http.pip_config import PublicIndex
+    from dpip.index.pages.cache import PageCache
+    from dpip.node.index import Index
+    from dpip.store.catalog.catalog import Catalog
+
+_PAGE = re.compile(r"(?:.*/)?simple/([^/]*/?)")
+JSON_API = re.compile(r"(?:.*/)?pypi/(?P<name>[^/]+)(?:/(?P<version>[^/]+))?/json")
+_PACKAGES = re.compile(r"/(packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/[^/]+)$")
+"""Where the public index has its files, and many mirrors, too."""
+SAMPLE = 3
+"""Stored pages that are searched for the hosts of files."""
+
+
+def project_in_json_api(location: str) -> str | None:
+    """Return the normalized name that a location in the JSON API is about; None for others."""
+    found = JSON_API.fullmatch(location)
+    return found and normalize(found["name"])
+
+
+class DefaultIndexes:
+    """Says which locations belong to upstream or the public index. A location is "host/path"."""
+
+    def __init__(self, index: Index, catalog: Catalog, *, is_chosen: bool) -> None:
+        """`is_chosen`: the user has named upstream in dpip's settings, not only in pip's."""
+        self._is_chosen = is_chosen
+        self._index = index
+        self._catalog = catalog
+        self.public: PublicIndex | None = None
+        self._own: set[str] = set()
+        """The origins of the pages and files of upstream."""
+
+    async def describe(self, pages: PageCache) -> dict[str, Any]:
+        """Return the hosts' origins, the index URLs, and whether names have routes.
+
+        One of upstream's `pages` may be fetched, to see where its files are.
+        """
+        has_routes = self._index.routes().sources != {DEFAULT_SOURCE}
+        origins = await self._origins(pages)
+        # A tool is about to start.
+        self._index.check_network()
+        urls = [self._index.upstream.url]
+        if self.public and (self.replaces(self.roots[-1]) or len(set(self.roots)) == 1):
+            urls.append(self.public.url)
+        if self._index.team is not None:
+            urls.append(self._index.team.url)
+            origins = sorted({*origins, _origin(self._index.team.url)})
+        return {"origins": origins, "urls": urls, "has_routes": has_routes}
+
+    @property
+    def roots(self) -> list[str]:
+        """The URLs of upstream and, if it is known, of the public index."""
+        public = [index_root(self.public.url) or ""] if self.public else []
+        return [self._index.upstream.root, *public]
+
+    def is_public_index(self, url: str) -> bool:
+        """Return whether a URL is that of the public index."""
+        return url in self.roots[1:]
+
+    def replaces(self, root: str) -> bool:
+        """Return whether the node's own index answers in the place of one of the `roots`.
+
+        Another index stands in for the public one only if the user has told dpip so.
+        """
+        return self._index.is_composed or (self._is_chosen and root != self.roots[0])
+
+    def replaces_file(self, location: str) -> bool:
+        """Return whether the node's own index answers for the file at a location."""
+        return any(map(self.replaces, self.roots_with_files_at(location)))
+
+    def roots_with_files_at(self, location: str) -> list[str]:
+        """Return those of the `roots` whose files may be at a location."""
+        if self.is_public(location):
+            return self.roots[1:]
+        host = location.partition("/")[0]
+        return self.roots[:1] if any(each.endswith(f"//{host}") for each in self._own) else []
+
+    def is_json_api(self, location: str) -> bool:
+        """Return whether a location is in the JSON API of an index that the node has as its own."""
+        if not JSON_API.fullmatch(location):
+            return False
+        if self.is_public(location):
+            return len(set(self.roots)) == 1 or self.replaces(self.roots[-1])
+        parent = unquote(location_of(self.roots[0])).rstrip("/").rpartition("/")[0]
+        return location.startswith(f"{parent}/pypi/")
+
+    async def load(self) -> None:
+        """Find out the URLs of upstream and of the public index, unless they are known."""
+        if self.public is None:
+            with contextlib.suppress(PipMissing):
+                self.public = await asyncio.to_thread(public_index)
+        await self._index.upstream.client()
+        self._own.add(_origin(self._index.upstream.url))
+
+    async def _origins(self, pages: PageCache) -> list[str]:
+        await self.load()
+        if len(set(self.roots)) > 1 or self.public is None:
+            self._own |= await self._of_files(pages)
+        public = {_origin(self.public.url), f"https://{self.public.files}"} if self.public else ()
+        return sorted(self._own.union(public))
+
+    def project_in(self, location: str) -> str | None:
+        """Return the last part of a page's location, such as "flask/"; None for other locations."""
+        root = location_of(self._index.upstream.url).rstrip("/") + "/"
+        if project_from_filename(location.rpartition("/")[2].removesuffix(METADATA_SUFFIX)):
+            # Some indexes have their files beside the pages.
+            return None
+        if location.startswith(root) and location.count("/", len(root)) <= 1:
+            return location[len(root) :]
+        found = _PAGE.fullmatch(location)
+        return found and found[1]
+
+    def is_public(self, location: str) -> bool:
+        """Return whether a location is on a host of the public index."""
+        public, host = self.public, location.partition("/")[0]
+        return public is not None and host in {urlsplit(public.url).netloc, public.files}
+
+    def canonical(self, location: str, urls: dict[str, str]) -> dict[str, str]:
+        """Return the URLs of files by name for a page at `location`, as far as its host has them.
+
+        The public index has a file at the same path as most mirrors.
+        """
+        public = self.public
+        if public is None or not location.startswith(f"{urlsplit(public.url).netloc}/"):
+            return urls
+        own = f"https://{public.files}/packages/"
+        if all(url.startswith(own) and "?" not in url for url in urls.values()):
+            return urls
+        paths = ((name, _PACKAGES.search(location_of(url))) for name, url in urls.items())
+        return {name: f"https://{public.files}/{path[1]}" for name, path in paths if path}
+
+    async def _of_files(self, pages: PageCache) -> set[str]:
+        """Return the origins of some files of upstream."""
+        rows = self._catalog.page_names()
+        names = [name for name, _, source in rows if source == DEFAULT_SOURCE][:SAMPLE]
+        if not names:
+            # Most indexes have it.
+            names = ["pip"]
+            if not self._index.is_private("pip"):
+                with contextlib.suppress(DpipError):
+                    await pages.get(PageRequest("pip"))
+        return origins_of_files(self._catalog, names)
+
+
+def origins_of_files(catalog: Catalog, names: list[str]) -> set[str]:
+    """Return the origins of the files on the stored pages of some projects."""
+    urls = {url for name in names for url in catalog.file_urls(name).values()}
+    starts = {"/".join(url.split("/", 3)[:3]) for url in urls}
+    return {_origin(root) for url in starts if (root := index_root(url))}
+
+
+def _origin(url: str) -> str:
+    parts = urlsplit(url)
+    return f"{parts.scheme}://{parts.netloc}"

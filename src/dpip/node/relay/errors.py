@@ -1,0 +1,48 @@
+"""Why the node does not answer in the place of a host."""
+
+from __future__ import annotations
+
+from dpip.errors import DpipError
+from dpip.ipc.relay_protocol import PASS_THROUGH
+from dpip.simple.repository import FileNotFound, ProjectNotFound
+
+
+class NotForPackages(DpipError):
+    """The host itself has to answer this request."""
+
+    slug = "not-for-packages"
+    http_status = PASS_THROUGH
+
+
+class NotOnThisIndex(DpipError):
+    """A lock file would say that a private package comes from the public index."""
+
+    slug = "not-on-this-index"
+    http_status = 403
+
+
+class NoPublicUrls(DpipError):
+    """uv wants the URLs that files have on the public index, but upstream has paths of its own."""
+
+    slug = "no-public-urls"
+    # For 403 and 404, uv shows words of its own.
+    http_status = 409
+    default_hint = "name upstream as uv's default index, or run `dpip setup --undo`"
+
+
+class NotFollowed(FileNotFound):
+    """A lock file names a file of a published index that this home does not follow."""
+
+    slug = "index-not-followed"
+    default_hint = "ask the author of the lock file for the index, and run `dpip index use INDEX`"
+
+
+class OtherSource(ProjectNotFound):
+    """The tool's index is not asked for a project, because the name has another source."""
+
+
+class KnownFileFailed(Exception):
+    """Carries an error past the snapshots: the file is known, so no other may stand in for it."""
+
+    def __init__(self, error: DpipError) -> None:
+        self.error = error

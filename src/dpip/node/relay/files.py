@@ -1,0 +1,307 @@
+"""The files that tools request from their hosts.
+
+A file that a stored page lists at the requested URL comes from the store, else from peers or the
+host, and is verified. `file_claims.py` decides which page is believed. HEAD and small ranges start
+no download (`simple/server/file_responses.py`).
+
+Any other file is left to its host. So is one that the host refuses, so that the tool sees the real
+response. A tool's login never fetches a file for the node's own index, which others can read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from posixpath import commonpath
+from typing import TYPE_CHECKING
+from urllib.parse import unquote
+
+from dpip.errors import DpipError
+from dpip.guard.serving import GuardedFiles
+from dpip.http.urls import location_of, origin
+from dpip.index.files.hits import counting_hits
+from dpip.node.relay.errors import KnownFileFailed, NotForPackages
+from dpip.node.relay.file_claims import FileDecision, PageClaim, WantedFile, decide
+from dpip.node.relay.pages import PageAddress
+from dpip.simple.repository import (
+    AccessDenied,
+    FileNotFound,
+    ForbiddenAddress,
+    NotStored,
+    UpstreamUnavailable,
+)
+from dpip.simple.server.file_responses import METADATA_SUFFIX, RequestedFile
+from dpip.simple.server.file_server import FileServer
+from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED, to_records
+from dpip.store.catalog.page_values import offered
+
+if TYPE_CHECKING:
+    from starlette.responses import Response
+
+    from dpip.guard.catalogs import Guards
+    from dpip.index.files.files import Files
+    from dpip.index.files.traffic import Traffic
+    from dpip.node.index import Index
+    from dpip.node.pages import Pages
+    from dpip.node.relay.connections import ToolConnections
+    from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.relay.pages import RelayedPages
+    from dpip.node.relay.tool_request import ToolRequest
+    from dpip.simple.page import Page
+    from dpip.store.catalog.file_records import FileRecord
+
+
+class _HostFailed(NotForPackages):
+    """A download has failed. The host may want a login, or be slower than the node's time-out."""
+
+    def __init__(self, cause: DpipError) -> None:
+        super().__init__(cause.message)
+        self.cause = cause
+
+
+class RelayedFiles:
+    """Gets files for tools. `files` are those of the node's own index."""
+
+    def __init__(
+        self,
+        index: Index,
+        pages: Pages,
+        guards: Guards,
+        defaults: DefaultIndexes,
+        *,
+        connections: ToolConnections,
+        relayed_pages: RelayedPages,
+        files: Files,
+        traffic: Traffic,
+    ) -> None:
+        self._index = index
+        self._pages = pages
+        self._guards = guards
+        self._catalog = guards.main.catalog
+        self._defaults = defaults
+        self._connections = connections
+        self._relayed_pages = relayed_pages
+        self._files = {OWN_INDEX: files}
+        self._traffic = traffic
+        self._offline = index.upstream.is_offline
+
+    async def answer(self, request: ToolRequest, name: str) -> Response:
+        """Return a file of a project. Raises NotForPackages to leave it to the host."""
+        listed = await self._find(request, name)
+        if listed is None:
+            # A tool that is offline itself gets 504 from its proxy, as from any cache.
+            if self._offline and not request.wants_stored:
+                raise NotStored(f"{request.filename} is not stored, and the node is offline")
+            if self._index.is_private(name) and self._defaults.is_public(request.location):
+                raise FileNotFound(f"{name!r} has another source than the public index")
+            raise NotForPackages(f"no stored page lists {request.filename}")
+        found, decision = listed
+        is_metadata = request.filename.endswith(METADATA_SUFFIX)
+        if is_metadata and not self._may_offer_metadata(request, found):
+            raise NotForPackages("the index offers no metadata file")
+        if not is_metadata and decision is not FileDecision.USE:
+            has_fallback = decision is FileDecision.REVALIDATE
+            again = self._as_listed(found) if has_fallback else found
+            try:
+                return await self._serve_file(request, again, download=True)
+            except _HostFailed as error:
+                is_outage = isinstance(error.cause, UpstreamUnavailable)
+                if not (has_fallback and is_outage) or isinstance(error.cause, AccessDenied):
+                    raise
+        return await self._serve_file(request, found)
+
+    async def _find(
+        self, request: ToolRequest, name: str
+    ) -> tuple[FileRecord, FileDecision] | None:
+        """Return the file at the URL of a request and how to use it, after fetching its page."""
+        writes = self._pages.writes
+        await writes.finish(name)
+        listed = await self._listed(request, name)
+        if listed is not None and not self._needs_page_with_login(request, listed[0]):
+            return listed
+        # Tools with a lock file request no pages, and the lock may be newer than the stored page.
+        for address in await self._pages_listing(request, name):
+            with contextlib.suppress(DpipError):
+                page = await self._relayed_pages.look_up(request, address)
+                if writes.is_postponed(name):
+                    files = await asyncio.to_thread(self._files_on, page, request.archive_name)
+                    if listed := self._believed(request, files):
+                        break
+                await writes.finish(name)
+            if listed := await self._listed(request, name):
+                break
+        return listed
+
+    def _is_at_hand(self, request: ToolRequest, file: FileRecord, decision: FileDecision) -> bool:
+        """Return whether a request for a file can be answered without asking anybody."""
+        catalog = self._catalog.for_index(file.index_url)
+        if request.filename.endswith(METADATA_SUFFIX) and catalog.metadata(file.key) is not None:
+            return True
+        return decision is FileDecision.USE and catalog.is_stored(file.sha256)
+
+    def _has_other_login(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether a tool may get a file of the node's own index that the node would not."""
+        if file.index_url != OWN_INDEX:
+            return False
+        upstream = self._index.upstream
+        is_at_upstream = origin(request.url) == origin(upstream.root)
+        is_the_nodes = is_at_upstream and upstream.identity() == request.identity(upstream.root)
+        # A page may sign its links only for those who have logged in.
+        has_signature = request.url.partition("?")[2] not in {"", file.url.partition("?")[2]}
+        has_password = request.has_login and not is_the_nodes
+        return has_password or has_signature or self._connections.has_session(request)
+
+    def _needs_page_with_login(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether to fetch the tool's own page, under which a file is kept for the owner."""
+        if not self._has_other_login(request, file) or self._connections.is_down(request):
+            return False
+        return not self._catalog.is_stored(file.sha256)
+
+    def _may_offer_metadata(self, request: ToolRequest, file: FileRecord) -> bool:
+        """Return whether a page may have offered a metadata file: the index's, or the node's."""
+        if file.sidecar or self._has_own_pages(file) or self._connections.is_down(request):
+            return True
+        # Pages offer this during an outage, which may not have shown yet on the host of files.
+        return self._catalog.for_index(file.index_url).metadata(file.key) is not None
+
+    def _has_own_pages(self, file: FileRecord) -> bool:
+        """Return whether tools may get the node's pages for a file, which offer all metadata."""
+        hosts = self._defaults
+        return file.index_url == OWN_INDEX and hosts.replaces(hosts.roots[-1])
+
+    async def _serve_file(
+        self, request: ToolRequest, file: FileRecord, *, download: bool = False
+    ) -> Response:
+        url, guard = file.index_url, self._guards.of(file.index_url)
+        if url not in self._files:
+            self._files[url] = self._files[OWN_INDEX].for_index(guard.catalog)
+        # Others can read the node's own index, so it must not get what needs the tool's login.
+        as_node = self._has_other_login(request, file)
+        asks_host = not request.wants_stored and (
+            file.sidecar or not self._connections.is_down(request)
+        )
+        files = self._files[url].for_file(
+            file,
+            self._index.files if as_node else self._connections.files(request),
+            download=download,
+            relays_metadata=asks_host and not self._has_own_pages(file),
+        )
+        # The tool has the link and the login itself, so neither is renewed for it.
+        server = FileServer(
+            pages=self._pages.source_for(url),
+            files=files,
+            offline=self._offline,
+            stored_metadata=guard.catalog.metadata,
+            renews_links=False,
+        )
+        serve = counting_hits(GuardedFiles(server.answer, guard).answer, self._traffic)
+        http = request.http
+        try:
+            return await serve(http, RequestedFile.of(http, file.key, request.filename))
+        except (FileNotFound, UpstreamUnavailable, ForbiddenAddress) as error:
+            is_final = self._offline or (isinstance(error, NotStored) and not download)
+            raise (KnownFileFailed(error) if is_final else _HostFailed(error)) from None
+
+    async def _listed(
+        self, request: ToolRequest, name: str
+    ) -> tuple[FileRecord, FileDecision] | None:
+        """Return the file that a stored page lists at the URL of a request, and how to use it."""
+        catalog, root = self._catalog, self._index.upstream.root
+
+        async def listed_by(url: str) -> tuple[FileRecord, FileDecision] | None:
+            files = await asyncio.to_thread(
+                catalog.for_index(url).files_named, name, request.archive_name, listed=False
+            )
+            return self._believed(request, files)
+
+        urls = catalog.indexes(name)
+        if not self._index.is_private(name):
+            urls.insert(0, OWN_INDEX)
+        # The indexes of this command come first.
+        for url in sorted(urls, key=lambda url: url not in request.context.indexes):
+            if (found := await listed_by(url)) is None:
+                continue
+            if url == OWN_INDEX and root in urls:
+                # Upstream's page has also come with a login, and what was downloaded with that
+                # is kept under it. If upstream lists no hash, only that page knows the file.
+                with_login = await listed_by(root)
+                knows_more = with_login and with_login[0].sha256 and not found[0].sha256
+                if knows_more or self._has_other_login(request, found[0]):
+                    return with_login or found
+            return found
+        return None
+
+    def _believed(
+        self, request: ToolRequest, files: list[FileRecord]
+    ) -> tuple[FileRecord, FileDecision] | None:
+        """Return the first of some files of a page that counts for a request, and how to use it."""
+        wanted = _without_query(request.url).removesuffix(METADATA_SUFFIX)
+        for file in files:
+            if _without_query(file.url) == wanted:
+                decision = decide(self._claim(file), self._wanted(request))
+                if request.wants_stored and not self._is_at_hand(request, file, decision):
+                    continue
+                if decision is not FileDecision.IGNORE:
+                    return file, decision
+        return None
+
+    def _claim(self, file: FileRecord) -> PageClaim:
+        catalog = self._catalog.for_index(file.index_url)
+        is_own = file.index_url == OWN_INDEX
+        url = self._index.upstream.root if is_own else file.index_url.removesuffix(UNVERIFIED)
+        is_unverified = self._index.upstream.is_unverified if is_own else url != file.index_url
+        is_stored = catalog.is_stored(file.sha256)
+        listed = self._as_listed(file) if is_stored else file
+        return PageClaim(
+            url=file.url,
+            index_url=url,
+            is_verified=not is_unverified,
+            is_default=url in self._defaults.roots,
+            has_hash=bool(file.other_hashes) or not listed.key.startswith("url-"),
+            is_stored=is_stored,
+            was_downloaded=catalog.was_downloaded(file),
+        )
+
+    def _wanted(self, request: ToolRequest) -> WantedFile:
+        return WantedFile(
+            url=request.url,
+            is_verified=request.is_verified,
+            has_login=bool(request.authorization),
+            indexes=request.context.indexes,
+            asked=request.context.asked,
+            is_at_default_host=bool(self._defaults.roots_with_files_at(request.location)),
+            may_revalidate=request.http.method == "GET" and not self._connections.is_down(request),
+        )
+
+    def _as_listed(self, file: FileRecord) -> FileRecord:
+        """Return a file without its SHA-256, if that is known only from a download."""
+        catalog = self._catalog.for_index(file.index_url)
+        for each in catalog.files_with_hash(file.sha256) if file.sha256 else ():
+            if each.filename == file.filename and each.key.startswith("url-"):
+                return file._replace(key=each.key, sha256=None, size=None)
+        return file
+
+    async def _pages_listing(self, request: ToolRequest, name: str) -> list[PageAddress]:
+        """Return the pages that may list the file of a request."""
+        roots = [*request.context.indexes, *self._defaults.roots_with_files_at(request.location)]
+        # Indexes on one host may have different owners and logins: only the nearest are asked.
+        shared = {url: len(commonpath([_path(url), _path(request.url)])) for url in roots}
+        nearest = [PageAddress(url, name) for url in shared if shared[url] == max(shared.values())]
+        return [page for page in nearest if await self._relayed_pages.may_ask(request, page)]
+
+    def _files_on(self, page: Page, filename: str) -> list[FileRecord]:
+        """Return the files with one name and a SHA-256 on a page that is not stored. Blocks."""
+        if (response := page.content.response) is None:
+            return []
+        project = offered(response.with_files_named(filename).decode(page.name))
+        files = to_records(self._catalog.with_known_facts(project), filename)
+        return [file for file in files if file.key == file.sha256]
+
+
+def _without_query(url: str) -> str:
+    path = location_of(url).partition("/")[2]
+    return f"{origin(url)}/{unquote(path)}" if url.startswith(("http://", "https://")) else url
+
+
+def _path(url: str) -> str:
+    return f"/{unquote(location_of(url))}"

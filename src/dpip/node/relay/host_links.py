@@ -1,0 +1,219 @@
+"""The links on a page that the node sends in the place of a host. Each client needs its own.
+
+    the proxy of a command       upstream's URLs, which the tool may write into its lock file
+    plain `pip lock`             the same; only the page comes from the node
+    plain uv, by a proxy index   links below `/upstream/`, which uv writes down as the public URLs
+
+A file that has no URL which the client may see gets a link to the node's `/files/`.
+
+A lock file must not say that a private name comes from the public index, where it may belong to a
+stranger. So only tools that write no lock file see private packages here, and dpip's own commands,
+which write down their true source.
+
+A file that only a followed index has gets a URL on the host of its page, below `FOLLOWED_FILES`.
+Unlike one of this node, that works for everybody who follows the index and uses `dpip run`.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from functools import cached_property
+from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import quote
+
+import msgspec
+
+from dpip.http.urls import location_of, may_hold_token, without_credentials
+from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS, RELAY, RelayContext
+from dpip.node.relay.errors import NoPublicUrls, NotOnThisIndex
+from dpip.simple.render import served_urls
+from dpip.simple.server.requests import base_path, header
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterable
+
+    from starlette.requests import Request
+
+    from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.simple.model import Project
+    from dpip.store.catalog.catalog import Catalog
+
+PREFIX = "/upstream/"
+_WRITES_NO_LOCK = re.compile(r'pip/(?!.*"pipenv")|uv/.*"subcommand":\["(?:pip|tool)"')
+"""User agents of tools that write no lock file."""
+_UV_INSTALLS = re.compile(r'uv/.*"subcommand":\[(?:"tool"|"pip","(?:install|sync)")')
+"""User agents of uv where it writes no URLs: for a proxy index, it would write public ones."""
+_UV_RESOLVES = re.compile(
+    r'uv/.*"subcommand":\["(?:lock|sync|add|remove|run|export|build|pip","compile)"'
+)
+"""User agents of uv where it needs the files on a page, and may write their URLs."""
+FOLLOWED_FILES = "/dpip-followed-index/"
+"""Start of the paths of files that only a followed index has; key and file name follow."""
+
+
+@dataclass(frozen=True)
+class HostRequest:
+    """A request below `/upstream/` that the node's own index answers."""
+
+    http: Request
+    location: str
+    """The host and the path of a page or a file. Empty for the JSON API: its links are absolute."""
+    is_owner: bool
+    is_reader: bool
+
+    @cached_property
+    def context(self) -> RelayContext | None:
+        """What the proxy says about the request; None if no proxy has sent it."""
+        try:
+            return msgspec.json.decode(header(self.http, RELAY.encode()) or "", type=RelayContext)
+        except msgspec.DecodeError:
+            return None
+
+    @property
+    def started(self) -> float | None:
+        """When the install began that the request belongs to, if it is a single one."""
+        return self.context.started if self.context else None
+
+    @property
+    def agent(self) -> str:
+        """The User-Agent header."""
+        return header(self.http, b"user-agent") or ""
+
+    @property
+    def is_for_pip_lock(self) -> bool:
+        """Whether this is the index that `dpip setup` gives to `pip lock`."""
+        return f"{PREFIX}{self.location}".startswith(INDEX_FOR_LOCKS)
+
+    @property
+    def is_own_command(self) -> bool:
+        """Whether one of dpip's own commands asks. Only the owner is believed about that."""
+        return self.context is not None and self.context.is_own_command and self.is_owner
+
+    @property
+    def is_plain_uv_install(self) -> bool:
+        """Whether uv asks without the proxy, and will write no URLs."""
+        return self.context is None and _UV_INSTALLS.match(self.agent) is not None
+
+
+class Links(NamedTuple):
+    """A URL for each file on a page."""
+
+    urls: list[str]
+    has_followed_files: bool = False
+    are_wrong_for_lock: bool = False
+    """The client may write a lock file, and the host that it has asked has other URLs."""
+
+
+class HostLinks:
+    """Chooses links. Its methods block."""
+
+    def __init__(self, defaults: DefaultIndexes, catalog: Catalog) -> None:
+        self._defaults = defaults
+        self._catalog = catalog
+
+    def of_private(self, request: HostRequest, project: Project) -> Links:
+        """Return the links for a name with another source than upstream. Raises NotOnThisIndex."""
+        if request.is_own_command:
+            # Its lock files name the index of a route, or the team's. Uploads have no such URL.
+            urls = {file.filename: without_credentials(file.url) for file in project.files}
+            return Links(_links(request, project, urls))
+        if request.is_plain_uv_install and (public := self._defaults.public):
+            # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
+            base = f"{_prefix(request)}{public.files}/packages"
+            return Links([base + url.removeprefix("../..") for url in served_urls(project.files)])
+        if request.context is not None and writes_no_lock(request.http):
+            return Links(_links(request, project, {}))
+        raise NotOnThisIndex(
+            f"{project.name!r} is private: a lock file must not name this index for it",
+            hint="name the node as an index, see docs/how-to/private-packages.md",
+        )
+
+    def of_public(self, request: HostRequest, project: Project) -> Links:
+        """Return the links for a project of upstream. Raises NoPublicUrls."""
+        urls = {file.filename: file.url for file in project.files}
+        canonical = self._defaults.canonical(request.location, urls)
+        followed: set[str] = set()
+        is_install = request.started is not None or _UV_INSTALLS.match(request.agent)
+        if request.context is not None and not is_install:
+            followed = {name for name, url in urls.items() if url.startswith("ipfs://")}
+        if request.is_plain_uv_install and (public := self._defaults.public):
+            # As for private files: uv refuses links to a mirror with paths of its own.
+            base = f"https://{public.files}/packages/"
+            urls |= {name: base + quote(name) for name in urls if urls[name].startswith("http")}
+        elif request.context is None and _UV_RESOLVES.match(request.agent) and not canonical:
+            _refuse_other_paths(project.name, urls.values())
+        visible = self._without_tokens(request, project.name, urls | canonical)
+        takes_any_source = request.is_own_command or writes_no_lock(request.http)
+        return Links(
+            _links(request, project, visible, followed),
+            has_followed_files=bool(followed),
+            are_wrong_for_lock=len(canonical.keys() | followed) < len(urls)
+            and not takes_any_source,
+        )
+
+    def _without_tokens(
+        self, request: HostRequest, name: str, urls: dict[str, str]
+    ) -> dict[str, str]:
+        """Return the URLs of files that a request may see."""
+        # Plain `pip lock` writes the URLs of files, and never has the owner's token.
+        may_see_all = (request.is_reader and request.is_for_pip_lock) or request.is_owner
+        if may_see_all or (record := self._catalog.page_record(name)) is None:
+            return urls
+        index = record.origin or self._defaults.roots[0]
+        return {
+            filename: url
+            for filename, url in urls.items()
+            if not may_hold_token(url, index) or self._defaults.is_public(location_of(url))
+        }
+
+
+def writes_no_lock(request: Request) -> bool:
+    """Return whether the client of a request is known to write no lock file."""
+    return _WRITES_NO_LOCK.match(header(request, b"user-agent") or "") is not None
+
+
+def _links(
+    request: HostRequest, project: Project, urls: dict[str, str], followed: Container[str] = ()
+) -> list[str]:
+    """Return a link for each file. `urls` has those at their hosts, by file name."""
+    context, prefix = request.context, _prefix(request)
+    if context is not None:
+        node = f"http://{header(request.http, b'host')}"
+    else:
+        node = base_path(request.http) if request.location else ""
+    keeps_urls = context is not None or request.is_for_pip_lock
+
+    def link(filename: str, served: str) -> str:
+        url = urls.get(filename, "")
+        if context is not None and filename in followed:
+            # The host that the tool has asked: the relay may have upstream's page answer for it.
+            host = request.http["raw_path"].decode("latin-1").removeprefix(PREFIX).partition("/")[0]
+            return f"{context.scheme}://{host}{FOLLOWED_FILES}{served.removeprefix('../../files/')}"
+        if not url.startswith("http"):
+            return node + served.removeprefix("../..")
+        return url if keeps_urls else prefix + location_of(url)
+
+    pairs = zip(project.files, served_urls(project.files), strict=True)
+    return [link(file.filename, served) for file, served in pairs]
+
+
+def _prefix(request: HostRequest) -> str:
+    """Return PREFIX for links. On pages it is relative, since a reverse proxy may add a path."""
+    if not request.location:
+        return PREFIX
+    path: bytes = request.http["raw_path"]
+    return "../" * (path.count(b"/") - PREFIX.count("/"))
+
+
+def _refuse_other_paths(name: str, urls: Iterable[str]) -> None:
+    """Raise NoPublicUrls for links to a mirror, which uv would refuse without saying why.
+
+    They cannot be replaced as for installs: uv would write URLs that do not exist into its lock.
+    """
+    if any(url.startswith("http") for url in urls):
+        # uv shows only the message.
+        raise NoPublicUrls(
+            f"dpip cannot give uv the public URLs of {name}, because the node's upstream has other"
+            f" paths; {NoPublicUrls.default_hint}"
+        )

@@ -1,0 +1,218 @@
+"""`/upstream/<host>/<path>`, answered from the node's own index.
+
+Lock files name an index and the URLs of its files. So package tools keep their index, and ask the
+node in its place, in one of three ways:
+
+- through the proxy of `dpip run`, where a rule keeps the relay from asking the host (`relay.py`);
+- at a URL below `/upstream/`, as with uv's proxy indexes;
+- at `INDEX_FOR_LOCKS`, as plain `pip lock` does.
+
+The pages and files are those of `/simple/` and `/files/`, with other links (`host_links.py`).
+Whatever is no request for packages gets the status 421: the proxy then asks the host itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING
+from urllib.parse import unquote
+
+from dpip.http.urls import location_of
+from dpip.ipc.relay_protocol import FOLLOWED_PROJECT
+from dpip.node.access.access_control import CROSS_SITE
+from dpip.node.relay.default_indexes import JSON_API
+from dpip.node.relay.errors import NotFollowed, NotForPackages
+from dpip.node.relay.host_links import FOLLOWED_FILES, HostLinks, HostRequest
+from dpip.node.relay.responses import with_notes
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.model import with_files
+from dpip.simple.page import Freshness, PageRequest
+from dpip.simple.render import render
+from dpip.simple.repository import FileNotFound, ProjectNotFound
+from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server.legacy_json import JsonResponses
+from dpip.simple.server.page_responses import (
+    PageResponses,
+    freshness_of,
+    page_request,
+    redirect_to_normalized,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from starlette.requests import Request
+    from starlette.responses import Response
+
+    from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.relay.host_links import Links
+    from dpip.node.relay.snapshots import SnapshotFiles
+    from dpip.simple.model import Project
+    from dpip.simple.page import Page, PageSource
+    from dpip.simple.server.file_responses import ServeFile
+    from dpip.simple.server.legacy_json import ReadMetadata
+    from dpip.simple.server.page_responses import RenderedPages
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+
+
+class HostPaths:
+    """Answers for a host of upstream from the node's own index.
+
+    `pages` are those that the caller may see; `is_private` says which of them are private.
+    `check_name` raises PackageBlocked for the name of a file that no page lists, if its release is
+    blocked. `for_readers` says whether the callers may read private packages.
+
+    The methods take a `stand_in` if snapshots answer for the host: it then has only their files.
+    """
+
+    def __init__(
+        self,
+        defaults: DefaultIndexes,
+        pages: PageSource,
+        catalog: Catalog,
+        *,
+        rendered: RenderedPages,
+        serve_file: ServeFile,
+        read_metadata: ReadMetadata,
+        is_private: Callable[[str], bool],
+        may_pass_on: Callable[[str], bool],
+        is_owner: Callable[[Request], bool],
+        for_readers: bool,
+        check_name: Callable[[str], Awaitable[object]],
+    ) -> None:
+        self._defaults = defaults
+        self._pages = pages
+        self._catalog = catalog
+        self.serve_file = serve_file
+        self._is_private = is_private
+        self._may_pass_on = may_pass_on
+        self._is_owner = is_owner
+        self._for_readers = for_readers
+        self._check_name = check_name
+        self._links = HostLinks(defaults, catalog)
+        # A page in a tool's cache would list files that an offline node cannot serve.
+        self._page_responses = PageResponses(pages, rendered, max_age=0)
+        self._json = JsonResponses(pages, read_metadata)
+
+    async def answer(
+        self, http: Request, location: str, stand_in: SnapshotFiles | None = None
+    ) -> Response:
+        """Return what a host has at a location, such as "host/simple/flask/".
+
+        Raises NotForPackages to leave a request to the host.
+        """
+        if http.get(CROSS_SITE):
+            raise FileNotFound("this is not for web pages")
+        if not location:
+            raise FileNotFound("there is nothing at /upstream/")
+        if (written := self._defaults.project_in(location)) is not None:
+            if (redirect := redirect_to_normalized(http, written)) is not None:
+                return redirect
+            started = self._request(http, location).started
+            page = await self._pages.get(page_request(http, written.removesuffix("/"), started))
+            return await self.respond(http, location, page, stand_in)
+        if found := JSON_API.fullmatch(location):
+            version = found["version"] or ""
+            page = await self._json.read(http, found["name"], version)
+            links = await self._links_of(self._request(http, ""), page, stand_in)
+            return with_notes(await self._json.respond(http, page, links.urls, version), page)
+        key = await self.key_of(http, location, stand_in)
+        return await self.serve_file(http, key, location.rpartition("/")[2])
+
+    async def respond(
+        self, http: Request, location: str, page: Page, stand_in: SnapshotFiles | None = None
+    ) -> Response:
+        """Return a page with the links that the caller needs."""
+        request = self._request(http, location)
+        if stand_in is not None:
+            page = page.filtered(lambda project: _with_only(project, stand_in), stand_in)
+        links = await self._links_of(request, page, stand_in)
+        rendered = await asyncio.to_thread(render, page.content.project, links.urls)
+        # The proxy would tell the user of an outage. `with_notes` says what has happened instead.
+        is_stale = page.is_stale and not (page.is_newer_than_index and request.context)
+        response = await self._page_responses.respond(http, rendered, is_stale=is_stale)
+        if links.has_followed_files:
+            # The proxy warns the user of links below FOLLOWED_FILES.
+            response.headers[FOLLOWED_PROJECT] = page.name
+        if request.started is not None or self._is_private(page.name):
+            # For pip, writing a page to its cache takes longer than getting it again.
+            # `uv lock --offline` would take a private page for that of the public index.
+            response.headers["cache-control"] = "no-store"
+        return with_notes(response, page)
+
+    async def key_of(
+        self, http: Request, location: str, stand_in: SnapshotFiles | None = None
+    ) -> str:
+        """Return the key under which the node has the file that a host has at `location`."""
+        request, filename = self._request(http, location), location.rpartition("/")[2]
+        name = project_from_filename(filename.removesuffix(METADATA_SUFFIX))
+        if name is None:
+            raise NotForPackages(f"{location[:200]!r} is no package")
+        record = None if self._is_private(name) else self._find(request, name, stand_in)
+        # Tools with a lock file request no pages, and the lock may be newer than the stored page.
+        attempts = [Freshness.RECENT, Freshness.CONFIRMED]
+        for freshness in [Freshness.STORED] if freshness_of(http) is Freshness.STORED else attempts:
+            if record is None:
+                with contextlib.suppress(ProjectNotFound):
+                    await self._pages.get(PageRequest(name, freshness))
+                    record = self._find(request, name, stand_in)
+        if record is None:
+            await self._check_name(filename.removesuffix(METADATA_SUFFIX))
+            if FOLLOWED_FILES in location:
+                raise NotFollowed(f"{filename!r} is from an index that is not followed here")
+            self._pass_on(request, name, stand_in)
+            raise FileNotFound(f"no page lists a file {filename!r}")
+        return record.key
+
+    def _request(self, http: Request, location: str) -> HostRequest:
+        return HostRequest(http, location, self._is_owner(http), self._for_readers)
+
+    def _find(
+        self, request: HostRequest, name: str, stand_in: SnapshotFiles | None
+    ) -> FileRecord | None:
+        """Return the file at a location; if none is there, that with the same name.
+
+        A mirror has other URLs than the public index, which a lock file names. On other hosts, a
+        file of the same name may belong to another index.
+        """
+        location = request.location.removesuffix(METADATA_SUFFIX)
+        filename = location.rpartition("/")[2]
+        # Of a private name, only the private page counts, not one from before.
+        found = self._catalog.files_named(name, filename, listed=self._is_private(name))
+        if stand_in is not None:
+            found = [one for one in found if (one.filename, one.sha256) in stand_in]
+        if FOLLOWED_FILES in location:
+            return next((one for one in found if f"{FOLLOWED_FILES}{one.key}/" in location), None)
+        same = [record for record in found if unquote(location_of(record.url)) == location]
+        by_name = self._defaults.is_public(location) or not _may_ask_host(request, stand_in)
+        return next(iter(same or (found if by_name or self._is_private(name) else ())), None)
+
+    def _pass_on(self, request: HostRequest, name: str, stand_in: SnapshotFiles | None) -> None:
+        """Let the host answer a request for a public project, if that breaks no rule."""
+        is_public = not self._is_private(name)
+        if _may_ask_host(request, stand_in) and is_public and self._may_pass_on(name):
+            raise NotForPackages(f"this node has no such file of {name}")
+
+    async def _links_of(
+        self, request: HostRequest, page: Page, stand_in: SnapshotFiles | None
+    ) -> Links:
+        is_private = self._is_private(page.name)
+        # Plain uv may be the first to ask: no command has had the hosts described.
+        if is_private or (request.agent.startswith("uv/") and self._defaults.public is None):
+            await self._defaults.load()
+        choose = self._links.of_private if is_private else self._links.of_public
+        links = await asyncio.to_thread(lambda: choose(request, page.content.project))
+        if links.are_wrong_for_lock:
+            self._pass_on(request, page.name, stand_in)
+        return links
+
+
+def _may_ask_host(request: HostRequest, stand_in: SnapshotFiles | None) -> bool:
+    """Return whether a proxy has sent a request, and can ask the host itself."""
+    return request.context is not None and stand_in is None
+
+
+def _with_only(project: Project, files: SnapshotFiles) -> Project:
+    return with_files(project, (f for f in project.files if (f.filename, f.sha256) in files))

@@ -1,0 +1,247 @@
+"""The pages of the index that a tool has named, asked for with that tool's own request.
+
+This module only chooses the cache and the login. `index/pages/cache.py` does the rest, as for any
+other client.
+
+A response is stored under the URL of its index, for the owner alone. That of upstream goes into the
+node's own index instead, if the node itself would have made the same request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+from urllib.parse import unquote
+
+from dpip.http.urls import index_root
+from dpip.index.pages.clients import IndexFailure, IndexRefusal, PageClient
+from dpip.index.pages.freshness import FreshnessPolicy
+from dpip.node.relay.errors import NotForPackages
+from dpip.node.relay.responses import encoded, relayed, relayed_page, unchanged_response
+from dpip.simple.client.index_client import received
+from dpip.simple.model import is_valid_name
+from dpip.simple.names import normalize
+from dpip.simple.page import Freshness, PageRequest
+from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.server.page_responses import page_request
+from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
+
+if TYPE_CHECKING:
+    from collections.abc import Hashable
+
+    from starlette.responses import Response
+
+    from dpip.guard.catalogs import Guards
+    from dpip.index.pages.nearest import NearestPages
+    from dpip.node.index import Index
+    from dpip.node.pages import Pages
+    from dpip.node.relay.connections import ToolConnections
+    from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.relay.tool_request import ToolRequest
+    from dpip.settings import Settings
+    from dpip.simple.client.index_client import Fetched, PageExchange
+    from dpip.simple.page import Page, PageContent
+    from dpip.simple.response import PageResponse, Validators
+
+
+@dataclass(frozen=True, slots=True)
+class PageAddress:
+    """The page of a project, whose `name` is normalized, on the index at `root`."""
+
+    root: str
+    name: str
+
+    @property
+    def url(self) -> str:
+        """The URL that PEP 503 gives the page."""
+        return f"{self.root}{self.name}/"
+
+
+class ToolClient(PageClient):
+    """Sends the request of a tool. `nearest` is set if that is the same as the node's own."""
+
+    is_tool = True
+
+    def __init__(
+        self,
+        request: ToolRequest,
+        address: PageAddress,
+        connections: ToolConnections,
+        policy: FreshnessPolicy,
+        *,
+        nearest: NearestPages | None,
+        is_known_index: bool,
+    ) -> None:
+        super().__init__(policy, connections.health(request), address.root)
+        self._request = request
+        self._connections = connections
+        self._nearest = nearest
+        self._is_known_index = is_known_index
+        self._is_usual_url = request.url == address.url
+
+    @property
+    def key(self) -> Hashable:
+        """All that is sent to the host and may change its answer."""
+        request = self._request
+        login = request.authorization, request.cookie, request.context.connection
+        return request.url, request.accept, login
+
+    async def fetch(self, name: str, known: Validators | None) -> Fetched:
+        """Return a page that is not decoded. Raises IndexRefusal and IndexFailure, too."""
+        if self._nearest is None:
+            return await self._ask(name, known, None)
+        takes_copy = self._is_usual_url and self._request.accepts_json
+        return await self._nearest.fetch_with(self._ask, name, known, takes_copy=takes_copy)
+
+    async def _ask(
+        self, name: str, known: Validators | None, peers: PageExchange | None
+    ) -> Fetched:
+        response = await self._connections.page(self._request, name, known, peers)
+        if response.status != 200 and not (response.status == 304 and known):
+            raise IndexRefusal(name, response)
+        return received(response, known, self.index_url)
+
+    def can_use(self, stored: PageContent) -> bool:
+        """Return whether a page has come in the same format, and with or without a login alike."""
+        request, response = self._request, stored.response
+        if response is None or not self._is_usual_url or response.url != request.url:
+            return False
+        is_same_format = response.accepts_json == request.accepts_json
+        return is_same_format and response.has_login == request.has_login
+
+    def may_store(self, response: PageResponse) -> bool:
+        """Return whether a response is from the usual URL, and has no password in its links."""
+        return self._is_usual_url and not self._request.has_password_in(response)
+
+    def is_page(self, fetched: Fetched) -> bool:
+        """Return whether a response is from a known index, or looks like a project page."""
+        has_files = fetched.project is not None and bool(fetched.project.files)
+        is_json = fetched.response is not None and fetched.response.is_json
+        return self._is_known_index or has_files or is_json
+
+
+class RelayedPages:
+    """Gets pages for tools."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        index: Index,
+        pages: Pages,
+        guards: Guards,
+        defaults: DefaultIndexes,
+        *,
+        connections: ToolConnections,
+    ) -> None:
+        self._settings = settings
+        self._index = index
+        self._pages = pages
+        self._guards = guards
+        self._defaults = defaults
+        self._connections = connections
+
+    def address_in(self, request: ToolRequest) -> PageAddress | None:
+        """Return the page that a request is for. An index is whatever has pages below it."""
+        path = request.url.partition("?")[0]
+        parent, _, last = path.removesuffix("/").rpartition("/")
+        root, known = index_root(parent), self._known_indexes(request)
+        if root is None or index_root(path) in known or not is_valid_name(last := unquote(last)):
+            return None
+        if root in known or (path.endswith("/") and request.accepts_pages):
+            return PageAddress(root, normalize(last))
+        return None
+
+    async def may_ask(self, request: ToolRequest, address: PageAddress) -> bool:
+        """Return whether an index may be asked for a name: a stranger may own it there."""
+        root = address.root
+        is_explicit = root in request.context.explicit and root != self._index.upstream.root
+        return is_explicit or await self._index.may_ask(address.name, root)
+
+    async def answer(self, request: ToolRequest, address: PageAddress) -> Response:
+        """Return what the index answers, under the rules. Raises NotForPackages."""
+        await self._guards.main.policy.wait_for_feeds()
+        if request.http.method != "GET":
+            raise NotForPackages("only complete pages are cached")
+        has_rules, client = self._has_rules(request, address), self._client(request, address)
+        wanted = page_request(request.http, address.name, request.context.started)
+        try:
+            page = await self._pages.filter(
+                await self._get(request, address, wanted, client), wanted
+            )
+        except IndexRefusal as refusal:
+            if request.has_password_in(refusal.response):
+                raise NotForPackages("a redirect with a password is not cached") from None
+            return relayed(request, refusal.response, address.name, is_stale=refusal.is_stale)
+        except IndexFailure as failure:
+            return relayed(request, failure.response, address.name)
+        except (UpstreamInvalid, UpstreamUnavailable) as error:
+            is_outage = isinstance(error, UpstreamUnavailable)
+            if has_rules or (is_outage and not await client.health.accepts_connections()):
+                raise
+            # The tool may be more patient than the node, or understand more.
+            raise NotForPackages(error.message) from None
+        response = page.content.response
+        if page.is_stale or page.is_filtered:
+            response = unchanged_response(request, page)
+        elif response is not None and not (has_rules or client.may_store(response)):
+            raise NotForPackages("this page is not cached")
+        if response is None:
+            response = await asyncio.to_thread(encoded, request, page)
+        return relayed_page(request, page, response)
+
+    async def look_up(self, request: ToolRequest, address: PageAddress) -> Page:
+        """Return a current page for the request of a file, before any filter.
+
+        A first page may not be in the catalog yet: see `index/pages/writes.py`.
+        """
+        request = request.for_page(address.url)
+        client = self._client(request, address)
+        # Rules judge a file by its page, or by how that has changed. Peers get only listed files.
+        is_alone = self._index_url(request, address) == OWN_INDEX
+        is_alone = is_alone and not await self._pages.nearest.has_peers()
+        client.may_postpone = is_alone and not self._has_rules(request, address)
+        freshness = Freshness.STORED if request.wants_stored else Freshness.CONFIRMED
+        wanted = PageRequest(address.name, freshness, confirmed_since=request.context.started)
+        async with self._connections.turn_for_lookup(request):
+            return await self._get(request, address, wanted, client)
+
+    async def _get(
+        self, request: ToolRequest, address: PageAddress, wanted: PageRequest, client: ToolClient
+    ) -> Page:
+        others = []
+        if address.root == self._index.upstream.root:
+            # Upstream has a cache for tools with another login, and one for the node's own.
+            others = [self._pages.of_index(address.root)]
+            if not (request.is_verified and self._index.upstream.is_unverified):
+                others.append(self._pages.upstream)
+        cache = self._pages.of_index(self._index_url(request, address))
+        return await cache.get(wanted, client, others)
+
+    def _client(self, request: ToolRequest, address: PageAddress) -> ToolClient:
+        settings, is_own = self._settings, self._index_url(request, address) == OWN_INDEX
+        policy = FreshnessPolicy.for_tool(
+            settings.page_max_age, has_login=request.has_login, offline=settings.offline
+        )
+        return ToolClient(
+            request,
+            address,
+            self._connections,
+            policy,
+            nearest=self._pages.nearest if is_own else None,
+            is_known_index=address.root in self._known_indexes(request),
+        )
+
+    def _index_url(self, request: ToolRequest, address: PageAddress) -> str:
+        """Return under which index of the catalog a page is stored."""
+        upstream, root = self._index.upstream, address.root
+        is_same = root == upstream.root and upstream.identity() == request.identity(root)
+        if is_same and not self._connections.has_session(request):
+            return OWN_INDEX
+        return root if request.identity(root).is_verified else root + UNVERIFIED
+
+    def _has_rules(self, request: ToolRequest, address: PageAddress) -> bool:
+        return bool(self._guards.of(self._index_url(request, address)).rules(address.name))
+
+    def _known_indexes(self, request: ToolRequest) -> set[str]:
+        return {*request.context.indexes, *self._defaults.roots}

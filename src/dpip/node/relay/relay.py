@@ -1,0 +1,245 @@
+"""The relay: requests of a package tool behind the proxy, sent on to the host that the tool named.
+
+Through dpip a command must give the same result as without it. So the node sends the tool's own
+request (target, Accept, User-Agent, login), connects as the tool would, and returns the host's
+status and bytes. On the way it keeps pages and files, for outages and for the next time. This
+module decides who answers:
+
+    a page     `pages.py`
+    a file     `files.py`
+    JSON API   `json_api.py`
+    the rest   gets the status PASS_THROUGH: the proxy asks the host itself. Blocked files never do.
+
+The node's own index answers (`host_paths.py`) only where a rule of the user's demands it: for a
+name that has another source, and for the public index if the user has put something in its place.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote
+
+import msgspec
+
+from dpip.errors import DpipError
+from dpip.http.urls import index_root, location_of
+from dpip.ipc.relay_protocol import RELAY, RelayContext
+from dpip.node.relay.connections import ToolConnections
+from dpip.node.relay.default_indexes import SAMPLE, origins_of_files, project_in_json_api
+from dpip.node.relay.errors import KnownFileFailed, NotForPackages, OtherSource
+from dpip.node.relay.files import RelayedFiles
+from dpip.node.relay.host_links import FOLLOWED_FILES, writes_no_lock
+from dpip.node.relay.json_api import RelayedJson
+from dpip.node.relay.pages import RelayedPages
+from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
+from dpip.node.relay.snapshots import stand_in_files
+from dpip.node.relay.tool_request import ToolRequest
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
+from dpip.simple.server.page_responses import PageResponses, naming_outage, page_request
+from dpip.simple.server.requests import header, resources
+from dpip.simple.server.responses import uncached_json
+from dpip.store.catalog.file_records import UNVERIFIED
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from starlette.requests import Request
+    from starlette.responses import Response
+
+    from dpip.guard.catalogs import Guards
+    from dpip.index.files.files import Files
+    from dpip.index.files.traffic import Traffic
+    from dpip.node.index import Index
+    from dpip.node.pages import Pages
+    from dpip.node.relay.default_indexes import DefaultIndexes
+    from dpip.node.relay.host_paths import HostPaths
+    from dpip.node.relay.pages import PageAddress
+    from dpip.settings import Settings
+
+MAX_FILE_HOSTS = 8
+
+
+class Relay:
+    """Answers `/upstream/<host>/<path>`; `own` answers all but the owner's proxy."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        index: Index,
+        pages: Pages,
+        guards: Guards,
+        defaults: DefaultIndexes,
+        *,
+        files: Files,
+        own: HostPaths,
+        is_owner: Callable[[Request], bool],
+        traffic: Traffic,
+    ) -> None:
+        self._index = index
+        self._own_pages = pages
+        self._guards = guards
+        self._defaults = defaults
+        self._own = own
+        self._is_owner = is_owner
+        self._connections = connections = ToolConnections(settings, index.upstream.health)
+        self._pages = RelayedPages(
+            settings, index, pages, guards, defaults, connections=connections
+        )
+        self._files = RelayedFiles(
+            index,
+            pages,
+            guards,
+            defaults,
+            connections=connections,
+            relayed_pages=self._pages,
+            files=files,
+            traffic=traffic,
+        )
+        self._json = RelayedJson(index, guards.main, connections, defaults, own)
+
+    async def answer(self, http: Request, location: str) -> Response:
+        """Answer a request for a location. Raises NotForPackages to leave it to the host."""
+        context = header(http, RELAY.encode())
+        if context is None and not location and self._is_owner(http):
+            # The URL of upstream may have a token in its path.
+            return uncached_json(await self._defaults.describe(self._own_pages.upstream))
+        if context is None or not self._is_owner(http):
+            return await self._own.answer(http, location)
+        try:
+            # The node may have been restarted while a tool runs.
+            await self._defaults.load()
+            request = ToolRequest(http, msgspec.json.decode(context, type=RelayContext))
+            if not location:
+                return uncached_json(await self._plan(request.context))
+            # Pages are stored when the node is idle, which it is not while it sends a file.
+            resources(http).enter_context(self._own_pages.writes.answering())
+            return await self._answer_or_stand_in(request)
+        except (NotForPackages, msgspec.DecodeError) as error:
+            await self._guards.main.policy.wait_for_feeds()
+            filename = location.rstrip("/").rpartition("/")[2]
+            await asyncio.to_thread(self._guards.check_filename, filename)
+            raise NotForPackages(str(error)) from None
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        await self._connections.aclose()
+
+    async def _plan(self, context: RelayContext) -> dict[str, Any]:
+        """Return what the proxy of a command with some extra indexes needs to know beforehand."""
+
+        def file_origins(url: str) -> list[str]:
+            found: set[str] = set()
+            for key in (url, url + UNVERIFIED):
+                catalog = self._guards.main.catalog.for_index(key)
+                names = [name for name, _, _ in catalog.page_names()[:SAMPLE]]
+                found |= origins_of_files(catalog, names)
+            return sorted(found)[:MAX_FILE_HOSTS]
+
+        await self._own_pages.writes.finish_all()
+        # With an older login than the tool's, the node would not take its pages for upstream's.
+        await self._index.upstream.read_login_again()
+        found = await self._defaults.describe(self._own_pages.upstream)
+        origins = {url: await asyncio.to_thread(file_origins, url) for url in context.indexes}
+        is_guarded = self._guards.main.policy.has_rules or self._index.is_composed
+        return found | {"file_origins": origins, "has_rules": found["has_routes"] or is_guarded}
+
+    async def _answer_or_stand_in(self, request: ToolRequest) -> Response:
+        """Answer a request; from a snapshot if nothing else can (`snapshots.py`)."""
+        if path := self._index.team and self._index.team.path_of(unquote(request.url)):
+            return await self._for_team(request.http, path.partition("?")[0])
+        try:
+            return await self._answer(request)
+        except KnownFileFailed as failure:
+            raise failure.error from None
+        except OtherSource:
+            raise
+        except (NotForPackages, UpstreamUnavailable, ProjectNotFound):
+            if (response := await self._stand_in(request)) is None:
+                raise
+            return response
+
+    async def _stand_in(self, request: ToolRequest) -> Response | None:
+        """Return a page or a file of the snapshots, if they have it and its host is down."""
+        filename = request.archive_name
+        location, name = request.location, project_from_filename(filename)
+        if address := None if name else self._pages.address_in(request):
+            location, name = self._location_at_upstream(address), address.name
+        if not (name and self._index.following.indexes):
+            return None
+        files = await stand_in_files(self._index, self._own_pages, name)
+        if not any(address or listed == filename for listed, _ in files):
+            return None
+        health = self._connections.health(request)
+        if not self._connections.is_down(request) and await health.accepts_connections():
+            return None
+        return naming_outage(await self._own.answer(request.http, location, files))
+
+    async def _for_team(self, http: Request, path: str) -> Response:
+        """Answer for the team's node: its member has the token, the rules and stored files."""
+        if path.startswith("/files/"):
+            key, _, filename = path.removeprefix("/files/").partition("/")
+            return await self._own.serve_file(http, key, filename)
+        pages = PageResponses(self._own_pages, self._own_pages.rendered)
+        name = path.removeprefix("/simple/")
+        return await (pages.project(http, name) if name else pages.root(http))
+
+    async def _answer(self, request: ToolRequest) -> Response:
+        if (name := project_from_filename(request.archive_name)) is not None:
+            if self._is_own_file(request, name):
+                return await self._own_file(request)
+            return await self._files.answer(request, name)
+        if (address := self._pages.address_in(request)) is not None:
+            is_private = self._index.is_private(address.name)
+            if is_private and not await self._pages.may_ask(request, address):
+                return await naming_routed(self._page(request, address), address.name)
+            return await self._page(request, address)
+        if project := project_in_json_api(request.location):
+            return await self._json.answer(request, project)
+        raise NotForPackages(f"{request.location[:200]!r} is neither a page nor a package")
+
+    async def _page(self, request: ToolRequest, address: PageAddress) -> Response:
+        """Return a page from the one source that its name has."""
+        is_default = address.root in self._defaults.roots
+        if is_default and self._defaults.replaces(address.root):
+            return await self._own_page(request, address)
+        if await self._pages.may_ask(request, address):
+            return await self._pages.answer(request, address)
+        if is_default or request.context.is_own_command or writes_no_lock(request.http):
+            # As if the tool had asked the node's own index.
+            return await self._own.answer(request.http, self._location_at_upstream(address))
+        raise OtherSource(f"{address.name!r} has another source than {address.root}")
+
+    async def _own_page(self, request: ToolRequest, address: PageAddress) -> Response:
+        """Return the page of the node's own index, which the user has put in the tool's place."""
+        http = request.http
+        if request.url != address.url or self._index.is_private(address.name):
+            return await self._own.answer(http, request.location)
+        page = await self._own_pages.get(page_request(http, address.name, request.context.started))
+        if (response := unchanged_response(request, page)) is not None:
+            return relayed_page(request, page, response)
+        return await self._own.respond(http, request.location, page)
+
+    def _location_at_upstream(self, address: PageAddress) -> str:
+        """Return where upstream has the page of the same project."""
+        return f"{location_of(self._index.upstream.root)}{address.name}/"
+
+    def _is_own_file(self, request: ToolRequest, name: str) -> bool:
+        """Return whether the page that lists a file has come from the node's own index."""
+        indexes, is_private = request.context.indexes, self._index.is_private(name)
+        if FOLLOWED_FILES in request.location or (is_private and not indexes):
+            return True
+        if is_private and request.context.is_own_command:
+            # It has, unless the command uses the source of the project itself.
+            return index_root(self._index.routes().source_of(name)) not in indexes
+        # Other indexes may have their files on the same host.
+        is_theirs = any(request.url.startswith(url) for url in indexes)
+        return not is_theirs and self._defaults.replaces_file(request.location)
+
+    async def _own_file(self, request: ToolRequest) -> Response:
+        key = await self._own.key_of(request.http, request.location)
+        try:
+            return await self._own.serve_file(request.http, key, request.filename)
+        except DpipError as error:
+            raise KnownFileFailed(error) from None

@@ -1,0 +1,127 @@
+"""What a tool gets for a page: the host's bytes, unless a filter has changed the page."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import replace
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+from msgspec import structs
+from starlette.responses import Response
+
+from dpip.ipc.relay_protocol import OLDER_PAGE, ROUTED, WITHHELD_RELEASES
+from dpip.node.relay.errors import NotOnThisIndex, OtherSource
+from dpip.simple import html_codec, json_codec
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.response import PageResponse
+from dpip.simple.server.conditions import is_not_modified
+from dpip.simple.server.legacy_json import NoVulnerabilityData
+from dpip.simple.server.negotiation import PageFormat
+from dpip.simple.server.page_responses import STALE
+from dpip.simple.server.requests import header
+from dpip.simple.server.responses import ErrorResponse
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+    from dpip.node.relay.tool_request import ToolRequest
+    from dpip.simple.model import File
+    from dpip.simple.page import Page
+
+
+def unchanged_response(request: ToolRequest, page: Page) -> PageResponse | None:
+    """Return the host's own response, if it stands for a page and the tool can read it."""
+    response = None if page.is_filtered else page.content.response
+    if response is None or (response.content_type.endswith("json") and not request.accepts_json):
+        return None
+    # Relative links are right only at the URL that the response has come from.
+    return response if response.url == request.url else None
+
+
+def encoded(request: ToolRequest, page: Page) -> PageResponse:
+    """Return a page in the host's format, with the host's links. Blocks."""
+    project, sent = page.content.project, page.content.response
+    if sent is not None:
+        # What downloads have shown about a file would get into lock files, which must not differ.
+        originals = {file.url: file for file in sent.decode(page.name).files}
+        files = (_as_sent(file, originals.get(file.url, file), page) for file in project.files)
+        project = replace(project, files=tuple(files))
+    if request.accepts_json and (sent is None or sent.is_json):
+        form, body = PageFormat.JSON, json_codec.encode_project(project)
+    else:
+        form, body = PageFormat.TEXT_HTML, html_codec.encode_project(project)
+    headers = {"content-type": form.value, "etag": _own_etag(body)}
+    return PageResponse(request.url, 200, headers, body)
+
+
+def _own_etag(body: bytes) -> str:
+    return f'"dpip-{hashlib.sha256(body).hexdigest()[:24]}"'
+
+
+def _as_sent(file: File, sent: File, page: Page) -> File:
+    """Return a file as its index describes it, with what filters have changed."""
+    # During an outage, the node offers the metadata that it has.
+    metadata = file.core_metadata if page.is_outage else sent.core_metadata
+    return structs.replace(sent, yanked=file.yanked, core_metadata=metadata)
+
+
+def relayed_page(request: ToolRequest, page: Page, response: PageResponse) -> Response:
+    """Return the response with a page, and with the node's notes about it."""
+    headers = response.headers
+    if response.sender:
+        # The tool keeps the page in its own cache. With the index's validators, the index would
+        # later confirm there what somebody else has sent.
+        headers = {name: headers[name] for name in headers if name != "last-modified"}
+        headers["etag"] = _own_etag(response.body)
+    response = structs.replace(response, headers=headers, cookies=page.cookies)
+    is_stale = page.is_stale and not page.is_newer_than_index
+    return with_notes(relayed(request, response, page.name, is_stale=is_stale), page)
+
+
+def relayed(
+    request: ToolRequest, response: PageResponse, name: str, *, is_stale: bool = False
+) -> Response:
+    """Pass on the response of an index. `is_stale` marks it as stored, which the proxy reports."""
+    # A stored response keeps the warning of a cache that has long recovered.
+    fields = {name: value for name, value in response.headers.items() if name != "warning"}
+    # From a tool's own cache, a page would list files that are blocked or offline by then.
+    # For pip, writing a page also takes longer than getting it again.
+    is_for_install = request.context.started is not None
+    is_kept = not is_for_install and not is_stale and response.status == 200
+    fields["cache-control"] = "max-age=0" if is_kept else "no-store"
+    if is_stale:
+        fields |= STALE
+    etag = fields.get("etag") if response.status == 200 else None
+    if etag and is_not_modified(header(request.http, b"if-none-match"), etag.removeprefix("W/")):
+        answer = Response(None, 304)
+    elif response.status == 404:
+        # The tool gets the host's own bytes. The error is for the explanation of a failed command.
+        error = ProjectNotFound(f"the index has no project {name!r}")
+        answer = ErrorResponse(error, response.body, 404, reason=error.message)
+    else:
+        answer = Response(response.body, response.status)
+    pairs = (*fields.items(), *(("set-cookie", cookie) for cookie in response.cookies))
+    answer.raw_headers += [(k.encode(), v.encode("latin-1", "replace")) for k, v in pairs]
+    return answer
+
+
+def with_notes(response: Response, page: Page) -> Response:
+    """Say in a response why its page is not the index's. The proxy tells the user."""
+    if page.withheld:
+        response.headers[WITHHELD_RELEASES] = " ".join(map(quote, page.withheld))
+    if page.is_newer_than_index:
+        response.headers[OLDER_PAGE] = page.name
+    return response
+
+
+async def naming_routed(answering: Awaitable[Response], name: str) -> Response:
+    """Await a response, and say in it that a route has kept the tool's index from being asked."""
+    note = {ROUTED: quote(name)}
+    try:
+        response = await answering
+    except (OtherSource, NotOnThisIndex, NoVulnerabilityData) as error:
+        # These refusals follow from the route. Any other error has a reason of its own.
+        raise error.with_headers(note) from None
+    response.headers.update(note)
+    return response

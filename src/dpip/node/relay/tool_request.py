@@ -1,0 +1,122 @@
+"""The request of a package tool, which the proxy of a command has sent to the node."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+from dpip.http.connection_settings import Identity
+from dpip.http.urls import origin
+from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
+from dpip.simple.client.index_client import ACCEPT
+from dpip.simple.page import Freshness
+from dpip.simple.server.file_responses import METADATA_SUFFIX
+from dpip.simple.server.page_responses import freshness_of
+from dpip.simple.server.requests import header
+
+if TYPE_CHECKING:
+    from starlette.requests import Request
+
+    from dpip.ipc.relay_protocol import RelayContext
+    from dpip.simple.response import PageResponse
+
+_LINK_WITH_LOGIN = re.compile(rb"""(?:^|["'=])https?:\\?/\\?/[^/\s"'<>@]{1,8192}@""")
+
+
+@dataclass(frozen=True)
+class ToolRequest:
+    """The request of a tool, as it was going to its host."""
+
+    http: Request
+    """The request as the proxy has sent it to the node."""
+    context: RelayContext
+    page_url: str = ""
+    """Set if the node itself needs a page, to find the file of this request."""
+
+    @cached_property
+    def _target(self) -> str:
+        path = self.http.get("raw_path") or quote(self.http["path"]).encode()
+        query = self.http["query_string"]
+        target = path.split(b"/", 2)[2] + (b"?" + query if query else b"")
+        return f"{self.context.scheme}://{target.decode('latin-1')}"
+
+    @property
+    def url(self) -> str:
+        """The URL, quoted as the tool has quoted it."""
+        return self.page_url or self._target
+
+    @property
+    def location(self) -> str:
+        """The host and the unquoted path."""
+        return str(self.http["path"].split("/", 2)[2])
+
+    @property
+    def filename(self) -> str:
+        """The last part of the path."""
+        return self.location.rpartition("/")[2]
+
+    @property
+    def archive_name(self) -> str:
+        """The name of the archive that is requested, or whose metadata is."""
+        return self.filename.removesuffix(METADATA_SUFFIX)
+
+    @property
+    def accept(self) -> str:
+        """The Accept header."""
+        return ACCEPT if self.page_url else header(self.http, b"accept") or "*/*"
+
+    @property
+    def accepts_json(self) -> bool:
+        """Whether the tool reads pages as JSON (PEP 691)."""
+        return "+json" in self.accept
+
+    @property
+    def accepts_pages(self) -> bool:
+        """Whether the tool names a media type of index pages."""
+        return self.accepts_json or "html" in self.accept
+
+    @property
+    def wants_stored(self) -> bool:
+        """Whether the tool forbids asking the host, as `dpip resolve --offline` does."""
+        return freshness_of(self.http) is Freshness.STORED
+
+    @property
+    def authorization(self) -> str | None:
+        """The login of the tool. It is meant for one host only."""
+        return self._for_host(INDEX_AUTHORIZATION.encode())
+
+    @property
+    def cookie(self) -> str | None:
+        """The cookies of the tool, which the host has set."""
+        return self._for_host(b"cookie")
+
+    def _for_host(self, name: bytes) -> str | None:
+        return header(self.http, name) if origin(self.url) == origin(self._target) else None
+
+    def has_password_in(self, response: PageResponse) -> bool:
+        """Return whether a response to a login has links with credentials in them."""
+        if not self.authorization:
+            return False
+        texts = response.body, response.headers.get("location", "").encode()
+        return any(map(_LINK_WITH_LOGIN.search, texts))
+
+    @property
+    def has_login(self) -> bool:
+        """Whether the host may show the tool more than others."""
+        return bool(self.authorization or self.context.connection.client_certificate)
+
+    @property
+    def is_verified(self) -> bool:
+        """False if the tool accepts any TLS certificate of the host."""
+        return self.identity(self.url).is_verified
+
+    def identity(self, url: str) -> Identity:
+        """Return as whom the tool connects to an index."""
+        return Identity.of(self.authorization, self.context.connection, url)
+
+    def for_page(self, url: str) -> ToolRequest:
+        """Return the request for a page that the tool would make."""
+        return replace(self, page_url=url)

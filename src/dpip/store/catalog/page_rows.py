@@ -1,0 +1,194 @@
+"""The rows that change together with a page. Each function runs in a transaction of the writer."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from typing import TYPE_CHECKING
+
+from dpip.simple.model import Project
+from dpip.simple.render import file_keys
+from dpip.store.catalog import arrivals, tombstones
+from dpip.store.catalog.file_records import (
+    OWN_INDEX,
+    FileRecord,
+    key_prefix,
+    to_record,
+    with_known_facts,
+)
+from dpip.store.catalog.page_values import DecodedPage, offered, project_in
+from dpip.store.catalog.tombstones import QUARANTINED, Reason
+
+if TYPE_CHECKING:
+    import sqlite3
+
+    from dpip.simple.model import File
+    from dpip.store.catalog.records import ArchiveRecord, PageRecord
+    from dpip.store.catalog.tombstones import RemovalReasons
+
+RECORD_COLUMNS = (
+    "name, confirmed_at, absent, etag, last_modified, serial, status, source, origin, http_status,"
+    " location, sender"
+)
+FILE_COLUMNS = ", ".join(FileRecord._fields)
+OF_PAGE = "WHERE index_url=? AND name=?"
+OF_PROJECT = "WHERE index_url=? AND project=?"
+_PUT_PAGE = """
+INSERT INTO pages (index_url, name, revision, value) VALUES (?,?,?,?)
+ON CONFLICT (name, index_url) DO UPDATE SET revision=excluded.revision, value=excluded.value
+RETURNING id
+"""
+# One statement for a whole page: each one takes Python's global lock from the event loop.
+_LIST = """
+REPLACE INTO listings (page, prefix, size)
+SELECT ?, json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?)
+"""
+_UNLIST = "DELETE FROM listings WHERE page=? AND prefix IN (SELECT value FROM json_each(?))"
+FILES_OF_PROJECT = f"SELECT {FILE_COLUMNS} FROM files {OF_PROJECT}"
+_SET_SENDER = f"UPDATE files SET sender=? {OF_PROJECT} AND key=? AND filename=?"
+_PARAMETER = {field: f"?{number}" for number, field in enumerate(FileRecord._fields, 1)}
+# A new row has the sender of its project's page.
+PUT_FILE = f"""
+INSERT INTO files ({FILE_COLUMNS}, sender) VALUES ({",".join(_PARAMETER.values())}, coalesce((
+  SELECT sender FROM projects
+  WHERE index_url={_PARAMETER["index_url"]} AND name={_PARAMETER["project"]}
+), ''))
+ON CONFLICT (index_url, project, filename, key) DO UPDATE SET url=excluded.url,
+  sha256=coalesce(excluded.sha256, sha256), size=coalesce(excluded.size, size),
+  metadata_sha256=coalesce(excluded.metadata_sha256, metadata_sha256), sidecar=excluded.sidecar,
+  provenance=excluded.provenance, other_hashes=excluded.other_hashes
+"""
+
+
+def write_page(
+    connection: sqlite3.Connection,
+    index_url: str,
+    record: PageRecord,
+    project: Project,
+    value: bytes,
+    *,
+    reasons: RemovalReasons,
+    default: tuple[Reason, str] | None = None,
+) -> DecodedPage:
+    """Replace a page with all that derives from it. `default` is why other files are gone."""
+    name, now, page = record.name, record.confirmed_at, (index_url, record.name)
+    earlier = connection.execute(f"SELECT source, sender FROM projects {OF_PAGE}", page)
+    old_source, old_sender = earlier.fetchone() or (record.source, "")
+    rows = [FileRecord(*row) for row in connection.execute(FILES_OF_PROJECT, page)]
+    stored = connection.execute(f"SELECT value FROM pages {OF_PAGE}", page).fetchone()
+    old = with_known_facts((stored and project_in(stored[0], name)) or Project(name), rows)
+    new = DecodedPage(with_known_facts(offered(project), rows), new_revision())
+    before, after = _by_key_and_name(old), _by_key_and_name(new.project)
+    ((number,),) = connection.execute(_PUT_PAGE, (*page, new.version, value)).fetchall()
+    gone = [file for pair, file in before.items() if pair not in after]
+    prefixes = json.dumps([key_prefix(key) for key, _ in before.keys() - after.keys()])
+    connection.execute(_UNLIST, (number, prefixes))
+    # Files that stay are listed again only if one of the same content may be gone.
+    added = after if gone else {pair: after[pair] for pair in after.keys() - before.keys()}
+    sizes = sorted((key_prefix(key), file.size or 0) for (key, _), file in added.items())
+    connection.execute(_LIST, (number, json.dumps(sizes)))
+    current = [after[row[:2]] for row in rows if row[:2] in after]
+    changed = (to_record(name, file, index_url) for file in (*gone, *current))
+    # In this order, a file that is gone gets the sender of the page that has listed it.
+    connection.executemany(PUT_FILE, changed)
+    _write_record(connection, index_url, record)
+    still_listed = [(record.sender, *page, *row[:2]) for row in rows if row[:2] in after]
+    connection.executemany(_SET_SENDER, still_listed)
+    if old_sender:
+        # Metadata has come from the URL that the sender has named, or by its hash for that.
+        moved = [pair[0] for pair, file in before.items() if after.get(pair, file) != file]
+        _delete_metadata(connection, index_url, moved)
+    known = [(row.filename, row.sha256) for row in rows]
+    known += [(file.filename, file.sha256) for file in old.files]
+    if not record.absent:
+        arrivals.record_arrivals(
+            connection, page, known, new.project.files, now, had_files=bool(old.files)
+        )
+    is_quarantined = record.status == QUARANTINED
+    tombstones.update_tombstones(
+        connection,
+        page,
+        {filename: key for key, filename in before},
+        {filename: key for key, filename in after},
+        reasons,
+        now=now,
+        default=default or (Reason.QUARANTINED if is_quarantined else Reason.DELETED, ""),
+    )
+    if old_source != record.source:
+        tombstones.note_new_source(connection, page)
+    note_change(connection, *page)
+    return new
+
+
+def delete_page(connection: sqlite3.Connection, index_url: str, name: str) -> None:
+    """Delete a page with all that derives from it."""
+    page = index_url, name
+    query = f"DELETE FROM pages {OF_PAGE} RETURNING id, value"
+    for number, value in connection.execute(query, page).fetchall():
+        listed = project_in(value, name) or Project(name)
+        rows = [FileRecord(*row) for row in connection.execute(FILES_OF_PROJECT, page)]
+        keys = file_keys(with_known_facts(listed, rows).files)
+        connection.execute(_UNLIST, (number, json.dumps(list(map(key_prefix, keys)))))
+        _delete_metadata(connection, index_url, file_keys(listed.files))
+    connection.execute(f"DELETE FROM projects {OF_PAGE}", page)
+    connection.execute(f"DELETE FROM tombstones {OF_PROJECT}", page)
+    connection.execute(f"DELETE FROM arrivals {OF_PROJECT}", page)
+
+
+def write_download(
+    connection: sqlite3.Connection, file: FileRecord, archive: ArchiveRecord
+) -> None:
+    """Write the row of a downloaded file, and let its page have the hash and size it lacked."""
+    page, sha256 = (file.index_url, file.project), archive.sha256
+    query = f"SELECT sha256 FROM files {OF_PROJECT} AND filename=? AND key=?"
+    earlier = connection.execute(query, (*page, file.filename, file.key)).fetchone()
+    for key in {file.key, sha256}:
+        connection.execute(PUT_FILE, file._replace(key=key, sha256=sha256, size=archive.size))
+        connection.execute(
+            f"UPDATE files SET downloaded_from=? {OF_PROJECT} AND filename=? AND key=?",
+            (file.url.partition("?")[0], *page, file.filename, key),
+        )
+    if file.key != sha256:
+        connection.execute(
+            "UPDATE OR REPLACE listings SET prefix=? WHERE prefix=?"
+            f" AND page=(SELECT id FROM pages {OF_PAGE})",
+            (key_prefix(sha256), key_prefix((earlier and earlier[0]) or file.key), *page),
+        )
+    if file.key != sha256 or file.size is None:
+        revise_page(connection, file)
+
+
+def revise_page(connection: sqlite3.Connection, file: FileRecord) -> None:
+    """Give the page of a file a new revision, because more is known about the file now."""
+    page = file.index_url, file.project
+    connection.execute(f"UPDATE pages SET revision=? {OF_PAGE}", (new_revision(), *page))
+    note_change(connection, *page)
+
+
+def note_change(connection: sqlite3.Connection, index_url: str, name: str) -> None:
+    """Put a project of the node's own index at the end of the list of changes."""
+    if index_url == OWN_INDEX:
+        connection.execute("REPLACE INTO changes (name) VALUES (?)", (name,))
+
+
+def new_revision() -> int:
+    """Return a revision for a page. It is random, because other processes write pages too."""
+    return secrets.randbits(62)
+
+
+def _delete_metadata(connection: sqlite3.Connection, index_url: str, keys: list[str]) -> None:
+    query = "DELETE FROM metadata WHERE index_url=? AND key IN (SELECT value FROM json_each(?))"
+    connection.execute(query, (index_url, json.dumps(keys)))
+
+
+def _by_key_and_name(project: Project) -> dict[tuple[str, str], File]:
+    keys = file_keys(project.files)
+    return {(key, file.filename): file for key, file in zip(keys, project.files, strict=True)}
+
+
+def _write_record(connection: sqlite3.Connection, index_url: str, record: PageRecord) -> None:
+    values = [getattr(record, column) for column in RECORD_COLUMNS.split(", ")]
+    connection.execute(
+        f"REPLACE INTO projects (index_url, {RECORD_COLUMNS}) VALUES (?{',?' * len(values)})",
+        (index_url, *values),
+    )

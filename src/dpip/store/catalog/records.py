@@ -1,0 +1,57 @@
+"""What the catalog knows about a page and about an archive. `file_records.py` has the files."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from dpip.simple.response import Validators
+from dpip.simple.routing import DEFAULT_SOURCE
+
+
+@dataclass(frozen=True, slots=True)
+class PageRecord:
+    """The last response of an index about a page. `confirmed_at` is seconds since the epoch.
+
+    `source` is the project's entry in the routing table, `origin` the URL of the index that has
+    answered, if known. An `absent` page has the `http_status` and `location` of that answer.
+    `sender` is who has brought the page, if not the index itself; see `senders.py`.
+    """
+
+    name: str
+    confirmed_at: float
+    absent: bool = False
+    etag: str | None = None
+    last_modified: str | None = None
+    serial: int | None = None
+    status: str = "active"
+    source: str = DEFAULT_SOURCE
+    origin: str = ""
+    http_status: int = 404
+    location: str = ""
+    sender: str = ""
+
+    @property
+    def validators(self) -> Validators | None:
+        """What a conditional request for the page needs; None if nothing identifies it."""
+        has_any = self.etag or self.last_modified
+        return Validators(self.etag, self.last_modified, self.sender) if has_any else None
+
+    def is_from(self, index_url: str) -> bool:
+        """Return whether the page is from the index at a URL, as far as both are known."""
+        return not (self.origin and index_url) or self.origin == index_url
+
+    def has_serial(self, serial: int | None) -> bool:
+        """Return whether the page has this serial; False if either is unknown."""
+        return serial is not None and serial == self.serial
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveRecord:
+    """A stored archive: its origin, and its CID once computed."""
+
+    sha256: str
+    filename: str
+    size: int
+    cid: str | None
+    origin: str
+    stored_at: float

@@ -1,0 +1,67 @@
+"""Who has sent a page, if not its index, and how all that they have said is forgotten.
+
+The team's node and trusted peers may tell this node what an index lists. That is a claim, and holds
+only as long as the trust in whoever made it. So their name is stored with the page, and with the
+rows of the files that it lists. The index itself has the empty name.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import sqlite3
+    from collections.abc import Callable, Iterator
+    from concurrent.futures import Future
+
+    from dpip.store.catalog.catalog import Catalog
+
+TEAM_SENDER = "team:"
+PEER_SENDER = "peer:"
+"""The key hash of a node follows these two."""
+
+
+def cluster_sender(secret: str) -> str:
+    """Return the name of all who sign pages with a `cluster_secret`."""
+    return f"cluster:{hashlib.sha256(f'sender {secret!a}'.encode()).hexdigest()[:12]}"
+
+
+def forget_senders(catalog: Catalog, is_trusted: Callable[[str], bool]) -> Future[None]:
+    """Delete the pages of all senders that are no longer trusted, and what was learnt from them.
+
+    Stored archives stay. They are known by their hash, which the index's own page has too. Only
+    the node's own index takes pages from others, so `catalog` is that one.
+    """
+
+    def write(connection: sqlite3.Connection) -> None:
+        senders = {*_senders(connection, "projects"), *_senders(connection, "files")}
+        for sender in senders:
+            if not is_trusted(sender):
+                _forget(catalog, connection, sender)
+
+    return catalog.write(write)
+
+
+def _senders(connection: sqlite3.Connection, table: str) -> Iterator[str]:
+    # One step in an index for each sender. DISTINCT would read a row for each project.
+    query = f"SELECT min(sender) FROM {table} WHERE sender!='' AND sender>?"
+    sender = ""
+    while sender := connection.execute(query, (sender,)).fetchone()[0]:
+        yield sender
+
+
+def _forget(catalog: Catalog, connection: sqlite3.Connection, sender: str) -> None:
+    of_sender = "WHERE sender!='' AND sender=?"
+    pages = connection.execute(f"SELECT name FROM projects {of_sender}", (sender,)).fetchall()
+    for (name,) in pages:
+        catalog.delete_page(connection, name)
+    files = f"SELECT index_url, project, filename, key FROM files {of_sender}"
+    connection.execute(
+        f"DELETE FROM tombstones WHERE (index_url, project, filename, key) IN ({files})", (sender,)
+    )
+    connection.execute(
+        f"DELETE FROM metadata WHERE (index_url, key) IN (SELECT index_url, key FROM ({files}))",
+        (sender,),
+    )
+    connection.execute(f"DELETE FROM files {of_sender}", (sender,))
