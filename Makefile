@@ -106,17 +106,17 @@ types-platforms: $(STAMP)
 		$(BIN)/mypy --platform {} --cache-dir .mypy_cache/{} src koinode/src
 
 test-without-proc: $(STAMP)
-	scripts/without-proc $(BIN)/python -m pytest -n 2 -q -m laptop tests/system \
+	scripts/without-proc $(BIN)/python -m pytest -n 2 -q -m laptop tests/base/system \
 		-k "tutorial or time_zone or only_pip_knows"
 
 # Without the tests with two nodes.
 test-windows-short: $(STAMP)
 	.ci/peers/windows $(TOOLS)
-	$(WINE_PYTEST) -n 2 -m "" tests/system -k "not (peer or team)"
+	$(WINE_PYTEST) -n 2 -m "" tests/base/system -k "not (peer or team)"
 
 test-windows: $(STAMP)
 	.ci/peers/windows $(TOOLS)
-	$(WINE_PYTEST) -n 2 -m process tests/system
+	$(WINE_PYTEST) -n 2 -m process tests/base/system
 	$(WINE_PYTEST) -n auto
 
 # koinode as its users get it: installed into an empty environment, and tested without dpip or src/.

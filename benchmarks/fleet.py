@@ -18,7 +18,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.peers.transfer.lab import CLUSTER, Lab, Machine
+from tests.features.peers.transfer.lab import CLUSTER, Lab, Machine
 from tests.simple.fixture_index import wheel
 
 MODES = {

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from benchmarks.report import Row, alternate, print_rows
-from tests.guard.records import aged, ask, command, path_of, record
+from tests.features.guard.records import aged, ask, command, path_of, record
+from tests.features.peers.processes import rid
 from tests.node.nodes import NodeProcess, node_process
-from tests.peers.processes import rid
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 

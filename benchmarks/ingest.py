@@ -21,7 +21,7 @@ from benchmarks.report import Row, alternate, print_rows
 from tests import programs
 from tests.ipfs import kubo as peer
 
-from dpip.index.files.partial_download import PartWriter
+from dpip.cache.files.partial_download import PartWriter
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -23,9 +23,9 @@ from typing import TYPE_CHECKING
 
 from benchmarks.releases import SPANS, Release, fetch
 from benchmarks.report import Row, print_rows
+from tests.features.peers.processes import fetch as get
+from tests.features.peers.processes import filenames, network, rid
 from tests.node.nodes import node_process
-from tests.peers.processes import fetch as get
-from tests.peers.processes import filenames, network, rid
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.waiting import until
 
@@ -36,7 +36,7 @@ from koinode.testing import Ring
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from tests.peers.processes import Network
+    from tests.features.peers.processes import Network
 
     from koinode import Cache
 

@@ -24,7 +24,7 @@ from pathlib import Path
 from aiohttp import web
 from msgspec.structs import replace
 
-from dpip.http.pip_config import pip_indexes
+from dpip.base.http.pip_config import pip_indexes
 from dpip.settings import load
 from dpip.simple.client.index_client import IndexClient
 from dpip.simple.json_codec import decode_project, encode_project

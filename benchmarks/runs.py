@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from benchmarks.projects import APPLICATIONS, PROJECTS, write_requirements
 from benchmarks.solver import PEERS
 
+from dpip.base.http.pip_config import pip_indexes
 from dpip.client.certificates import certificate_for, trusted
-from dpip.http.pip_config import pip_indexes
 from dpip.settings import load
 
 if TYPE_CHECKING:

@@ -30,23 +30,23 @@ from typing import TYPE_CHECKING, Any
 from benchmarks.report import figure
 from benchmarks.simulated import MemoryUpstream, make, name_of, project_of
 
-from dpip.index.files.downloads import Downloader
-from dpip.index.files.sources import OriginSource
+from dpip.base.timeouts import Timeouts
+from dpip.cache.files.downloads import Downloader
+from dpip.cache.files.sources import OriginSource
+from dpip.features.mirror.rules.config import parse_config
+from dpip.features.mirror.rules.read_metadata import MetadataFilter, read_sidecars
+from dpip.features.mirror.rules.scope import MirrorScope
+from dpip.features.mirror.sync.plan import RULES
+from dpip.features.mirror.sync.queue import SyncQueue, coverage
+from dpip.features.mirror.sync.sync import Sync
+from dpip.features.published.publish import ProjectChange, Publisher
+from dpip.features.published.tree import PublishedFile
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.archive_store import LocalArchives
 from dpip.ipfs.disk.store import DiskBlockstore
 from dpip.ipfs.names.keys import PrivateKey
 from dpip.ipfs.wrappers import BlockstoreWrapper
-from dpip.mirror.rules.config import parse_config
-from dpip.mirror.rules.read_metadata import MetadataFilter, read_sidecars
-from dpip.mirror.rules.scope import MirrorScope
-from dpip.mirror.sync.plan import RULES
-from dpip.mirror.sync.queue import SyncQueue, coverage
-from dpip.mirror.sync.sync import Sync
-from dpip.published.publish import ProjectChange, Publisher
-from dpip.published.tree import PublishedFile
 from dpip.store.catalog.catalog import Catalog
-from dpip.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -26,26 +26,26 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
-from tests.guard.records import command
+from tests.features.guard.records import command
 from tests.node.nodes import node_process
 from tests.simple.fixture_index import FixtureIndex
 
-from dpip.http.pip_config import connection_settings
-from dpip.invitation import Invitation
+from dpip.base.http.pip_config import connection_settings
+from dpip.base.invitation import Invitation
+from dpip.features.team.client import TeamClient
+from dpip.features.team.membership import Membership
+from dpip.features.team.stored_rules import KeptRules, Teams
 from dpip.node.http.limits import raise_file_limit
 from dpip.settings import Settings
 from dpip.store.databases import Databases
-from dpip.store.teams import KeptRules, Teams
-from dpip.team.client import TeamClient
-from dpip.team.membership import Membership
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from tests.node.nodes import NodeProcess
 
-    from dpip.guard.rules import Subject
-    from dpip.guard.watch import Holding
+    from dpip.features.guard.rules import Subject
+    from dpip.features.guard.watch import Holding
 
 COLUMNS = (
     "members", "until the last has it, s", "slowest round, s", "budget, s",

@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any
 
 import dpip
 from dpip import settings
+from dpip.base.errors import DpipError
 from dpip.cli.command_names import COMMANDS
-from dpip.errors import DpipError
-from dpip.resolution.formats.lockfile import JSON_FIELDS
+from dpip.resolver.formats.lockfile import JSON_FIELDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -15,9 +15,9 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-from dpip.errors import UsageError
-from dpip.published.indexes import Subscription
-from dpip.unpack import unpack_tar
+from dpip.base.errors import UsageError
+from dpip.base.unpack import unpack_tar
+from dpip.features.published.indexes import Subscription
 
 ROOT = Path(__file__).resolve().parent.parent
 

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
-from tests.peers.transfer.lab import SWITCH, inside, ip
+from tests.features.peers.transfer.lab import SWITCH, inside, ip
 from tests.simple.public_index import PublicIndex
 
 TEAM_HOST = "packages.example"

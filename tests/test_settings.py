@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from dpip import settings
-from dpip.errors import UsageError
+from dpip.base.errors import UsageError
 
 
 def test_a_flag_wins_over_the_environment_and_that_over_the_file(tmp_path: Path) -> None:

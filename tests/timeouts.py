@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from dpip.timeouts import VARIABLE, Timeouts
+from dpip.base.timeouts import VARIABLE, Timeouts
 
 
 def expiring(**seconds: float) -> dict[str, Any]:

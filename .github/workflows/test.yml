@@ -52,6 +52,6 @@ jobs:
         working-directory: koinode
         run: python -m pytest -n auto -q -m "not full"
       - name: Test each feature with real processes
-        run: python -m pytest -n auto -q -m process tests/system
+        run: python -m pytest -n auto -q -m process tests/base/system
         env:
           DPIP_DISPOSABLE_ACCOUNT: "1"

@@ -7,7 +7,7 @@ from dpip.api import (
     resolve,
     running_node,
 )
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 
 __version__: str
 __all__ = [

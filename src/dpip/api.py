@@ -13,24 +13,26 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal, get_args
 
 from dpip import settings
-from dpip.client import control, resolve_input, resolving
-from dpip.client.resolve_options import ResolveOptions
-from dpip.client.team import ensure_current
-from dpip.errors import DpipError, UsageError
-from dpip.http.pip_config import is_upstream
-from dpip.http.urls import without_credentials
-from dpip.ipc.admin import Admin
-from dpip.ipc.process import read_record
-from dpip.resolution import dates, download_pins
-from dpip.resolution.names import normalize
-from dpip.resolution.search import request
-from dpip.resolution.search.result import Impossible
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.http.pip_config import is_upstream
+from dpip.base.http.urls import without_credentials
+from dpip.client import control
+from dpip.client.ipc.admin import Admin
+from dpip.client.ipc.process import read_record
+from dpip.features.resolve import inputs as resolve_input
+from dpip.features.resolve import steps as resolving
+from dpip.features.resolve.options import ResolveOptions
+from dpip.features.team.status import ensure_current
+from dpip.resolver import dates, download_pins
+from dpip.resolver.names import normalize
+from dpip.resolver.search import request
+from dpip.resolver.search.result import Impossible
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from dpip.client.resolve_input import CommandInputs
-    from dpip.resolution.search.result import Pin, Solution
+    from dpip.features.resolve.inputs import CommandInputs
+    from dpip.resolver.search.result import Pin, Solution
 
 StrPath = str | os.PathLike[str]
 

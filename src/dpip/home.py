@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
-from dpip.system.files import create, is_private, make_private
+from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
+from dpip.base.system.files import create, is_private, make_private
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

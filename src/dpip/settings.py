@@ -9,11 +9,11 @@ from typing import Annotated, Any, Literal, get_args
 
 import msgspec
 
-from dpip.errors import UsageError
+from dpip.base.errors import UsageError
+from dpip.base.invitation import Invitation
+from dpip.base.system.places import default_home
+from dpip.base.timeouts import Timeouts
 from dpip.home import Home
-from dpip.invitation import Invitation
-from dpip.system.places import default_home
-from dpip.timeouts import Timeouts
 
 DEFAULT_HOST = "127.0.0.1"
 DEFAULT_PORT = 4747

@@ -23,7 +23,7 @@ from tests.simple.fixture_index import sdist, wheel
 from tests.simple.test_fuzz import reader as archive_reader
 from tests.simple.test_upload import encode, parse
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 
 
 def readers(folder: Path) -> list[fuzz.Reader]:

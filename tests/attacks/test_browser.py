@@ -16,7 +16,7 @@ from tests import programs
 from tests.attacks.test_web_pages import node_with_private_package
 from tests.node.nodes import AnyNode
 
-from dpip.system.files import user_id
+from dpip.base.system.files import user_id
 
 pytestmark = pytest.mark.full
 

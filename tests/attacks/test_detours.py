@@ -18,7 +18,7 @@ from tests.node.nodes import AnyNode, dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.waiting import until
 
-from dpip.system.files import user_id
+from dpip.base.system.files import user_id
 
 pytestmark = pytest.mark.process
 

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 import raw
+from tests.features.peers.processes import rid
 from tests.node.nodes import node
-from tests.peers.processes import rid
 from tests.waiting import until
 
 from dpip.ipfs.names import ipns

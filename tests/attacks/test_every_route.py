@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 from starlette.routing import compile_path
-from tests.guard.records import ask, command
+from tests.features.guard.records import ask, command
 from tests.node.nodes import node
 from tests.node.uploading import token, upload
 from tests.simple import asking
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import patient
 
-from dpip.ipc.owner import Owner
-from dpip.node.compose import build
+from dpip.client.ipc.owner import Owner
+from dpip.compose import build
 from dpip.settings import Settings
 from dpip.store.content_store import opened
 
@@ -36,14 +36,14 @@ PATHS = [
     "/routing/v1/providers/ROOT",
     "/koi-net/bundles/fetch",
     *("/peer/v1/file/SHA256", "/peer/v1/stored/SHA256"),
-    "/team/",  # only POST; tests/team/ asks it
+    "/team/",  # only POST; tests/features/team/ asks it
     "/admin/explain?subject=NAME",
     *("/proof?NAME", "/healthz", "/readyz", "/metrics", "/open"),
     *("/", "/search/?q=ac", "/project/NAME/", "/network", "/mirror", "/sign-in", "/uv.toml"),
     "/static/../files/SHA256/FILE",
 ]
 EVENTS = "/events/"
-"""A stream without an end; tests/node/test_web.py reads it."""
+"""A stream without an end; tests/features/web/test_web.py reads it."""
 
 
 def test_every_route_is_visited(tmp_path: Path) -> None:

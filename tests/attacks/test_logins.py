@@ -5,9 +5,9 @@ from __future__ import annotations
 import base64
 
 from tests.attacks.test_every_route import PATHS
-from tests.team.office import GOOD, Office, in_office
+from tests.features.team.office import GOOD, Office, in_office
 
-from dpip.http.credentials import basic
+from dpip.base.http.credentials import basic
 
 
 def invalid_logins(token: str) -> list[str]:

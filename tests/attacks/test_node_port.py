@@ -12,23 +12,23 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.guard.records import ask
+from tests.features.guard.records import ask
 from tests.node.nodes import AnyNode, node
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import wheel
 
+from dpip.base.errors import DpipError
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.credentials import basic
+from dpip.base.http.transport import Transport, get
 from dpip.client import control
 from dpip.client.certificates import certificate_for
+from dpip.client.ipc.admin import Admin
+from dpip.client.ipc.owner import Owner
+from dpip.client.ipc.process import RunningNode
+from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.tool_settings import ToolSettings
-from dpip.errors import DpipError
-from dpip.http.connection_settings import ConnectionSettings
-from dpip.http.credentials import basic
-from dpip.http.transport import Transport, get
-from dpip.ipc.admin import Admin
-from dpip.ipc.owner import Owner
-from dpip.ipc.process import RunningNode
-from dpip.ipc.relay_protocol import plan_headers
 
 pytestmark = pytest.mark.process
 INDEX = "http://index.invalid"

@@ -15,7 +15,7 @@ import pytest
 from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.http.async_transport import is_public
+from dpip.base.http.async_transport import is_public
 from dpip.simple.client.index_client import IndexClient
 from dpip.simple.repository import ForbiddenAddress
 

@@ -97,7 +97,7 @@ def test_a_private_name_is_answered_like_an_unknown_one(
     # No answer expires between two questions, and the node does not ask upstream by itself.
     monkeypatch.setattr("dpip.node.pages.CONFIRMED_FOR", 60.0)
     monkeypatch.setattr("dpip.node.pages.FIRST_PAUSE", 60.0)
-    monkeypatch.setattr("dpip.index.configured.FIRST_PAUSE", 60.0)
+    monkeypatch.setattr("dpip.cache.configured.FIRST_PAUSE", 60.0)
     flags = ["--offline"] if state == "offline" else []
     with (
         FixtureIndex() as index,

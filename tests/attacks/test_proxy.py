@@ -21,13 +21,13 @@ from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
 from tests.systems import needs_limits
 from tests.timeouts import expiring
 
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.credentials import basic
+from dpip.base.system.files import is_private, user_id
+from dpip.base.system.sockets import ClientSocket
 from dpip.client.certificates import certificate_for, trusted
 from dpip.client.proxy import NodeAccess, Proxy
 from dpip.client.tool_settings import ToolSettings
-from dpip.http.connection_settings import ConnectionSettings
-from dpip.http.credentials import basic
-from dpip.system.files import is_private, user_id
-from dpip.system.sockets import ClientSocket
 
 if sys.platform != "win32":
     import resource
@@ -148,7 +148,7 @@ def test_a_password_that_pip_shows_to_other_users_is_of_no_use_to_them(
         password = urlsplit(proxy.url).password or ""
         assert asked(proxy, password, "CONNECT", "index.invalid:443") == 200
         stranger = ClientSocket(user_id() + 1, 0)
-        monkeypatch.setattr("dpip.system.sockets.client_socket", lambda *_: stranger)
+        monkeypatch.setattr("dpip.base.system.sockets.client_socket", lambda *_: stranger)
         assert asked(proxy, password, "CONNECT", "index.invalid:443") == 407
 
 

@@ -10,21 +10,21 @@ from unittest.mock import Mock
 
 import pytest
 from tests.attacks.test_every_route import paths_to
+from tests.features.team.office import GOOD, Office, in_office
 from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
-from tests.team.office import GOOD, Office, in_office
 
-from dpip.http.urls import may_hold_token, without_urls
-from dpip.ipc.owner import Owner
-from dpip.ipc.process import this_process
-from dpip.ipc.relay_protocol import RELAY, RelayContext
-from dpip.mirror.sync.due import SyncItem
-from dpip.mirror.sync.queue import SyncQueue
+from dpip.base.http.urls import may_hold_token, without_urls
+from dpip.client.ipc.owner import Owner
+from dpip.client.ipc.process import this_process
+from dpip.client.ipc.relay_protocol import RELAY, RelayContext
+from dpip.features.mirror.sync.due import SyncItem
+from dpip.features.mirror.sync.queue import SyncQueue
+from dpip.features.peers.configuration import peer_config
+from dpip.features.peers.news.publisher import NewsPublisher
+from dpip.features.team.client import TeamClient, TeamError
+from dpip.features.team.protocol import AskPage
 from dpip.node.lifecycle import Node
-from dpip.node.network_settings import peer_config
-from dpip.peers.news.publisher import NewsPublisher
 from dpip.settings import Settings
-from dpip.team.client import TeamClient, TeamError
-from dpip.team.protocol import AskPage
 from koinode import Cache
 
 SECRET = "s3cr3t"

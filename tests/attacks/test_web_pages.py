@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.features.published.test_ipfs_content import RECORD
 from tests.node.nodes import AnyNode, dpip, node
-from tests.node.test_ipfs_content import RECORD
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 

@@ -8,10 +8,10 @@ from datetime import UTC, datetime
 import pytest
 from tests.systems import not_on_windows
 
+from dpip.base.errors import UsageError
 from dpip.cli import arguments
 from dpip.cli.main import main
-from dpip.errors import UsageError
-from dpip.resolution import dates
+from dpip.resolver import dates
 
 DAY = 86400
 

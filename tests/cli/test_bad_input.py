@@ -12,7 +12,7 @@ import pytest
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
 from dpip.cli import main
-from dpip.resolution.fetch import page_parser
+from dpip.resolver.fetch import page_parser
 
 pytestmark = pytest.mark.process
 
@@ -169,7 +169,7 @@ def test_circular_extras_terminate(
 def test_a_failing_build_names_the_chain(
     index: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    from tests.resolution.test_sources import dynamic_sdist
+    from tests.resolver.test_sources import dynamic_sdist
 
     index.add("src", dynamic_sdist(b"raise RuntimeError('no luck today')"))
     index.add("top", wheel("top", "1.0", requires=["src"]))

@@ -15,7 +15,7 @@ from dpip.cli import main
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_names import OTHER_NAMES
 from dpip.cli.command_tree import all_parsers, hint_for
-from dpip.cli.commands.packages import pip
+from dpip.cli.commands import pip
 
 PIP = pip.LOCAL | pip.REMOTE
 SHARED_WITH_PIP = {"config debug", "config edit", "index versions"}

@@ -13,9 +13,9 @@ from tests.node.nodes import dpip, node
 from tests.programs import require
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.base.errors import UsageError
 from dpip.client import control
 from dpip.client.failure import failure_reason
-from dpip.errors import UsageError
 
 pytestmark = pytest.mark.process
 

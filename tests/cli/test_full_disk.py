@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.resolution.test_builds import source
+from tests.resolver.test_builds import source
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip.cli import main

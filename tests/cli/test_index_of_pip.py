@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.features.peers.processes import filenames
 from tests.node.nodes import dpip, node
-from tests.peers.processes import filenames
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.simple.public_index import PublicIndex
 

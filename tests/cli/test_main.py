@@ -11,7 +11,7 @@ from tests.node.nodes import dpip
 from dpip import __version__
 from dpip.cli import main
 from dpip.cli.command_tree import TOP_LEVEL
-from dpip.cli.commands.packages import pip
+from dpip.cli.commands import pip
 
 pytestmark = pytest.mark.process
 

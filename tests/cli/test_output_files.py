@@ -1,4 +1,4 @@
-"""Output files of all commands, see `dpip.output`."""
+"""Output files of all commands, see `dpip.base.output`."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ import threading
 from pathlib import Path
 
 import pytest
+from tests.base.test_output import names, root_only
 from tests.node.nodes import dpip, dpip_process
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
-from tests.test_output import names, root_only
 
 from dpip.cli import main
 

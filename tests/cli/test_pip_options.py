@@ -13,7 +13,7 @@ from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
 from tests.simple.public_index import PublicIndex
 
 from dpip.cli import arguments, main
-from dpip.cli.commands.packages import resolve
+from dpip.features.resolve import commands as resolve
 
 pytestmark = pytest.mark.process
 

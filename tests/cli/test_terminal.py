@@ -16,12 +16,12 @@ from tests.contract.make_home import fetch
 from tests.node.nodes import node
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
+from dpip.base.units import format_duration
 from dpip.cli import output
 from dpip.cli.main import main
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import guarded
 from dpip.cli.terminal import ProgressLine
-from dpip.units import format_duration
 
 HOSTILE = "[red]a[/b] :smile: \x1b]0;title\x07\x1b[2J\x9b1m\r\u202e"
 HARMLESS = "[red]a[/b] :smile: ?]0;title??[2J?1m??"
@@ -136,7 +136,7 @@ def test_a_refreshed_index_fits(
 ) -> None:
     name, root = "k51".ljust(62, "q"), "bafy".ljust(59, "b")
     row = {"kind": "followed", "name": name, "root": root}
-    monkeypatch.setattr("dpip.published.refresh_heads.heads", lambda _: [row])
+    monkeypatch.setattr("dpip.features.published.refresh_heads.heads", lambda _: [row])
     assert main(["index", "refresh", "--wait"]) == 0
     assert capsys.readouterr().out == f"{name}  {root}\n"
     screen = attach(monkeypatch)

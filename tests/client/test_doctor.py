@@ -2,8 +2,8 @@ from __future__ import annotations
 
 import pytest
 
+from dpip.base.http.pip_config import PipSettings
 from dpip.client.doctor import Finding, find_bypasses
-from dpip.http.pip_config import PipSettings
 
 NODE = "http://127.0.0.1:4747"
 

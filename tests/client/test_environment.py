@@ -13,12 +13,12 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from dpip.base.http.credentials import basic
 from dpip.client import environment
 from dpip.client.certificates import certificate_for, trusted
 from dpip.client.environment import OUTSIDE, CommandNotFound, proxy_variables, run, through_node
 from dpip.client.proxy import NodeAccess
-from dpip.client.uv_cache import UvCache, UvCacheNotCleaned
-from dpip.http.credentials import basic
+from dpip.features.guard.uv_cache import UvCache, UvCacheNotCleaned
 
 pytestmark = pytest.mark.process
 

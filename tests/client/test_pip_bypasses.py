@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from dpip.base.http.pip_config import run_pip
+from dpip.base.system.places import PIP_FILE
 from dpip.client import pip_bypasses
 from dpip.client.pip_bypasses import BYPASSES, SAFE, first_unknown, unsafe_options
-from dpip.http.pip_config import run_pip
-from dpip.system.places import PIP_FILE
 
 
 @pytest.fixture(autouse=True)

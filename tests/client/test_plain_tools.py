@@ -4,8 +4,8 @@ import tomllib
 
 import pytest
 
+from dpip.base.http.pip_config import PipSettings
 from dpip.client.plain_tools import plain_pip, plain_poetry, plain_uv
-from dpip.http.pip_config import PipSettings
 
 NODE = "http://127.0.0.1:24747"
 PUBLIC = "https://index.example/simple"

@@ -17,16 +17,16 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from tests.guard.records import aged
+from tests.features.guard.records import aged
 from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 
 from dpip import __version__, settings
+from dpip.base.errors import NotRunning
 from dpip.client import control
-from dpip.errors import NotRunning
+from dpip.client.ipc.process import RunningNode, is_locked, read_record
 from dpip.home import Home
-from dpip.ipc.process import RunningNode, is_locked, read_record
 
 pytestmark = pytest.mark.process
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere it ends with the command")

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from tests import programs
 
+from dpip.base.system import services
 from dpip.client import service
-from dpip.system import services
 
 COMMAND = ["/opt/my python/bin/python", "-m", "dpip", "--home", "/data/a/100%/$x"]
 

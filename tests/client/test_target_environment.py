@@ -11,8 +11,8 @@ import pytest
 from tests.node.nodes import dpip
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.base.http.pip_config import PipMissing
 from dpip.client.target_environment import NoEnvironment, pip_command, target_python, target_version
-from dpip.http.pip_config import PipMissing
 
 pytestmark = pytest.mark.process
 

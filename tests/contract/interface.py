@@ -18,13 +18,13 @@ from pathlib import Path
 from typing import Any
 
 from tests.contract.make_home import HERE
+from tests.features.peers.processes import rid
 from tests.node.nodes import node
-from tests.peers.processes import rid
 
 import dpip
 from dpip import settings
+from dpip.base.errors import DpipError
 from dpip.cli.command_tree import all_parsers
-from dpip.errors import DpipError
 from dpip.store.backup import restore
 
 RECORD = HERE / "interface.json"

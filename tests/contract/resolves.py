@@ -8,11 +8,11 @@ from __future__ import annotations
 import json
 
 from tests.contract.make_home import HERE
-from tests.resolution.indexes import scenario_world
-from tests.resolution.random_scenarios import Scenario, scenario
-from tests.resolution.test_random_scenarios import request_of
+from tests.resolver.indexes import scenario_world
+from tests.resolver.random_scenarios import Scenario, scenario
+from tests.resolver.test_random_scenarios import request_of
 
-from dpip.resolution.search.result import Impossible
+from dpip.resolver.search.result import Impossible
 
 RECORD = HERE / "resolves.json"
 

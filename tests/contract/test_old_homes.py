@@ -14,13 +14,13 @@ from pathlib import Path
 
 import pytest
 from tests.contract.make_home import HERE, OTHER_INDEX, fetch, upload
+from tests.features.peers.processes import page, rid
 from tests.node.nodes import dpip, node
-from tests.peers.processes import page, rid
 from tests.simple.fixture_index import wheel
 
 from dpip.cli.arguments import subcommands
 from dpip.cli.command_tree import all_parsers
-from dpip.guard.store import RulingLog
+from dpip.features.guard.store import RulingLog
 from dpip.store.backup import restore
 from dpip.store.databases import Databases
 

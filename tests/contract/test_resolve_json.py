@@ -6,9 +6,9 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from dpip.resolution.formats.lockfile import JSON_FIELDS, as_json
-from dpip.resolution.search.facts import CandidateFile, Dependencies
-from dpip.resolution.search.result import Pin, Solution
+from dpip.resolver.formats.lockfile import JSON_FIELDS, as_json
+from dpip.resolver.search.facts import CandidateFile, Dependencies
+from dpip.resolver.search.result import Pin, Solution
 
 FILE = {
     "filename": "a-1-py3-none-any.whl",

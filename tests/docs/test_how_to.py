@@ -9,8 +9,8 @@ import pytest
 from tests.programs import ROOT
 
 from dpip import settings
-from dpip.mirror.rules.config import KINDS
-from dpip.mirror.rules.metadata_rules import FIELDS
+from dpip.features.mirror.rules.config import KINDS
+from dpip.features.mirror.rules.metadata_rules import FIELDS
 
 PAGES = sorted((ROOT / "docs" / "how-to").glob("*.md"))
 

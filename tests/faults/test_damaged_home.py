@@ -16,12 +16,12 @@ from pathlib import Path
 
 import pytest
 from tests.contract.make_home import PRIVATE, RECIPE, WHOLE, fetch, fill, upload
+from tests.features.peers.processes import page
+from tests.features.peers.processes import rid as rid_of
 from tests.node.nodes import dpip, node, node_process
-from tests.peers.processes import page
-from tests.peers.processes import rid as rid_of
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 
 pytestmark = pytest.mark.process
 

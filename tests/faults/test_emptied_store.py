@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 from tests.contract.make_home import fetch, upload
+from tests.features.published.test_private_hashes import store
 from tests.node.nodes import dpip, node
-from tests.published.test_private_hashes import store
 from tests.simple.fixture_index import FixtureIndex, wheel
 
+from dpip.cache.sharing import UpstreamSharing
 from dpip.home import Home
-from dpip.index.sharing import UpstreamSharing
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
 from dpip.node.maintenance import worker

@@ -11,7 +11,7 @@ from tests.faults.disks import in_own_mounts, small_disk
 from tests.node.nodes import dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.errors import DiskFull
+from dpip.base.errors import DiskFull
 from dpip.store import disk_reserve
 from dpip.store.catalog.catalog import Catalog
 

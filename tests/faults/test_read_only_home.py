@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from tests.contract.make_home import HERE, PRIVATE, RECIPE, WHOLE, fetch
 from tests.faults.disks import in_own_mounts, turn_read_only
+from tests.features.peers import processes
 from tests.node.nodes import dpip, node_process
-from tests.peers import processes
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.ipc.process import temporary_home
+from dpip.client.ipc.process import temporary_home
 from dpip.store.backup import restore
 
 pytestmark = pytest.mark.process

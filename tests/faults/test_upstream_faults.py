@@ -75,7 +75,7 @@ def test_single_late_response_is_hidden_from_the_client(
     index.delay = 1.0
     # With a short time-out, every stall of the machine is one more fault.
     monkeypatch.setattr("dpip.simple.client.index_client.PAUSES", (*[0.2] * 20, 60.0))
-    monkeypatch.setattr("dpip.index.files.sources.MAX_FAILED_STARTS", 20)
+    monkeypatch.setattr("dpip.cache.files.sources.MAX_FAILED_STARTS", 20)
     with node(tmp_path / "home", "--index-url", index.url, DPIP_UPSTREAM_TIMEOUT="0.5") as running:
         check_faults_are_hidden(running.url, index, ["late"])
 

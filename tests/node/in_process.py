@@ -20,9 +20,9 @@ from tests.node import surroundings
 from dpip import settings
 from dpip.cli.command_tree import parser_of
 from dpip.cli.commands.node.process import settings_in
+from dpip.compose import build
 from dpip.home import Home
 from dpip.node.admin.settings import Launch
-from dpip.node.compose import build
 from dpip.node.run import new_runner, serve_until_stopped
 from dpip.node.supervisor import Supervisor, Task
 from dpip.store.stores import locked_home

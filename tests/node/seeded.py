@@ -14,15 +14,15 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
+from tests.features.peers.processes import fetch
 from tests.node.nodes import AnyNode, NodeProcess, dpip, node_process
 from tests.node.uploading import token, upload
-from tests.peers.processes import fetch
 from tests.simple.fixture_index import Archive, FixtureIndex, noise, zip_bytes
 from tests.waiting import until
 
-from dpip.index.files.traffic import HOUR, MissReason, Traffic
-from dpip.mirror import mirror
-from dpip.mirror.sync.queue import SyncQueue
+from dpip.cache.files.traffic import HOUR, MissReason, Traffic
+from dpip.features.mirror import mirror
+from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.node.lifecycle import TRAFFIC_MARK
 from dpip.store.catalog.catalog import Catalog
 

@@ -13,20 +13,20 @@ from urllib.parse import urlsplit
 
 import pytest
 from tests.contract.make_home import upload
+from tests.features.peers.processes import filenames, page
 from tests.node.nodes import AnyNode, node
-from tests.peers.processes import filenames, page
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.timeouts import expiring
 from tests.waiting import until
 
+from dpip.base.errors import DpipError, NotRunning
 from dpip.cli.main import main
 from dpip.client import changes, control
-from dpip.errors import DpipError, NotRunning
-from dpip.guard.routing_table import routes_at
-from dpip.ipc import admin as client
-from dpip.ipc.owner import Owner
-from dpip.ipc.process import home_lock
+from dpip.client.ipc import admin as client
+from dpip.client.ipc.owner import Owner
+from dpip.client.ipc.process import home_lock
 from dpip.store.databases import Databases
+from dpip.store.routing_table import routes_at
 
 pytestmark = pytest.mark.process
 

@@ -12,7 +12,7 @@ from tests.ipfs.in_memory import MemoryArchives
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip import settings
-from dpip.node.compose import build
+from dpip.compose import build
 from dpip.node.http.server import serve
 
 

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 from tests import programs
+from tests.features.peers.processes import fetch, rid
 from tests.node.nodes import AnyNode, NodeProcess, dpip, node, node_process
-from tests.peers.processes import fetch, rid
 from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until

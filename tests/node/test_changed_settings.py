@@ -8,14 +8,14 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from tests.features.peers.processes import filenames
 from tests.node.nodes import node_process
-from tests.peers.processes import filenames
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip import settings
+from dpip.base.errors import NotRunning
 from dpip.cli.main import main
 from dpip.client import control
-from dpip.errors import NotRunning
 
 pytestmark = pytest.mark.process
 

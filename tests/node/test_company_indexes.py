@@ -18,7 +18,7 @@ from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import LOOPBACK, Certificates, Network
 from tests.waiting import until
 
-from dpip.http.credentials import RENEWAL_PAUSE, RenewedLogin, basic
+from dpip.base.http.credentials import RENEWAL_PAUSE, RenewedLogin, basic
 
 LAMP, BULB = Wheel("lamp", "1.0", "company"), Wheel("bulb", "1.0", "company")
 KEYRING = """
@@ -72,7 +72,7 @@ def test_the_keyring_is_asked_again_but_not_for_each_refusal(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     url, now, tokens = "https://me@company.example/simple/", [1.0], iter("123")
-    monkeypatch.setattr("dpip.http.credentials._from_keyring", lambda *_: ("me", next(tokens)))
+    monkeypatch.setattr("dpip.base.http.credentials._from_keyring", lambda *_: ("me", next(tokens)))
     login = RenewedLogin(url, lambda: url, lambda: now[0])
     assert login.ask_keyring(url) == login.ask_keyring(url) == basic("me", "1")
     now[0] += RENEWAL_PAUSE

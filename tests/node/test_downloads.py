@@ -10,8 +10,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from tests.features.peers.transfer.lab import CountingIndex
 from tests.node.nodes import AnyNode, node, node_process
-from tests.peers.transfer.lab import CountingIndex
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 from tests.timeouts import STREAMING
 from tests.waiting import until

@@ -17,12 +17,12 @@ from tests.node.test_clients import PYPROJECT, TOOLS, Place, place  # noqa: F401
 from tests.node.uploading import token, upload
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.transport import Request, Transport
+from dpip.base.http.urls import index_root
+from dpip.client.ipc.relay_protocol import RELAY, RelayContext
 from dpip.client.project_indexes import NamedIndex, extra_indexes
 from dpip.home import Home
-from dpip.http.connection_settings import ConnectionSettings
-from dpip.http.transport import Request, Transport
-from dpip.http.urls import index_root
-from dpip.ipc.relay_protocol import RELAY, RelayContext
 from dpip.simple.client.index_client import IndexClient
 from dpip.simple.repository import AccessDenied, ProjectNotFound
 
@@ -195,7 +195,7 @@ def test_the_resolver_goes_on_after_a_403_only_of_indexes_known_for_it(
         index.add("demo", wheel("demo", "1.0"))
         words = ("resolve", "--no-cache", "demo", "-i", index.url, "--extra-index-url", extra.url)
         assert "status 403" in dpip(*words).stderr
-        known = "dpip.resolution.fetch.project_pages.DENIES_UNKNOWN_NAMES"
+        known = "dpip.resolver.fetch.project_pages.DENIES_UNKNOWN_NAMES"
         monkeypatch.setattr(known, (extra.url,))
         assert dpip(*words).stdout.startswith("demo==1.0")
 

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from tests.attacks.uploading import upload
+from tests.features.published.test_ipfs_content import RECORD, ask
 from tests.ipfs.gateway import fixtures as made
 from tests.ipfs.gateway.checking import check
 from tests.ipfs.gateway.clauses import OURS
 from tests.ipfs.gateway.test_clauses import over_http
 from tests.node.nodes import dpip, node
-from tests.node.test_ipfs_content import RECORD, ask
 from tests.simple.fixture_index import wheel
 
 if TYPE_CHECKING:

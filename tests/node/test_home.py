@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from tests.node.nodes import dpip, node
 
-from dpip.guard.routing_table import routes_at
 from dpip.home import ENTRIES, prepare
 from dpip.store.backup import restore
+from dpip.store.routing_table import routes_at
 
 pytestmark = pytest.mark.process
 

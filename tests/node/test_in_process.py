@@ -8,8 +8,8 @@ import os
 from pathlib import Path
 
 import pytest
+from tests.features.peers.processes import fetch
 from tests.node.nodes import LocalNode, node
-from tests.peers.processes import fetch
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until
 

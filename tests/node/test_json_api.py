@@ -15,9 +15,15 @@ from tests.parity.indexes import Index, Wheel, public_index
 from tests.parity.network import PUBLIC, PUBLIC_FILES, Certificates, Network, Request, Response
 from tests.programs import require
 
-from dpip.http.connection_settings import ConnectionSettings
-from dpip.ipc.owner import Owner
-from dpip.ipc.relay_protocol import PASS_THROUGH, RELAY, ROUTED, WITHHELD_RELEASES, RelayContext
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.client.ipc.owner import Owner
+from dpip.client.ipc.relay_protocol import (
+    PASS_THROUGH,
+    RELAY,
+    ROUTED,
+    WITHHELD_RELEASES,
+    RelayContext,
+)
 from dpip.simple.server.page_responses import STALE_MARK
 
 pytestmark = pytest.mark.process

@@ -29,8 +29,9 @@ from dpip.store.catalog.catalog import Catalog
 
 pytestmark = pytest.mark.process
 NO_PAUSE = """
-from dpip.index.pages import writes
-from dpip.node import guarding, supervisor
+from dpip.cache.pages import writes
+from dpip.features.guard import service as guarding
+from dpip.node import supervisor
 
 writes.PAUSE = writes.MAX_DELAY = 3600
 # Each round of the guard stores the postponed pages, also the first one after the start.

@@ -16,7 +16,7 @@ import pytest
 from tests.node.nodes import dpip, node, node_process
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.system.files import user_id
+from dpip.base.system.files import user_id
 
 pytestmark = pytest.mark.process
 

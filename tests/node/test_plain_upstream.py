@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from tests.mirror.syncing import sync
+from tests.features.mirror.syncing import sync
 from tests.simple.fixture_index import FixtureIndex, Switches, sdist, wheel
 
+from dpip.features.mirror import mirror
 from dpip.ipfs.disk.archive_store import LocalArchives
-from dpip.mirror import mirror
 from dpip.simple import json_codec
 from dpip.store.catalog.catalog import Catalog
 

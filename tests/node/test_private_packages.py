@@ -18,13 +18,13 @@ import pytest
 from starlette.requests import Request
 from starlette.responses import Response
 from tests import programs
+from tests.features.peers.processes import fetch
 from tests.node.nodes import AnyNode, dpip, node
-from tests.peers.processes import fetch
 from tests.simple.asking import request_for
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.errors import UsageError
-from dpip.index.files.restricted_files import PrivateFiles
+from dpip.base.errors import UsageError
+from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.ipfs.cid import CID, RAW
 from dpip.node.access.access_control import Readers
 from dpip.node.access.private_packages import BlockAccessControl

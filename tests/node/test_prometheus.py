@@ -15,9 +15,9 @@ from urllib.parse import urlencode
 
 import pytest
 from tests.attacks.test_web_pages import ask
+from tests.features.peers.processes import fetch
 from tests.node.nodes import node_process
 from tests.node.seeded import download
-from tests.peers.processes import fetch
 from tests.programs import ROOT, require
 from tests.simple.fixture_index import FixtureIndex, wheel
 from tests.waiting import until

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from tests.simple.asking import request_for
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.monitoring.refusals import (
     MAX_REQUESTS,

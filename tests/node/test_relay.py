@@ -17,14 +17,14 @@ from tests.node.nodes import AnyNode, dpip, node
 from tests.parity.indexes import Gate, Index, Wheel
 from tests.parity.network import COMPANY, STORE, Certificates, Network, Response
 
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.credentials import basic
 from dpip.client import control
 from dpip.client.certificates import certificate_for, trusted
+from dpip.client.ipc.owner import Owner
+from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.proxy import NodeAccess, ProxiedIndexes, Proxy
 from dpip.client.tool_settings import ToolSettings
-from dpip.http.connection_settings import ConnectionSettings
-from dpip.http.credentials import basic
-from dpip.ipc.owner import Owner
-from dpip.ipc.relay_protocol import plan_headers
 
 pytestmark = pytest.mark.process
 LAMP, FORGED = Wheel("lamp", "1.0", "company"), Wheel("lamp", "1.0", "stranger")

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from dpip.guard.routing_table import RoutesUnreadable, RoutingTable
 from dpip.simple.routing import Routes
+from dpip.store.routing_table import RoutesUnreadable, RoutingTable
 from dpip.store.state import State
 
 

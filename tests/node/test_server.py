@@ -21,7 +21,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from tests.simple.asking import monitored
 
-from dpip.errors import PortTaken, UsageError
+from dpip.base.errors import PortTaken, UsageError
 from dpip.node.http import server
 from dpip.node.http.asgi_adapter import application_of
 from dpip.node.http.limits import Limits

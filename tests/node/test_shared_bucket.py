@@ -7,9 +7,9 @@ import urllib.error
 from pathlib import Path
 
 import pytest
+from tests.features.published.test_following import ask, get, run
 from tests.ipfs.s3 import s3_server
 from tests.node.nodes import node
-from tests.published.test_following import ask, get, run
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
 from dpip.ipfs.bucket import connect

@@ -14,7 +14,7 @@ from tests import programs
 from tests.node.nodes import AnyNode, dpip, node
 from tests.simple.fixture_index import Archive, FixtureIndex, IndexHandler, Switches, wheel
 
-from dpip.http.transport import Request, Transport
+from dpip.base.http.transport import Request, Transport
 
 pytestmark = pytest.mark.process
 

@@ -14,13 +14,13 @@ from tests.node.nodes import node
 from tests.timeouts import expiring, patient
 
 from dpip.cli.commands.status import _store_lines
-from dpip.client import projects, readiness
-from dpip.client.prefetch import Plan
+from dpip.features.prefetch import projects, readiness
+from dpip.features.prefetch.prefetch import Plan
 from dpip.ipfs.disk import size_limit
 from dpip.node.maintenance import schedule
 from dpip.node.maintenance.default_limit import limit_in_force
 from dpip.node.maintenance.schedule import StoreMaintenance
-from dpip.resolution.search.facts import CandidateFile
+from dpip.resolver.search.facts import CandidateFile
 from dpip.settings import Settings
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.totals import additions, totals

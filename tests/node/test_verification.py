@@ -11,15 +11,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.features.peers.processes import fetch
 from tests.node.nodes import dpip, node
-from tests.peers.processes import fetch
 from tests.simple.attesting import GITHUB, Maker
 from tests.simple.fixture_index import Archive, FixtureIndex, wheel
 
-from dpip.errors import UsageError
+from dpip.base.errors import UsageError
+from dpip.features.mirror import verification
+from dpip.features.mirror.check import verify as scan
 from dpip.ipfs.disk.archive_store import LocalArchives
-from dpip.mirror import verification
-from dpip.mirror.check import verify as scan
 from dpip.settings import load
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.server.upload import Upload

@@ -21,16 +21,16 @@ import pytest
 from tests.node.nodes import LocalNode, dpip, node
 from tests.simple.fixture_index import FixtureIndex, Switches, wheel
 
-from dpip.home import Home
-from dpip.http.credentials import basic
-from dpip.ipc.owner import Owner
-from dpip.ipc.relay_protocol import (
+from dpip.base.http.credentials import basic
+from dpip.client.ipc.owner import Owner
+from dpip.client.ipc.relay_protocol import (
     INDEX_AUTHORIZATION,
     INDEX_FOR_LOCKS,
     PASS_THROUGH,
     RELAY,
     RelayContext,
 )
+from dpip.home import Home
 
 pytestmark = pytest.mark.process
 OLD, NEW = wheel("lamp", "1.0"), wheel("lamp", "2.0")

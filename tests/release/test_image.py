@@ -15,7 +15,7 @@ import pytest
 from tests import programs
 from tests.simple.fixture_index import FixtureIndex, wheel
 
-from dpip.http.pip_config import pip_indexes
+from dpip.base.http.pip_config import pip_indexes
 
 pytestmark = [pytest.mark.outside, pytest.mark.timeout(1800)]
 

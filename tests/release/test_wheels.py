@@ -17,7 +17,7 @@ from tests.programs import ROOT
 from tests.simple.fixture_index import FixtureIndex, wheel
 
 from dpip import __version__
-from dpip.http.pip_config import pip_indexes
+from dpip.base.http.pip_config import pip_indexes
 
 DIST = ROOT / "dist"
 TOOLS = programs.directory() / "release" / "bin"

@@ -23,7 +23,7 @@ def lift(into: Path) -> None:
     # Other processes write bytecode meanwhile, through temporary files that vanish.
     copy = partial(shutil.copytree, ignore=shutil.ignore_patterns("__pycache__"))
     copy(ROOT / "src/dpip/ipfs", into / NAME)
-    copy(ROOT / "src/dpip/system", into / f"{NAME}_system")
+    copy(ROOT / "src/dpip/base/system", into / f"{NAME}_system")
     copy(ROOT / "tests/ipfs", into / "tests/ipfs")
     for name in ("ports.py", "programs.py", "systems.py", "waiting.py", "conftest.py"):
         shutil.copy(ROOT / "tests" / name, into / "tests" / name)

@@ -16,7 +16,7 @@ from starlette.responses import Response
 from tests.simple.asking import ask, monitored, request_for
 from tests.simple.fakes import FakeFiles
 
-from dpip.guard.rules import PackageBlocked
+from dpip.features.guard.rules import PackageBlocked
 from dpip.simple.repository import ArrivingFile, FileNotFound, WholeFile
 from dpip.simple.server.file_responses import FileResponses, RequestedFile
 from dpip.simple.server.responses import READ_SIZE, checked_throughout

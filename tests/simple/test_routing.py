@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dpip.errors import UsageError
+from dpip.base.errors import UsageError
 from dpip.simple.model import ProjectEntry
 from dpip.simple.routing import PRIVATE, Routes, normalize_route, routed_entries
 

@@ -14,7 +14,7 @@ from msgspec import structs
 from tests.ports import free_port
 from tests.simple.fixture_index import FixtureIndex, sdist, wheel
 
-from dpip.http.connection_settings import from_environment
+from dpip.base.http.connection_settings import from_environment
 from dpip.simple.client.index_client import IndexClient, is_retryable, metadata_url
 from dpip.simple.repository import (
     FileNotFound,
@@ -325,8 +325,8 @@ def test_unchanged_page_is_recognized_without_validators(index: FixtureIndex) ->
 def test_pages_do_not_wait_for_downloads(
     index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dpip.http.async_transport.CONNECTIONS", 2)
-    monkeypatch.setattr("dpip.http.async_transport.FILE_REQUESTS", 1)
+    monkeypatch.setattr("dpip.base.http.async_transport.CONNECTIONS", 2)
+    monkeypatch.setattr("dpip.base.http.async_transport.FILE_REQUESTS", 1)
     index.add("large", large := wheel("large", "1.0", size=4_000_000))
 
     async def question(upstream: IndexClient) -> str:

@@ -1,3 +1,3 @@
-from tests.index.homes import mirror
+from tests.cache.homes import mirror
 
 __all__ = ["mirror"]

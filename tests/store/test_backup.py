@@ -9,10 +9,10 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.store.test_private import NOW, upload
+from tests.features.private.test_packages import NOW, upload
 from tests.systems import needs_symlinks
 
-from dpip.errors import OutputNotWritable
+from dpip.base.errors import OutputNotWritable
 from dpip.ipfs.blockstore import Block
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.store import DiskBlockstore

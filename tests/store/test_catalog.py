@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.index.fakes import busy_writer
+from tests.cache.fakes import busy_writer
 
 from dpip.simple.model import File, Project
 from dpip.simple.render import render

@@ -9,7 +9,7 @@ from tests.ipfs.archive import made
 from tests.ipfs.disk.checks import check
 from tests.ipfs.disk.conftest import path_of
 
-from dpip.errors import DiskFull, HomeNotWritable
+from dpip.base.errors import DiskFull, HomeNotWritable
 from dpip.ipfs import errors
 from dpip.ipfs.disk.archive_store import LocalArchives as Whole
 from dpip.node.maintenance.schedule import arguments

@@ -7,12 +7,12 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from tests.index.homes import Mirror
+from tests.cache.homes import Mirror
 from tests.ipfs.archive import made
 from tests.ipfs.conformance.archive_store import put
 from tests.timeouts import patient
 
-from dpip.index.files.files import Files
+from dpip.cache.files.files import Files
 from dpip.ipfs.disk import size_limit
 from dpip.simple.archive_metadata import Distribution
 from dpip.simple.repository import ArrivingFile

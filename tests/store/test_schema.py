@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from dpip.errors import DpipError, HomeTooOld
+from dpip.base.errors import DpipError, HomeTooOld
+from dpip.features.peers.news.database import PeerDatabase
 from dpip.home import CATALOG_FORMAT, OLDEST_CATALOG_FORMAT
-from dpip.peers.news.database import PeerDatabase
 from dpip.simple.model import Project
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import ArchiveRecord, PageRecord

@@ -9,12 +9,12 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from tests.store.test_private import NOW, upload
+from tests.features.private.test_packages import NOW, upload
 
-from dpip.guard.routing_table import routes_at
 from dpip.node import recovery
 from dpip.store.backup import backup
 from dpip.store.databases import Databases
+from dpip.store.routing_table import routes_at
 from dpip.store.state import State, StateLost
 
 

@@ -8,8 +8,8 @@ from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from dpip import settings
+from dpip.base.errors import UsageError
 from dpip.cli.command_names import COMMANDS
-from dpip.errors import UsageError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -39,7 +39,7 @@ def parser_of(name: str, words: Sequence[str] | None = None) -> Parser:
 
 
 def _declare(parser: argparse.ArgumentParser, name: str) -> None:
-    module = importlib.import_module(f"dpip.cli.commands.{COMMANDS[name][0]}")
+    module = importlib.import_module(f"dpip.{COMMANDS[name][0]}")
     module.add_arguments(parser)
     parser.set_defaults(run=getattr(module, "run", None))  # `store` has only subcommands
 

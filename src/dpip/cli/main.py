@@ -15,16 +15,16 @@ import os
 import sys
 
 from dpip import __version__
+from dpip.base.system.streams import use_utf8
 from dpip.cli.command_names import COMMANDS, RAW_COMMANDS
 from dpip.cli.streams import guarded
-from dpip.system.streams import use_utf8
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from typing import NoReturn
 
-    from dpip.errors import DpipError
+    from dpip.base.errors import DpipError
 
 _RUN_USERS_CODE = frozenset({"run", "install", "download", "wheel", "lock"})
 """Commands that run programs or builds for the user, which get PATH as it is."""
@@ -98,7 +98,7 @@ def main(argv: Sequence[str]) -> int:
 
 def _as_known_error(error: Exception, argv: Sequence[str]) -> DpipError | None:
     """Return an error that is the user's to fix, or None for a fault of dpip."""
-    from dpip.errors import DpipError, UsageError
+    from dpip.base.errors import DpipError, UsageError
 
     # A path may have any bytes, so arguments are not checked beforehand.
     if (
@@ -141,17 +141,17 @@ def _dispatch(argv: list[str]) -> int:
         sys.stdout.write(f"dpip {__version__}\n")
         return 0
     if argv[0] == "resolve":
-        from dpip.cli import command_cache
+        from dpip.features.resolve import command_cache
 
         if command_cache.print_cached(argv[1:]):
             return 0
     if argv[0] not in COMMANDS or _is_for_pip(argv):
-        from dpip.cli.commands.packages import pip
+        from dpip.cli.commands import pip
 
         if pip.is_command(argv):
             return pip.run_raw(argv)
+        from dpip.base.errors import UsageError
         from dpip.cli.command_tree import hint_for
-        from dpip.errors import UsageError
 
         hint = hint_for(argv, pip.LOCAL | pip.REMOTE)
         raise UsageError(f"unknown command {argv[0]!r}", hint=hint)
@@ -185,7 +185,7 @@ def _run(name: str, argv: list[str]) -> int:
     if name in RAW_COMMANDS:
         import importlib
 
-        return int(importlib.import_module(f"dpip.cli.commands.{COMMANDS[name][0]}").run_raw(argv))
+        return int(importlib.import_module(f"dpip.{COMMANDS[name][0]}").run_raw(argv))
     from dpip.cli.arguments import subcommands
     from dpip.cli.command_tree import parser_of
 

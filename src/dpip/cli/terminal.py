@@ -17,8 +17,8 @@ from rich.spinner import Spinner
 from rich.table import Column, Table
 from rich.text import Text
 
+from dpip.base.units import format_duration, format_size
 from dpip.cli.text import printable, printable_lines
-from dpip.units import format_duration, format_size
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

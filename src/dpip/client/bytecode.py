@@ -25,10 +25,10 @@ from pathlib import Path
 from subprocess import DEVNULL, PIPE
 from typing import TYPE_CHECKING
 
+from dpip.base.safe_path import with_safe_path
 from dpip.client.environment import Children, run
 from dpip.client.pip_arguments import read_arguments
 from dpip.client.target_environment import pip_process
-from dpip.safe_path import with_safe_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

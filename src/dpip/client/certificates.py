@@ -23,8 +23,8 @@ from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from dpip.cache_directory import replace
-from dpip.system.roots import system_roots
+from dpip.base.cache_directory import replace
+from dpip.base.system.roots import system_roots
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection

@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from dpip.base.errors import UsageError
 from dpip.client.control import restart_if_outdated
-from dpip.errors import UsageError
-from dpip.guard.rules import Ruling
-from dpip.guard.store import RulingLog
-from dpip.ipc.admin import Admin
+from dpip.client.ipc.admin import Admin
+from dpip.features.guard.rules import Ruling
+from dpip.features.guard.store import RulingLog
+from dpip.features.private.packages import NoSuchToken, format_time
 from dpip.simple.archive_metadata import describe
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, normalize_route
 from dpip.simple.server.upload import Upload
 from dpip.store.databases import Databases
-from dpip.store.private_packages import NoSuchToken, format_time
 
 if TYPE_CHECKING:
     from collections.abc import Callable

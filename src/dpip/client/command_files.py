@@ -10,9 +10,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.errors import UsageError
-from dpip.resolution.formats.lock_summary import format_of, hashes_in
-from dpip.resolution.project.files import ProjectFiles
+from dpip.base.errors import UsageError
+from dpip.resolver.formats.lock_summary import format_of, hashes_in
+from dpip.resolver.project.files import ProjectFiles
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -107,7 +107,7 @@ def _add_options(
     found: CommandFiles, path: Path, files: ProjectFiles, folder: Path, environ: Mapping[str, str]
 ) -> None:
     # Imported on demand: it takes 50 ms, and most commands name no such file.
-    from dpip.resolution.formats import requirements_txt
+    from dpip.resolver.formats import requirements_txt
 
     inputs = requirements_txt.read(
         str(path), files.includes(), working_directory=str(folder), environ=environ, keep_going=True

@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dpip import __version__
-from dpip.errors import (
+from dpip.base.errors import (
     AlreadyRunning,
     DiskFull,
     DpipError,
@@ -41,12 +41,21 @@ from dpip.errors import (
     PortTaken,
     UsageError,
 )
-from dpip.home import Home, prepare
-from dpip.http.node_proof import NotOurNode
-from dpip.http.pip_config import NETWORK_VARIABLES, user_environment, with_absolute_paths
-from dpip.ipc.admin import RESTART_HINT, Admin, connect, http_connection
-from dpip.ipc.owner import Owner
-from dpip.ipc.process import (
+from dpip.base.http.node_proof import NotOurNode
+from dpip.base.http.pip_config import NETWORK_VARIABLES, user_environment, with_absolute_paths
+from dpip.base.system.locks import try_lock
+from dpip.base.system.processes import (
+    DETACHED,
+    is_suspended,
+    kill,
+    launch_of,
+    request_stop,
+    start_time,
+)
+from dpip.base.timeouts import Timeouts
+from dpip.client.ipc.admin import RESTART_HINT, Admin, connect, http_connection
+from dpip.client.ipc.owner import Owner
+from dpip.client.ipc.process import (
     STARTED_WITH,
     RunningNode,
     is_alive,
@@ -56,17 +65,8 @@ from dpip.ipc.process import (
     resume_if_suspended,
     this_process,
 )
+from dpip.home import Home, prepare
 from dpip.settings import ENVIRONMENT_PREFIX, Settings, comparable, names, saved
-from dpip.system.locks import try_lock
-from dpip.system.processes import (
-    DETACHED,
-    is_suspended,
-    kill,
-    launch_of,
-    request_stop,
-    start_time,
-)
-from dpip.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence

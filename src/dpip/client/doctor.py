@@ -12,7 +12,7 @@ from dpip.client.project_indexes import rows, table
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-    from dpip.http.pip_config import PipSettings
+    from dpip.base.http.pip_config import PipSettings
 
 
 @dataclass(frozen=True, slots=True)

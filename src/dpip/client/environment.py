@@ -21,17 +21,17 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, UsageError
+from dpip.base.http.pip_config import public_index, settings_on
+from dpip.base.http.urls import index_root, origin
+from dpip.base.system.locks import try_lock
+from dpip.base.system.processes import is_in_foreground
+from dpip.base.system.programs import as_in_shell, find_program
 from dpip.client.certificates import DAY, HostCertificates, certificate_for, trusted
 from dpip.client.proxy import OtherHosts, ProxiedIndexes, Proxy
 from dpip.client.proxy_process import serving
 from dpip.client.tool_settings import tool_settings
-from dpip.errors import DiskFull, DpipError, HomeNotWritable, UsageError
 from dpip.home import disk_errors
-from dpip.http.pip_config import public_index, settings_on
-from dpip.http.urls import index_root, origin
-from dpip.system.locks import try_lock
-from dpip.system.processes import is_in_foreground
-from dpip.system.programs import as_in_shell, find_program
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

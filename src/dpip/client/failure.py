@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
+from dpip.base.errors import DpipError, NotRunning
+from dpip.base.http.pip_config import PipMissing, ask_pip, connection_settings, environment_python
+from dpip.base.http.transport import Request, Transport
+from dpip.base.http.urls import without_credentials
 from dpip.client import control
+from dpip.client.ipc.admin import Admin
 from dpip.client.project_indexes import project_indexes
-from dpip.errors import DpipError, NotRunning
-from dpip.http.pip_config import PipMissing, ask_pip, connection_settings, environment_python
-from dpip.http.transport import Request, Transport
-from dpip.http.urls import without_credentials
-from dpip.ipc.admin import Admin
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -22,17 +22,17 @@ from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
 
+from dpip.base.errors import DpipError
+from dpip.base.http.pip_config import PipMissing, environment_python, run_pip
+from dpip.cache.configured import ConfiguredIndex
+from dpip.cache.pages.cache import PageCache
+from dpip.cache.pages.clients import ConfiguredClient
+from dpip.cache.pages.freshness import FreshnessPolicy
+from dpip.cache.pages.writes import PageWrites
 from dpip.client.target_environment import pip_command
-from dpip.errors import DpipError
+from dpip.features.mirror.mirrored_pages import MirroredPages
+from dpip.features.mirror.rules.read_metadata import read_sidecars
 from dpip.home import disk_errors
-from dpip.http.pip_config import PipMissing, environment_python, run_pip
-from dpip.index.configured import ConfiguredIndex
-from dpip.index.pages.cache import PageCache
-from dpip.index.pages.clients import ConfiguredClient
-from dpip.index.pages.freshness import FreshnessPolicy
-from dpip.index.pages.writes import PageWrites
-from dpip.mirror.mirrored_pages import MirroredPages
-from dpip.mirror.rules.read_metadata import read_sidecars
 from dpip.simple.filenames import release_of
 from dpip.simple.page import PageRequest
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from dpip.ipfs.cid import CID
     from dpip.ipfs.disk.archive_store import ArchiveStore
     from dpip.ipfs.disk.archives import Archives as Contents
-    from dpip.resolution.search.facts import CandidateFile
+    from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
     from dpip.simple.filenames import Release
     from dpip.store.catalog.catalog import Catalog

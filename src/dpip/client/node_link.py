@@ -6,19 +6,19 @@ import contextlib
 import threading
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import DpipError, NotRunning
 from dpip.client import control
-from dpip.client.team import ensure_current
-from dpip.errors import DpipError, NotRunning
-from dpip.ipc.admin import Admin, connect
-from dpip.ipc.owner import Owner
-from dpip.ipc.process import read_record
+from dpip.client.ipc.admin import Admin, connect
+from dpip.client.ipc.owner import Owner
+from dpip.client.ipc.process import read_record
+from dpip.features.team.status import ensure_current
 from dpip.settings import SELECT_PACKAGES, comparable
 
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable
 
-    from dpip.ipc.process import RunningNode
+    from dpip.client.ipc.process import RunningNode
     from dpip.settings import Settings
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from dpip.errors import UsageError
+from dpip.base.errors import UsageError
 from dpip.home import Home
 
 if TYPE_CHECKING:

@@ -13,29 +13,29 @@ import contextlib
 import time
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.pip_config import is_upstream
+from dpip.base.http.urls import index_root, origin, without_credentials
+from dpip.base.invitation import Invitation
 from dpip.client import control
 from dpip.client.certificates import HostCertificates
 from dpip.client.environment import by_origin, in_new_folder, with_file_hosts
+from dpip.client.ipc.admin import Admin
+from dpip.client.ipc.relay_protocol import plan_headers
 from dpip.client.node_link import NodeLink
 from dpip.client.project_indexes import NamedIndex
 from dpip.client.proxy import NodeAccess, OtherHosts, Proxy
 from dpip.client.tool_settings import ToolSettings
-from dpip.guard.routing_table import routes_at
 from dpip.home import Home
-from dpip.http.connection_settings import ConnectionSettings
-from dpip.http.pip_config import is_upstream
-from dpip.http.urls import index_root, origin, without_credentials
-from dpip.invitation import Invitation
-from dpip.ipc.admin import Admin
-from dpip.ipc.relay_protocol import plan_headers
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+from dpip.store.routing_table import routes_at
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
     from dpip.client.proxy import Origin
-    from dpip.resolution.search.facts import CandidateFile
+    from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
 
 _CERTIFICATE_HOST = "localhost"

@@ -13,8 +13,8 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, NoReturn
 
-from dpip.errors import UsageError
-from dpip.http.pip_config import configuration
+from dpip.base.errors import UsageError
+from dpip.base.http.pip_config import configuration
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

@@ -15,11 +15,11 @@ from itertools import groupby, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip.base.http.pip_config import configuration, environment_python, option_names, settings_on
+from dpip.base.system.places import PIP_FILE, environment_of, environment_program
+from dpip.base.system.programs import find_program
 from dpip.client.command_files import option_values, read_files
 from dpip.client.processes import package_tool
-from dpip.http.pip_config import configuration, environment_python, option_names, settings_on
-from dpip.system.places import PIP_FILE, environment_of, environment_program
-from dpip.system.programs import find_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

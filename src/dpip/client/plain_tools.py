@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from dpip.base.http.connection_settings import from_environment
+from dpip.base.http.urls import origin, without_credentials
 from dpip.client.project_indexes import rows, table
-from dpip.http.connection_settings import from_environment
-from dpip.http.urls import origin, without_credentials
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from dpip.http.pip_config import PipSettings
+    from dpip.base.http.pip_config import PipSettings
 
 SETUP = "run `dpip setup`"
 FIRST_UV = (0, 13, 13)

@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING, Any
 
 import platformdirs
 
+from dpip.base.errors import UsageError
+from dpip.base.http.pip_config import settings_on
+from dpip.base.http.urls import index_root
+from dpip.base.system.places import uv_configuration
 from dpip.client.command_files import option_values, project_folder, read_files
-from dpip.errors import UsageError
-from dpip.http.pip_config import settings_on
-from dpip.http.urls import index_root
-from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
-from dpip.resolution.formats.lock_summary import indexes_in
-from dpip.resolution.formats.toml_document import TomlDocument, script_metadata
-from dpip.resolution.project.files import ProjectFiles
-from dpip.resolution.project.indexes import TABLES, declared_indexes, login_of
-from dpip.system.places import uv_configuration
+from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
+from dpip.resolver.formats.lock_summary import indexes_in
+from dpip.resolver.formats.toml_document import TomlDocument, script_metadata
+from dpip.resolver.project.files import ProjectFiles
+from dpip.resolver.project.indexes import TABLES, declared_indexes, login_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence

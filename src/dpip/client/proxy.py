@@ -41,15 +41,15 @@ import threading
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import unquote, urlsplit
 
+from dpip.base.errors import DpipError
+from dpip.base.http.credentials import basic
+from dpip.base.http.urls import ONLY_CACHED, index_root, origin
+from dpip.base.system.processes import allow_open_files
+from dpip.base.system.sockets import client_commands, interrupt, is_other_user
+from dpip.base.timeouts import Timeouts
 from dpip.client.certificates import server_context
-from dpip.client.processes import package_tool
-from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
-from dpip.client.proxy_report import ProxyReport
-from dpip.errors import DpipError
-from dpip.http.credentials import basic
-from dpip.http.urls import ONLY_CACHED, index_root, origin
-from dpip.ipc.admin import connect
-from dpip.ipc.relay_protocol import (
+from dpip.client.ipc.admin import connect
+from dpip.client.ipc.relay_protocol import (
     FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
     OLDER_PAGE,
@@ -59,17 +59,17 @@ from dpip.ipc.relay_protocol import (
     WITHHELD_RELEASES,
     RelayContext,
 )
-from dpip.system.processes import allow_open_files
-from dpip.system.sockets import client_commands, interrupt, is_other_user
-from dpip.timeouts import Timeouts
+from dpip.client.processes import package_tool
+from dpip.client.proxy_messages import CONNECTED, ProxiedRequest, ResponseStart, own_response
+from dpip.client.proxy_report import ProxyReport
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
     from pathlib import Path
 
+    from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.certificates import HostCertificates
     from dpip.client.tool_settings import ToolSettings
-    from dpip.http.connection_settings import ConnectionSettings
 
 Origin = tuple[str, str, int]
 USER = "dpip"

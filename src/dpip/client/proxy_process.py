@@ -24,7 +24,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.system.processes import HAS_PROC, started_with
+from dpip.base.system.processes import HAS_PROC, started_with
 
 if sys.platform == "linux":
     import fcntl

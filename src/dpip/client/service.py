@@ -10,14 +10,14 @@ from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip import output
+from dpip.base import output
+from dpip.base.errors import DpipError, NotRunning
+from dpip.base.http.pip_config import with_absolute_paths
+from dpip.base.system import services
+from dpip.base.system.places import PIP_FILE, default_home
 from dpip.client.control import stop
-from dpip.errors import DpipError, NotRunning
+from dpip.client.ipc.process import read_record
 from dpip.home import prepare
-from dpip.http.pip_config import with_absolute_paths
-from dpip.ipc.process import read_record
-from dpip.system import services
-from dpip.system.places import PIP_FILE, default_home
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -19,7 +19,21 @@ from urllib.parse import urlsplit
 
 import platformdirs
 
-from dpip import output
+from dpip.base import output
+from dpip.base.config_lines import add, add_line, add_more, restore
+from dpip.base.errors import UsageError
+from dpip.base.http.pip_config import (
+    PipSettings,
+    ask_pip,
+    environment_python,
+    pip_files,
+    pip_of,
+    public_index,
+)
+from dpip.base.http.urls import index_root
+from dpip.base.system.places import PIP_FILE, environment_program
+from dpip.base.system.programs import find_program
+from dpip.client.ipc.relay_protocol import INDEX_FOR_LOCKS
 from dpip.client.plain_tools import (
     FIRST_UV_TEXT,
     PlainTool,
@@ -32,20 +46,6 @@ from dpip.client.plain_tools import (
 )
 from dpip.client.project_indexes import read_toml, table, uv_documents, uv_file
 from dpip.client.target_environment import is_ours
-from dpip.config_lines import add, add_line, add_more, restore
-from dpip.errors import UsageError
-from dpip.http.pip_config import (
-    PipSettings,
-    ask_pip,
-    environment_python,
-    pip_files,
-    pip_of,
-    public_index,
-)
-from dpip.http.urls import index_root
-from dpip.ipc.relay_protocol import INDEX_FOR_LOCKS
-from dpip.system.places import PIP_FILE, environment_program
-from dpip.system.programs import find_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

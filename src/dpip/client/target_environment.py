@@ -19,12 +19,12 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError
-from dpip.http.pip_config import PipMissing, environment_python, has_pip
-from dpip.safe_path import with_safe_path
-from dpip.system.files import user_id
-from dpip.system.places import environment_of, environment_program
-from dpip.system.programs import find_program
+from dpip.base.errors import DpipError
+from dpip.base.http.pip_config import PipMissing, environment_python, has_pip
+from dpip.base.safe_path import with_safe_path
+from dpip.base.system.files import user_id
+from dpip.base.system.places import environment_of, environment_program
+from dpip.base.system.programs import find_program
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

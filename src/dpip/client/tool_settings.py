@@ -16,18 +16,18 @@ from urllib.parse import urlsplit
 
 import platformdirs
 
+from dpip.base.errors import UsageError
+from dpip.base.http.pip_config import connection_settings, settings_on
 from dpip.client.command_files import option_values, project_folder, read_files
 from dpip.client.processes import package_tool
 from dpip.client.project_indexes import pdm_sources, read_toml, table, uv_documents
-from dpip.errors import UsageError
-from dpip.http.pip_config import connection_settings, settings_on
-from dpip.resolution.formats.toml_document import script_metadata
-from dpip.resolution.project.files import ProjectFiles
+from dpip.resolver.formats.toml_document import script_metadata
+from dpip.resolver.project.files import ProjectFiles
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-    from dpip.http.connection_settings import ConnectionSettings
+    from dpip.base.http.connection_settings import ConnectionSettings
 
 _TIMEOUTS = (
     *("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT", "UV_HTTP_TIMEOUT"),

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.invitation import Invitation
-from dpip.peers.news.trust import key_hash
+from dpip.base.invitation import Invitation
+from dpip.features.peers.news.trust import key_hash
 from dpip.store.catalog.senders import PEER_SENDER, TEAM_SENDER, cluster_sender, forget_senders
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.system.files import FULL_SYNC, rename_new, sync
+from dpip.base.system.files import FULL_SYNC, rename_new, sync
 
 from .errors import NewerFormat, OlderFormat
 

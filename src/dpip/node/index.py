@@ -12,24 +12,24 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.guard.routing_table import RoutingTable
-from dpip.http.urls import index_root
-from dpip.index.configured import ConfiguredIndex
-from dpip.index.files.fetchers import FilesByProject
-from dpip.index.files.restricted_files import PrivateFiles
-from dpip.published.followed import open_followed_indexes
+from dpip.base.http.urls import index_root
+from dpip.cache.configured import ConfiguredIndex
+from dpip.cache.files.fetchers import FilesByProject
+from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.features.published.followed import open_followed_indexes
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes
 from dpip.store.owner_files import ReaderFiles
+from dpip.store.routing_table import RoutingTable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from dpip.features.published.followed import FollowedIndexes, Urls
+    from dpip.features.team.sources import TeamIndex
     from dpip.ipfs.connections import Dial
     from dpip.ipfs.unixfs.files import Extent
-    from dpip.published.followed import FollowedIndexes, Urls
     from dpip.settings import Settings
     from dpip.store.stores import Stores
-    from dpip.team.sources import TeamIndex
 
 
 class Index:

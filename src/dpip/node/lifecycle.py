@@ -9,39 +9,39 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.features.published.content_routing import own_provider
+from dpip.features.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
+from dpip.features.published.keep_tasks import KEEP_INTERVAL, Keeping
+from dpip.features.published.kubo import SYNC_INTERVAL
+from dpip.features.published.republish import RENEWAL_INTERVAL, renew
 from dpip.node.http import server
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL, StoreMaintenance
 from dpip.node.monitoring.status import CHECK_INTERVAL
-from dpip.published.content_routing import own_provider
-from dpip.published.followed import HEAD_INTERVAL, REFRESH_INTERVAL
-from dpip.published.keep_tasks import KEEP_INTERVAL, Keeping
-from dpip.published.kubo import SYNC_INTERVAL
-from dpip.published.republish import RENEWAL_INTERVAL, renew
 from dpip.store.content_store import ipfs_errors
 from dpip.store.rebuild import compute_missing_cids
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
 
-    from dpip.index.files.downloads import Downloader
-    from dpip.index.files.traffic import Traffic
+    from dpip.cache.files.downloads import Downloader
+    from dpip.cache.files.traffic import Traffic
+    from dpip.features.guard.service import Guarding
+    from dpip.features.peers.koi_node import KoiNode
+    from dpip.features.peers.network import PeerNetwork
+    from dpip.features.peers.port import PeerPort
+    from dpip.features.peers.transfer.deltas import Recipes
+    from dpip.features.published.content_routing import ContentRouting
+    from dpip.features.published.kubo import KuboConnection
+    from dpip.features.team.membership import Membership
+    from dpip.features.web.lazy import LazyWebPages
     from dpip.node.access.policy import Route
-    from dpip.node.guarding import Guarding
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
     from dpip.node.pages import Pages
-    from dpip.node.peer_port import PeerPort
     from dpip.node.relay.relay import Relay
     from dpip.node.supervisor import Supervisor
-    from dpip.node.web.lazy import LazyWebPages
-    from dpip.peers.koi_node import KoiNode
-    from dpip.peers.network import PeerNetwork
-    from dpip.peers.transfer.deltas import Recipes
-    from dpip.published.content_routing import ContentRouting
-    from dpip.published.kubo import KuboConnection
     from dpip.settings import Settings
     from dpip.store.stores import Stores
-    from dpip.team.membership import Membership
 
 log = logging.getLogger(__name__)
 RELOAD_INTERVAL = 2.0

@@ -14,29 +14,29 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dpip.guard.pages import WithheldFiles
-from dpip.index.outages import HostHealth
-from dpip.index.pages.available import AvailableFiles
-from dpip.index.pages.cache import PageCache
-from dpip.index.pages.clients import ConfiguredClient, NodeClient, NoLogin
-from dpip.index.pages.freshness import CONFIRMED_FOR, FreshnessPolicy
-from dpip.index.pages.nearest import NearestPages
-from dpip.index.pages.uploads import PrivateUploads
-from dpip.index.pages.writes import PageWrites
-from dpip.mirror.mirrored_pages import MirroredPages
+from dpip.cache.outages import HostHealth
+from dpip.cache.pages.available import AvailableFiles
+from dpip.cache.pages.cache import PageCache
+from dpip.cache.pages.clients import ConfiguredClient, NodeClient, NoLogin
+from dpip.cache.pages.freshness import CONFIRMED_FOR, FreshnessPolicy
+from dpip.cache.pages.nearest import NearestPages
+from dpip.cache.pages.writes import PageWrites
+from dpip.features.guard.pages import WithheldFiles
+from dpip.features.mirror.mirrored_pages import MirroredPages
+from dpip.features.private.packages import PrivatePages
+from dpip.features.private.uploads import PrivateUploads
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, routed_entries
 from dpip.simple.server.page_responses import RenderedPages
 from dpip.store.catalog.file_records import OWN_INDEX
-from dpip.store.private_packages import PrivatePages
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from dpip.guard.catalogs import Guards
-    from dpip.index.files.files import Files
-    from dpip.index.protocols import PageFetcher
+    from dpip.cache.files.files import Files
+    from dpip.cache.protocols import PageFetcher
+    from dpip.features.guard.catalogs import Guards
+    from dpip.features.peers.transfer.exchange import PeerExchange
     from dpip.node.index import Index
-    from dpip.peers.transfer.exchange import PeerExchange
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Page, PageFilter, PageRequest, PageSource

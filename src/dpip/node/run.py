@@ -11,14 +11,14 @@ import sys
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from dpip.base.system.allocator import use_one_heap
+from dpip.base.system.processes import on_stop_request
+from dpip.client.ipc import process
+from dpip.compose import build
 from dpip.home import Home
-from dpip.ipc import process
-from dpip.node.compose import build
 from dpip.node.http.server import serve
 from dpip.node.monitoring.logs import logging_to
 from dpip.store.stores import locked_home
-from dpip.system.allocator import use_one_heap
-from dpip.system.processes import on_stop_request
 
 if TYPE_CHECKING:
     from collections.abc import Callable

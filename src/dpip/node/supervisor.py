@@ -12,7 +12,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.ipfs.errors import IpfsError
 from koinode import KoiError
 

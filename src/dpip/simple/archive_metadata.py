@@ -23,7 +23,7 @@ from packaging.utils import (
 )
 from packaging.version import InvalidVersion, Version
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.ipfs.archive import tars, zips
 from dpip.ipfs.archive.inflate import Budget, DecompressedStream
 from dpip.ipfs.errors import InvalidArchive

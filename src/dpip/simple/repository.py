@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from heapq import heapify, heappop, heapreplace
 from typing import TYPE_CHECKING, Protocol
 
-from dpip.errors import UsageError
+from dpip.base.errors import UsageError
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 

@@ -18,12 +18,12 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip import output
-from dpip.errors import DpipError
+from dpip.base import output
+from dpip.base.errors import DpipError
+from dpip.base.unpack import unpack_tar
 from dpip.home import Home, belongs_to_process, from_os
 from dpip.store.sqlite import from_sqlite
 from dpip.store.state import State
-from dpip.unpack import unpack_tar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -18,7 +18,8 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from dpip import settings
-from dpip.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, UsageError
+from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld, UsageError
+from dpip.base.system.files import REMOVED
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs.archive.encoders import Search
 from dpip.ipfs.disk import size_limit
@@ -42,7 +43,6 @@ from dpip.ipfs.errors import (
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.prefetched import prefetched_hashes
 from dpip.store.sqlite import DatabaseTooNew
-from dpip.system.files import REMOVED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -6,10 +6,10 @@ from contextlib import ExitStack, closing
 from functools import cached_property
 from typing import TYPE_CHECKING, Self
 
+from dpip.features.private.packages import PrivatePackages
 from dpip.home import Home
 from dpip.simple.routing import Routes
 from dpip.store.catalog.catalog import Catalog
-from dpip.store.private_packages import PrivatePackages
 from dpip.store.state import State
 
 if TYPE_CHECKING:

@@ -14,10 +14,10 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
+from dpip.base.system.files import sync_folder
 from dpip.home import Home, disk_errors
 from dpip.ipfs.disk.archive_store import is_sha256
 from dpip.store.catalog.file_records import OWN_INDEX
-from dpip.system.files import sync_folder
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator

@@ -8,7 +8,7 @@ import logging
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.simple.archive_metadata import read_distribution
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.json_codec import decode_project
@@ -20,9 +20,9 @@ from dpip.store.soundness import hash_archive
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
 
+    from dpip.features.private.packages import PrivatePackages
     from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
     from dpip.store.catalog.catalog import Catalog
-    from dpip.store.private_packages import PrivatePackages
 
 
 log = logging.getLogger(__name__)

@@ -9,7 +9,7 @@ import logging
 import sqlite3
 from typing import TYPE_CHECKING, Any
 
-from dpip.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
+from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
 from dpip.home import from_os, prepare
 from dpip.ipfs import database
 from dpip.ipfs.errors import NewerFormat, OlderFormat

@@ -17,7 +17,7 @@ import sqlite3
 import threading
 from typing import TYPE_CHECKING, Any
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.home import STATE_FORMAT, Home, protect
 from dpip.ipfs.database import DatabaseFormat
 from dpip.simple.routing import PRIVATE, add_team_routes

@@ -11,10 +11,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.errors import AlreadyRunning, HomeNotWritable
+from dpip.base.errors import AlreadyRunning, HomeNotWritable
+from dpip.base.http.urls import without_credentials
+from dpip.base.system.files import is_read_only
+from dpip.client.ipc.process import home_lock, is_own_directory, read_record, temporary_home
 from dpip.home import Home, belongs_to_process, check_format, disk_errors
-from dpip.http.urls import without_credentials
-from dpip.ipc.process import home_lock, is_own_directory, read_record, temporary_home
 from dpip.ipfs.disk.archives import Archives
 from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.ipfs.disk.store import INDEX
@@ -25,7 +26,6 @@ from dpip.store.databases import Databases
 from dpip.store.owner_files import OwnerFiles
 from dpip.store.rebuild import rebuild_catalog
 from dpip.store.sqlite import DAMAGED
-from dpip.system.files import is_read_only
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

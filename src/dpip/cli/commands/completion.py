@@ -12,10 +12,10 @@ import subprocess
 import sys
 
 from dpip import settings
+from dpip.base.errors import UsageError
 from dpip.cli.command_tree import TOP_LEVEL, parser_of
-from dpip.cli.commands.packages import pip
+from dpip.cli.commands import pip
 from dpip.client.target_environment import target_python
-from dpip.errors import UsageError
 
 SCRIPTS = {
     "bash": """\

@@ -11,16 +11,17 @@ import re
 import sys
 from typing import TYPE_CHECKING, Any
 
-from dpip import settings, toml_files
+from dpip import settings
+from dpip.base import toml_files
+from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
+from dpip.base.http.addresses import parse_networks
+from dpip.base.output import OutputFile
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control
-from dpip.errors import AlreadyRunning, DpipError, HomeNotWritable, UsageError
+from dpip.client.ipc.admin import Admin
 from dpip.home import Home, prepare
-from dpip.http.addresses import parse_networks
-from dpip.ipc.admin import Admin
-from dpip.output import OutputFile
 
 if TYPE_CHECKING:
     import argparse
@@ -125,12 +126,12 @@ def _checked(home: Path, name: str, text: str) -> Any:
     if name in {"private_readers", "trusted_proxies"}:
         parse_networks(value, name)
     elif name == "followed_indexes":
-        from dpip.published.indexes import Subscription  # noqa: PLC0415 - slow
+        from dpip.features.published.indexes import Subscription  # noqa: PLC0415 - slow
 
         for each in value:
             Subscription.parse(each)
     elif name in _CHECKED_BY_NODE:
-        from dpip.node.network_settings import check_settings  # noqa: PLC0415 - slow
+        from dpip.features.peers.configuration import check_settings  # noqa: PLC0415 - slow
 
         check_settings(settings.Settings(home=home, **{name: value}))
     return value

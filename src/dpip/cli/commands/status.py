@@ -6,13 +6,13 @@ import contextlib
 from typing import TYPE_CHECKING, Any
 
 from dpip import settings
+from dpip.base.errors import DpipError
+from dpip.base.units import counted, format_days, format_size
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Table, print_result
 from dpip.client import control
-from dpip.client.team import team_lines
-from dpip.errors import DpipError
-from dpip.ipc.process import read_record
-from dpip.units import counted, format_days, format_size
+from dpip.client.ipc.process import read_record
+from dpip.features.team.status import team_lines
 
 if TYPE_CHECKING:
     import argparse

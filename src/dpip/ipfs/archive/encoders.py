@@ -20,7 +20,7 @@ import zlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
-from dpip.system.programs import find_program
+from dpip.base.system.programs import find_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

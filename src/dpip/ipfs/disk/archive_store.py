@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Protocol, runtime_checkable
 
-from dpip.system.files import open_shared, remove, replace, sync, sync_folder
-from dpip.system.names import is_plain_name
+from dpip.base.system.files import open_shared, remove, replace, sync, sync_folder
+from dpip.base.system.names import is_plain_name
 
 from ..errors import InvalidArgument
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from dpip.system.files import open_shared
+from dpip.base.system.files import open_shared
 
 from ..archive import rebuild
 from ..archive import recipe as published

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.system.files import sync
+from dpip.base.system.files import sync
 
 from .index import store_errors
 

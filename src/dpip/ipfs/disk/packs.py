@@ -11,7 +11,7 @@ import threading
 from collections import OrderedDict
 from typing import TYPE_CHECKING
 
-from dpip.system.files import read_at, remove, shared_descriptor, sync, sync_folder
+from dpip.base.system.files import read_at, remove, shared_descriptor, sync, sync_folder
 
 from .index import store_errors
 

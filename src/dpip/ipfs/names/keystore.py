@@ -6,7 +6,7 @@ import contextlib
 import re
 from typing import TYPE_CHECKING
 
-from dpip.system.names import is_plain_name
+from dpip.base.system.names import is_plain_name
 
 from ..errors import InvalidArgument, InvalidKey, NotFound
 from .keys import PrivateKey

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from filelock import FileLock
 
-from dpip.system.files import create, rename_new, replace, sync
+from dpip.base.system.files import create, rename_new, replace, sync
 
 from ..errors import InvalidRecord, NotFound
 from . import ipns

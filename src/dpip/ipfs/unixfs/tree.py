@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, BinaryIO
 
-from dpip.system.names import is_plain_name
+from dpip.base.system.names import is_plain_name
 
 from ..blockstore import Block, MemoryBlockstore
 from ..codecs import dagpb

@@ -23,8 +23,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from dpip.errors import DpipError
-from dpip.http.addresses import is_inside, parse_address, parse_networks
+from dpip.base.errors import DpipError
+from dpip.base.http.addresses import is_inside, parse_address, parse_networks
 from dpip.ipfs.gateway.subdomains import Subdomain
 from dpip.simple.server.requests import PUBLIC_URL, base_path, header
 from dpip.simple.server.upload import token_from_header

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.guard.rules import PackageBlocked
-from dpip.http.urls import without_urls
+from dpip.base.http.urls import without_urls
+from dpip.features.guard.rules import PackageBlocked
 from dpip.simple.repository import LoginRequired
 from dpip.simple.server.responses import NOT_CACHED, ErrorResponse, status_of
 
 if TYPE_CHECKING:
-    from dpip.errors import DpipError
+    from dpip.base.errors import DpipError
 
 
 def error_response(error: DpipError, *, for_owner: bool) -> ErrorResponse:

@@ -3,7 +3,7 @@
 No handler decides this by itself. Each route names an `Access` rule, and its handler is built
 over a `View`: the pages, files and blocks that one kind of caller may have. There are two, for
 readers of private packages and for everybody else. Neither has what the guard withholds.
-If upstream needs a login, everybody else gets no package at all (`index/sharing.py`).
+If upstream needs a login, everybody else gets no package at all (`cache/sharing.py`).
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
-from dpip.guard.serving import GuardedBlockstore, GuardedFiles
+from dpip.features.guard.serving import GuardedBlockstore, GuardedFiles
+from dpip.features.team import protocol as team_protocol
 from dpip.node.access.private_packages import PublicPages, without_sharing
 from dpip.node.access.sessions import has_token, is_admin
 from dpip.simple.repository import FileNotFound, InvalidLogin, LoginRequired
 from dpip.simple.server.requests import header
 from dpip.simple.server.responses import checked_throughout
-from dpip.team import protocol as team_protocol
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -27,10 +27,10 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.ipc.owner import Owner
+    from dpip.client.ipc.owner import Owner
+    from dpip.features.guard.service import Guarding
     from dpip.ipfs.blockstore import Blockstore
     from dpip.node.access.private_packages import PackageAccess
-    from dpip.node.guarding import Guarding
     from dpip.simple.page import PageSource
     from dpip.simple.repository import FileSource
     from dpip.simple.server.responses import Handler

@@ -1,6 +1,6 @@
 """Access control for private packages: pages, files and blocks.
 
-`index/files/restricted_files.py` knows which files are private, and `access_control.py` who is a
+`cache/files/restricted_files.py` knows which files are private, and `access_control.py` who is a
 reader. A request for a public file costs one lookup in a set; the caller matters only for private
 ones. Blocks are served by two handlers: one with all blocks for readers, one without
 private ones for everybody else. A node without private files uses only the first.
@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import Response
 
-from dpip.errors import DpipError
-from dpip.index.files.restricted_files import PublicCopies
+from dpip.base.errors import DpipError
+from dpip.cache.files.restricted_files import PublicCopies
 from dpip.ipfs.cid import CID, RAW, inline
 from dpip.ipfs.disk.leaves import RestrictedBlockstore
 from dpip.ipfs.errors import InvalidCid
@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
-    from dpip.index.files.restricted_files import PrivateFiles
-    from dpip.ipc.owner import Owner
+    from dpip.cache.files.restricted_files import PrivateFiles
+    from dpip.client.ipc.owner import Owner
     from dpip.node.index import Index
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
@@ -77,7 +77,7 @@ class PackageAccess:
         self._owner = owner
 
     def is_admitted(self, request: Request) -> bool:
-        """Return whether a request may have any package at all; see `index/sharing.py`."""
+        """Return whether a request may have any package at all; see `cache/sharing.py`."""
         return not self.index.is_restricted() or self.readers.is_allowed(request)
 
     def files(self, serve: FileHandler) -> ServeFile:

@@ -9,21 +9,21 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import PlainTextResponse, Response
 
-from dpip.http.node_proof import PROOF, proof
-from dpip.ipc.owner import SESSION_TIME
-from dpip.ipc.process import this_process
+from dpip.base.http.node_proof import PROOF, proof
+from dpip.base.system.sockets import is_other_user
+from dpip.client.ipc.owner import SESSION_TIME
+from dpip.client.ipc.process import this_process
 from dpip.simple.server.requests import header
 from dpip.simple.server.upload import token_from_header
-from dpip.system.sockets import is_other_user
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
-    from dpip.ipc.owner import Owner
+    from dpip.client.ipc.owner import Owner
 
 
 class NodeProof:
-    """`GET /proof?NONCE`: prove to a command that this is its node, see `http/node_proof.py`."""
+    """`GET /proof?NONCE`: prove to a command that this is its node (`base/http/node_proof.py`)."""
 
     def __init__(self, owner: Owner) -> None:
         self._token = owner.token()

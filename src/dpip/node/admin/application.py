@@ -1,4 +1,4 @@
-"""`/admin/`: HTTP for the operations of the admin API. `ipc/admin.py` describes the protocol."""
+"""`/admin/`: HTTP for the admin API. `client/ipc/admin.py` describes the protocol."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from dpip.errors import DpipError, UsageError
+from dpip.base.errors import DpipError, UsageError
 from dpip.node.access.policy import nothing_at
 from dpip.simple.server.requests import GET, POST, client_address, read_body, require_method
 from dpip.simple.server.responses import StreamedResponse, uncached

@@ -11,23 +11,23 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.client.changes import CHANGES, PAGE_CHANGES
-from dpip.guard.rules import Subject
-from dpip.store.private_packages import ImportedFile
+from dpip.features.guard.rules import Subject
+from dpip.features.private.packages import ImportedFile
 from koinode.signing import key_id
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
     from concurrent.futures import Future
 
-    from dpip.guard.rules import Notice
+    from dpip.features.guard.rules import Notice
+    from dpip.features.guard.service import Guarding
+    from dpip.features.peers.koi_node import KoiNode
+    from dpip.features.team.membership import Membership
     from dpip.node.admin.application import Operations
-    from dpip.node.guarding import Guarding
     from dpip.node.index import Index
     from dpip.node.pages import Pages
-    from dpip.peers.koi_node import KoiNode
     from dpip.store.databases import Databases
     from dpip.store.state import State
-    from dpip.team.membership import Membership
 
 
 class StateOperations:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.index.files.hits import counting_hits
+from dpip.cache.files.hits import counting_hits
 from dpip.node.endpoints.stored_files import StoredFiles
 from dpip.node.relay.host_paths import HostPaths
 from dpip.simple.server.file_server import FileServer
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
-    from dpip.guard.policy import Guard
-    from dpip.index.files.files import Files
-    from dpip.index.files.provenance import ProvenanceStore
-    from dpip.index.files.traffic import Traffic
+    from dpip.cache.files.files import Files
+    from dpip.cache.files.provenance import ProvenanceStore
+    from dpip.cache.files.traffic import Traffic
+    from dpip.features.guard.policy import Guard
     from dpip.node.access.policy import View
     from dpip.node.index import Index
     from dpip.node.pages import Pages

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from dpip.system.processes import allow_open_files
+from dpip.base.system.processes import allow_open_files
 
 FILES_PER_CONNECTION = 2
 """File descriptors of a connection: its socket, and the file being sent."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiohttp import web
 
-from dpip.errors import PortTaken, UsageError
+from dpip.base.errors import PortTaken, UsageError
 from dpip.node.http.asgi_adapter import answer
 from dpip.node.http.connection import ClientConnections, Connection
 from dpip.node.http.limits import Limits, raise_file_limit

@@ -14,8 +14,8 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
+from dpip.base.http.addresses import parse_address
 from dpip.home import Home
-from dpip.http.addresses import parse_address
 
 if TYPE_CHECKING:
     from dpip.settings import Settings

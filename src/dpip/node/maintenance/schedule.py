@@ -12,7 +12,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.home import Home, disk_errors
 from dpip.node.maintenance.default_limit import limit_in_force, note_size
 from dpip.store.content_store import hot_size_of, splits_archives

@@ -18,7 +18,8 @@ import time
 from dataclasses import asdict
 from pathlib import Path
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
+from dpip.base.system.processes import lower_priority
 from dpip.store import disk_reserve
 from dpip.store.content_store import (
     delete_partial_downloads,
@@ -28,7 +29,6 @@ from dpip.store.content_store import (
     opened,
 )
 from dpip.store.databases import Databases
-from dpip.system.processes import lower_priority
 
 
 def main(home: Path, hot_size: int, store_size: int, *, split: bool = True) -> int:

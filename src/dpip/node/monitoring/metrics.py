@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry, Gauge, ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
-from dpip.index.files.traffic import SOURCES, MissReason, Traffic
+from dpip.cache.files.traffic import SOURCES, MissReason, Traffic
 from dpip.node.monitoring.logs import logged_faults
 from dpip.node.monitoring.refusals import RecentRequests
 from dpip.simple.server.responses import uncached
@@ -28,13 +28,13 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.index.files.sources import OriginSource
-    from dpip.node.guarding import Guarding
+    from dpip.cache.files.sources import OriginSource
+    from dpip.features.guard.service import Guarding
+    from dpip.features.peers.peer import PeerStatus
     from dpip.node.index import Index
     from dpip.node.monitoring.status import Readiness
     from dpip.node.pages import Pages
     from dpip.node.supervisor import Supervisor
-    from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
 

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from starlette.requests import Request
 
-from dpip.errors import DpipError
-from dpip.ipc.relay_protocol import PASS_THROUGH
+from dpip.base.errors import DpipError
+from dpip.client.ipc.relay_protocol import PASS_THROUGH
 from dpip.ipfs.gateway.request import requested_path
 from dpip.node.access.error_answers import error_response
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable

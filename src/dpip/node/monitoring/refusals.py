@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from itertools import filterfalse
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.relay.errors import NotOnThisIndex
 from dpip.simple.filenames import project_from_filename
@@ -32,11 +32,11 @@ if TYPE_CHECKING:
 
     from starlette.requests import Request
 
-    from dpip.guard.rules import Notice
-    from dpip.index.protocols import PageFetcher
+    from dpip.base.timeouts import Timeouts
+    from dpip.cache.protocols import PageFetcher
+    from dpip.features.guard.rules import Notice
     from dpip.node.index import Index
     from dpip.store.stores import Stores
-    from dpip.timeouts import Timeouts
 
 PATHS = ("/simple/", "/files/", "/upstream/", "/packages/", "/pypi/")
 """Beginnings of the paths of pages and files."""

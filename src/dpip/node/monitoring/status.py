@@ -14,8 +14,8 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from dpip import __version__
-from dpip.errors import DpipError
-from dpip.http.urls import without_urls
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import without_urls
 from dpip.node.monitoring.logs import write_repeats
 from dpip.simple.server.responses import uncached_json
 
@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.index.files.traffic import Traffic
+    from dpip.cache.files.traffic import Traffic
+    from dpip.features.peers.peer import PeerStatus
     from dpip.node.index import Index
     from dpip.node.supervisor import Supervisor
-    from dpip.peers.peer import PeerStatus
     from dpip.settings import Settings
 
 

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 from cachetools import LRUCache
 
-from dpip.errors import DpipError
-from dpip.http.async_transport import AsyncPool, AsyncTransport
-from dpip.http.credentials import FixedLogin
-from dpip.http.urls import origin
-from dpip.index.outages import HostHealth
-from dpip.index.pages.clients import IndexFailure
+from dpip.base.errors import DpipError
+from dpip.base.http.async_transport import AsyncPool, AsyncTransport
+from dpip.base.http.credentials import FixedLogin
+from dpip.base.http.urls import origin
+from dpip.cache.outages import HostHealth
+from dpip.cache.pages.clients import IndexFailure
 from dpip.simple.client.index_client import TEMPORARY_STATUSES, IndexClient
 from dpip.simple.repository import NoResponse, NotStored
 from dpip.simple.server.file_responses import METADATA_SUFFIX
@@ -25,7 +25,7 @@ from dpip.simple.server.requests import header
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from dpip.http.connection_settings import ConnectionSettings
+    from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.settings import Settings
     from dpip.simple.client.index_client import FileStream, PageExchange, Range

@@ -8,9 +8,9 @@ import re
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote, urlsplit
 
-from dpip.errors import DpipError
-from dpip.http.pip_config import PipMissing, public_index
-from dpip.http.urls import index_root, location_of
+from dpip.base.errors import DpipError
+from dpip.base.http.pip_config import PipMissing, public_index
+from dpip.base.http.urls import index_root, location_of
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.names import normalize
 from dpip.simple.page import PageRequest
@@ -18,8 +18,8 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server.file_responses import METADATA_SUFFIX
 
 if TYPE_CHECKING:
-    from dpip.http.pip_config import PublicIndex
-    from dpip.index.pages.cache import PageCache
+    from dpip.base.http.pip_config import PublicIndex
+    from dpip.cache.pages.cache import PageCache
     from dpip.node.index import Index
     from dpip.store.catalog.catalog import Catalog
 

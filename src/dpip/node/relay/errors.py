@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dpip.errors import DpipError
-from dpip.ipc.relay_protocol import PASS_THROUGH
+from dpip.base.errors import DpipError
+from dpip.client.ipc.relay_protocol import PASS_THROUGH
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 
 

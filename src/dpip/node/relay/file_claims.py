@@ -19,7 +19,7 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 
-from dpip.http.urls import origin
+from dpip.base.http.urls import origin
 
 
 class FileDecision(enum.Enum):

@@ -16,10 +16,10 @@ from posixpath import commonpath
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
-from dpip.errors import DpipError
-from dpip.guard.serving import GuardedFiles
-from dpip.http.urls import location_of, origin
-from dpip.index.files.hits import counting_hits
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import location_of, origin
+from dpip.cache.files.hits import counting_hits
+from dpip.features.guard.serving import GuardedFiles
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages
 from dpip.node.relay.file_claims import FileDecision, PageClaim, WantedFile, decide
 from dpip.node.relay.pages import PageAddress
@@ -38,9 +38,9 @@ from dpip.store.catalog.page_values import offered
 if TYPE_CHECKING:
     from starlette.responses import Response
 
-    from dpip.guard.catalogs import Guards
-    from dpip.index.files.files import Files
-    from dpip.index.files.traffic import Traffic
+    from dpip.cache.files.files import Files
+    from dpip.cache.files.traffic import Traffic
+    from dpip.features.guard.catalogs import Guards
     from dpip.node.index import Index
     from dpip.node.pages import Pages
     from dpip.node.relay.connections import ToolConnections

@@ -18,8 +18,8 @@ import contextlib
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
-from dpip.http.urls import location_of
-from dpip.ipc.relay_protocol import FOLLOWED_PROJECT
+from dpip.base.http.urls import location_of
+from dpip.client.ipc.relay_protocol import FOLLOWED_PROJECT
 from dpip.node.access.access_control import CROSS_SITE
 from dpip.node.relay.default_indexes import JSON_API
 from dpip.node.relay.errors import NotFollowed, NotForPackages
@@ -45,9 +45,9 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
+    from dpip.features.published.stand_ins import SnapshotFiles
     from dpip.node.relay.default_indexes import DefaultIndexes
     from dpip.node.relay.host_links import Links
-    from dpip.node.relay.snapshots import SnapshotFiles
     from dpip.simple.model import Project
     from dpip.simple.page import Page, PageSource
     from dpip.simple.server.file_responses import ServeFile

@@ -11,9 +11,9 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError
-from dpip.index.pages.clients import IndexFailure
-from dpip.node.guarding import WITHHELD
+from dpip.base.errors import DpipError
+from dpip.cache.pages.clients import IndexFailure
+from dpip.features.guard.service import WITHHELD
 from dpip.node.relay.errors import NotForPackages, OtherSource
 from dpip.node.relay.responses import naming_routed, relayed
 from dpip.simple.client.index_client import TEMPORARY_STATUSES
@@ -25,7 +25,7 @@ from dpip.simple.server.page_responses import naming_outage
 if TYPE_CHECKING:
     from starlette.responses import Response
 
-    from dpip.guard.policy import Guard
+    from dpip.features.guard.policy import Guard
     from dpip.node.index import Index
     from dpip.node.relay.connections import ToolConnections
     from dpip.node.relay.default_indexes import DefaultIndexes

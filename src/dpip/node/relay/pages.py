@@ -1,6 +1,6 @@
 """The pages of the index that a tool has named, asked for with that tool's own request.
 
-This module only chooses the cache and the login. `index/pages/cache.py` does the rest, as for any
+This module only chooses the cache and the login. `cache/pages/cache.py` does the rest, as for any
 other client.
 
 A response is stored under the URL of its index, for the owner alone. That of upstream goes into the
@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
-from dpip.http.urls import index_root
-from dpip.index.pages.clients import IndexFailure, IndexRefusal, PageClient
-from dpip.index.pages.freshness import FreshnessPolicy
+from dpip.base.http.urls import index_root
+from dpip.cache.pages.clients import IndexFailure, IndexRefusal, PageClient
+from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.node.relay.errors import NotForPackages
 from dpip.node.relay.responses import encoded, relayed, relayed_page, unchanged_response
 from dpip.simple.client.index_client import received
@@ -32,8 +32,8 @@ if TYPE_CHECKING:
 
     from starlette.responses import Response
 
-    from dpip.guard.catalogs import Guards
-    from dpip.index.pages.nearest import NearestPages
+    from dpip.cache.pages.nearest import NearestPages
+    from dpip.features.guard.catalogs import Guards
     from dpip.node.index import Index
     from dpip.node.pages import Pages
     from dpip.node.relay.connections import ToolConnections
@@ -193,7 +193,7 @@ class RelayedPages:
     async def look_up(self, request: ToolRequest, address: PageAddress) -> Page:
         """Return a current page for the request of a file, before any filter.
 
-        A first page may not be in the catalog yet: see `index/pages/writes.py`.
+        A first page may not be in the catalog yet: see `cache/pages/writes.py`.
         """
         request = request.for_page(address.url)
         client = self._client(request, address)

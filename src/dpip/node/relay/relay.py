@@ -22,9 +22,10 @@ from urllib.parse import unquote
 
 import msgspec
 
-from dpip.errors import DpipError
-from dpip.http.urls import index_root, location_of
-from dpip.ipc.relay_protocol import RELAY, RelayContext
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import index_root, location_of
+from dpip.client.ipc.relay_protocol import RELAY, RelayContext
+from dpip.features.published.stand_ins import stand_in_files
 from dpip.node.relay.connections import ToolConnections
 from dpip.node.relay.default_indexes import SAMPLE, origins_of_files, project_in_json_api
 from dpip.node.relay.errors import KnownFileFailed, NotForPackages, OtherSource
@@ -33,7 +34,6 @@ from dpip.node.relay.host_links import FOLLOWED_FILES, writes_no_lock
 from dpip.node.relay.json_api import RelayedJson
 from dpip.node.relay.pages import RelayedPages
 from dpip.node.relay.responses import naming_routed, relayed_page, unchanged_response
-from dpip.node.relay.snapshots import stand_in_files
 from dpip.node.relay.tool_request import ToolRequest
 from dpip.simple.filenames import project_from_filename
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
@@ -48,9 +48,9 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-    from dpip.guard.catalogs import Guards
-    from dpip.index.files.files import Files
-    from dpip.index.files.traffic import Traffic
+    from dpip.cache.files.files import Files
+    from dpip.cache.files.traffic import Traffic
+    from dpip.features.guard.catalogs import Guards
     from dpip.node.index import Index
     from dpip.node.pages import Pages
     from dpip.node.relay.default_indexes import DefaultIndexes

@@ -10,7 +10,7 @@ from urllib.parse import quote
 from msgspec import structs
 from starlette.responses import Response
 
-from dpip.ipc.relay_protocol import OLDER_PAGE, ROUTED, WITHHELD_RELEASES
+from dpip.client.ipc.relay_protocol import OLDER_PAGE, ROUTED, WITHHELD_RELEASES
 from dpip.node.relay.errors import NotOnThisIndex, OtherSource
 from dpip.simple import html_codec, json_codec
 from dpip.simple.repository import ProjectNotFound

@@ -8,9 +8,9 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-from dpip.http.connection_settings import Identity
-from dpip.http.urls import origin
-from dpip.ipc.relay_protocol import INDEX_AUTHORIZATION
+from dpip.base.http.connection_settings import Identity
+from dpip.base.http.urls import origin
+from dpip.client.ipc.relay_protocol import INDEX_AUTHORIZATION
 from dpip.simple.client.index_client import ACCEPT
 from dpip.simple.page import Freshness
 from dpip.simple.server.file_responses import METADATA_SUFFIX
@@ -20,7 +20,7 @@ from dpip.simple.server.requests import header
 if TYPE_CHECKING:
     from starlette.requests import Request
 
-    from dpip.ipc.relay_protocol import RelayContext
+    from dpip.client.ipc.relay_protocol import RelayContext
     from dpip.simple.response import PageResponse
 
 _LINK_WITH_LOGIN = re.compile(rb"""(?:^|["'=])https?:\\?/\\?/[^/\s"'<>@]{1,8192}@""")

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from xml.parsers import expat
 
-from dpip.http.urls import without_credentials
+from dpip.base.http.urls import without_credentials
 from dpip.simple.client.transport import ask, body
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
@@ -21,7 +21,7 @@ from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from dpip.http.async_transport import AsyncTransport
+    from dpip.base.http.async_transport import AsyncTransport
 
 
 REMOVED = "remove project"

@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 from msgspec import structs
 
-from dpip.errors import DpipError
-from dpip.http.async_transport import AsyncTransport
-from dpip.http.errors import BadAnswer
-from dpip.http.urls import (
+from dpip.base.errors import DpipError
+from dpip.base.http.async_transport import AsyncTransport
+from dpip.base.http.errors import BadAnswer
+from dpip.base.http.urls import (
     DENIES_UNKNOWN_NAMES,
     MAX_REDIRECTS,
     REDIRECTS,
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
     import aiohttp
 
-    from dpip.http.connection_settings import ConnectionSettings
+    from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.simple.model import Project, ProjectEntry
 
 T = TypeVar("T")

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import aiohttp
 
-from dpip.http.errors import BadAnswer, PrivateAddress, Unreachable
-from dpip.http.urls import without_credentials
+from dpip.base.http.errors import BadAnswer, PrivateAddress, Unreachable
+from dpip.base.http.urls import without_credentials
 from dpip.simple.repository import (
     ForbiddenAddress,
     NoResponse,
@@ -19,7 +19,7 @@ from dpip.simple.repository import (
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Mapping
 
-    from dpip.http.async_transport import AsyncTransport
+    from dpip.base.http.async_transport import AsyncTransport
 
 PIECE = 2**18
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from starlette.responses import Response
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.simple.model import is_valid_filename
 from dpip.simple.render import is_file_key
 from dpip.simple.repository import (

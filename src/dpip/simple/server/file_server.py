@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from starlette.responses import Response
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.simple.filenames import release_of
 from dpip.simple.model import version_in
 from dpip.simple.page import Freshness, PageRequest, Purpose

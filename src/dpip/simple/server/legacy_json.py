@@ -20,7 +20,7 @@ import msgspec
 from packaging.version import InvalidVersion, Version
 from starlette.responses import Response
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.simple.archive_metadata import parse_metadata
 from dpip.simple.model import is_valid_name, version_in
 from dpip.simple.names import normalize

@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum
 from functools import lru_cache
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.simple.model import MEDIA_PREFIX
 
 

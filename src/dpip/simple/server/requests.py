@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from starlette.requests import ClientDisconnect
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 from starlette.responses import Response, StreamingResponse
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.simple.repository import AccessDenied, FileNotFound, UpstreamUnavailable
 from dpip.simple.server.requests import resources
 

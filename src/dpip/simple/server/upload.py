@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, BinaryIO, Protocol
 from python_multipart.exceptions import ParseError
 from python_multipart.multipart import MultipartParser
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.simple.archive_metadata import Distribution, read_distribution
 from dpip.simple.names import normalize
 from dpip.simple.routing import PRIVATE, Routes

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from starlette.requests import ClientDisconnect
 from starlette.responses import PlainTextResponse
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.simple.server.requests import POST, header, require_method
 from dpip.simple.server.upload import (
     UploadForbidden,

@@ -13,7 +13,7 @@ from collections import deque
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
-from dpip.errors import DpipError
+from dpip.base.errors import DpipError
 from dpip.store.sqlite import handle_sqlite_error
 
 if TYPE_CHECKING:

@@ -10,17 +10,18 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from dpip import output, settings
+from dpip import settings
+from dpip.base import output
+from dpip.base.errors import AlreadyRunning, NotRunning
+from dpip.base.http.pip_config import is_of_one_command, is_upstream
+from dpip.base.http.urls import without_credentials
+from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import control, node_log
-from dpip.errors import AlreadyRunning, NotRunning
-from dpip.http.pip_config import is_of_one_command, is_upstream
-from dpip.http.urls import without_credentials
-from dpip.ipc.admin import Admin, NodeUnreachable
-from dpip.ipc.process import is_locked, read_record
-from dpip.units import counted, format_size
+from dpip.client.ipc.admin import Admin, NodeUnreachable
+from dpip.client.ipc.process import is_locked, read_record
 
 POLL_INTERVAL = 0.2
 _FLAGS = ("home", "host", "port", "index_url", "offline", "name", "first_contact")

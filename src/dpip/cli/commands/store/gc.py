@@ -7,21 +7,21 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from dpip import settings
+from dpip.base.errors import NotRunning
+from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_home, add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client import control
-from dpip.errors import NotRunning
+from dpip.features.published import kubo
 from dpip.home import check_format
 from dpip.ipfs.disk import size_limit
 from dpip.ipfs.disk.archives import PIN
 from dpip.ipfs.disk.collect import GRACE, collect
 from dpip.ipfs.disk.compact import compact
-from dpip.published import kubo
 from dpip.store import disk_reserve
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.content_store import delete_partial_downloads, hot_size_of, limit_of, opened
 from dpip.store.databases import Databases
-from dpip.units import counted, format_size
 
 if TYPE_CHECKING:
     import argparse

@@ -8,19 +8,19 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip import settings
+from dpip.base.errors import UsageError
+from dpip.base.units import counted
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.client import installed_archives
 from dpip.client.installed_archives import matching_archives
-from dpip.errors import UsageError
+from dpip.features.published import kubo, reading
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.archives import PIN
 from dpip.ipfs.disk.pins import Pins
 from dpip.ipfs.errors import InvalidCid
-from dpip.published import kubo, reading
 from dpip.store.content_store import opened
-from dpip.units import counted
 
 if TYPE_CHECKING:
     import argparse

@@ -16,17 +16,17 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from dpip import settings
+from dpip.base.errors import UsageError
+from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_home, add_json
 from dpip.cli.output import Progress, print_result
-from dpip.errors import UsageError
-from dpip.mirror import published_index, verification
+from dpip.features.mirror import published_index, verification
 from dpip.simple.names import normalize
-from dpip.units import counted, format_size
 
 if TYPE_CHECKING:
     import argparse
 
-    from dpip.mirror.check.verify import Report
+    from dpip.features.mirror.check.verify import Report
     from dpip.simple.provenance import VerificationResult
 
 

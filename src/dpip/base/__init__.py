@@ -1,0 +1,1 @@
+"""What the libraries and the core stand on: errors, operating systems, and the HTTP client."""

@@ -1,0 +1,43 @@
+"""IP addresses of clients, and the networks that they are in."""
+
+from __future__ import annotations
+
+import ipaddress
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+
+def is_reader_address(networks: Sequence[str], address: str) -> bool:
+    """Return whether an address is in `private_readers`. Raises UsageError for invalid networks."""
+    return is_inside("127.0.0.1" if address == "localhost" else address, parse_networks(networks))
+
+
+def parse_networks(
+    texts: Sequence[str], setting: str = "private_readers"
+) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
+    """Return the networks of a setting. Raises UsageError."""
+    try:
+        return [ipaddress.ip_network(text.strip()) for text in texts if text]
+    except ValueError as error:
+        raise UsageError(f"setting {setting}: {error}") from None
+
+
+def is_inside(
+    address: str, networks: Sequence[ipaddress.IPv4Network | ipaddress.IPv6Network]
+) -> bool:
+    """Return whether a text is an address in one of the networks."""
+    parsed = parse_address(address)
+    return parsed is not None and any(parsed in network for network in networks)
+
+
+def parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    """Return the address in a text, as IPv4 if it is a mapped one; None if there is none."""
+    try:
+        parsed = ipaddress.ip_address(text.partition("%")[0])
+    except ValueError:
+        return None
+    return getattr(parsed, "ipv4_mapped", None) or parsed

@@ -1,0 +1,213 @@
+"""Credentials of indexes: from the URL, from netrc, or from the keyring.
+
+Secrets stay in this file's objects: they are never part of a message, a cache key, or an
+output. The keyring may prompt and start programs, so it is asked only after a 401, and only
+once for each host.
+"""
+
+from __future__ import annotations
+
+import json
+import netrc
+import os
+import subprocess
+import threading
+import time
+from base64 import b64encode
+from functools import cached_property
+from importlib import import_module
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from dpip.base.http.urls import origin, split_credentials, without_credentials
+from dpip.base.system.programs import as_in_shell
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+
+    Login = tuple[str, str]
+
+RENEWAL_PAUSE = 10.0
+"""Seconds after a refusal in which further ones do not make a node read its login again."""
+
+
+class Credentials:
+    """Finds the Authorization value for a URL. Thread-safe.
+
+    Credentials in a URL are reused for the same host and port. Those from an https URL are never
+    sent over http.
+    """
+
+    def __init__(
+        self,
+        index_urls: Iterable[str] = (),
+        environ: Mapping[str, str] | None = None,
+        *,
+        use_keyring: bool = True,
+    ) -> None:
+        self._environ = os.environ if environ is None else environ
+        self._logins: dict[tuple[str, str], Login] = {}
+        self._use_keyring = use_keyring
+        self._asked: set[str] = set()
+        self._asking = threading.Lock()
+        self._indexes: list[str] = []
+        for url in index_urls:
+            self._indexes.append(split_credentials(url)[0])
+            self.find(url)
+
+    def find(self, url: str) -> str | None:
+        """Return the Authorization value of a URL: its own, that of its host, or netrc's."""
+        bare, own = split_credentials(url)
+        scheme, host = urlsplit(bare)[:2]
+        if own is not None:
+            self._logins.setdefault((scheme, host.lower()), own)
+        if own is None or not own[1]:
+            own = self._of_host(bare) or own
+        return basic(*own) if own else None
+
+    def ask_keyring(self, url: str) -> str | None:
+        """Ask the keyring for the host's password, and return the Authorization value."""
+        bare, own = split_credentials(url)
+        scheme, host = urlsplit(bare)[:2]
+        with self._asking:
+            if self._use_keyring and host not in self._asked:
+                self._asked.add(host)
+                user = (own or self._logins.get((scheme, host.lower())) or ("",))[0]
+                found = _from_keyring((self._index_of(bare), host), user or None)
+                if found:
+                    self._logins[scheme, host.lower()] = found
+        return self.find(bare)
+
+    def _of_host(self, url: str) -> Login | None:
+        scheme, host = urlsplit(url)[:2]
+        schemes = ("https", "http") if scheme == "https" else (scheme,)
+        found = [self._logins.get((each, host.lower())) for each in schemes]
+        known = next(filter(None, found), None)
+        if known is not None and known[1]:
+            return known
+        named = self._netrc.authenticators(urlsplit(url).hostname or "") if self._netrc else None
+        return (named[0], named[2]) if named and named[2] else known
+
+    def _index_of(self, url: str) -> str:
+        """Return the index URL that is the longest prefix of a URL, else one on the same host."""
+        near = [each for each in self._indexes if urlsplit(each)[:2] == urlsplit(url)[:2]]
+        within = [each for each in near if url.startswith(each)]
+        return max(within, key=len) if within else next(iter(near), url)
+
+    @cached_property
+    def _netrc(self) -> netrc.netrc | None:
+        named = self._environ.get("NETRC")
+        paths = [Path(named)] if named else [Path.home() / name for name in (".netrc", "_netrc")]
+        path = next(filter(Path.is_file, paths), None)
+        if path is None:
+            return None
+        try:
+            return netrc.netrc(str(path))
+        except (netrc.NetrcParseError, OSError, UnicodeDecodeError):
+            return None
+
+
+class RenewedLogin:
+    """The credentials of a process that outlives its tokens. Thread-safe.
+
+    `read_url` returns the index URL as it is configured now, and `url` is its first result. After a
+    401, that URL, netrc and the keyring are read again. `on_use` is called for each login found.
+    """
+
+    def __init__(
+        self,
+        url: str,
+        read_url: Callable[[], str],
+        now: Callable[[], float] = time.monotonic,
+        on_use: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._read_url = read_url
+        self._on_use = on_use
+        self._now = now
+        self._lock = threading.RLock()
+        self._credentials = Credentials([url])
+        self._written = self._credentials.find(without_credentials(url))
+        self._paused_until = 0.0
+        self._has_changed = False
+
+    def read_again(self) -> None:
+        """Forget what was found. The keyring is asked at the next 401."""
+        with self._lock:
+            url, before = self._read_url(), self._written
+            fresh = Credentials([url])
+            self._credentials, self._written = fresh, fresh.find(without_credentials(url))
+            self._has_changed, self._paused_until = self._written != before, 0.0
+
+    def find(self, url: str) -> str | None:
+        """Return the Authorization value of a URL."""
+        found = self._credentials.find(url)
+        if found is not None:
+            self._on_use()
+        return found
+
+    def ask_keyring(self, url: str) -> str | None:
+        """Return the Authorization value for a second attempt, after a 401."""
+        with self._lock:
+            if self._now() >= self._paused_until:
+                self.read_again()
+                self._paused_until = self._now() + RENEWAL_PAUSE
+            if not self._has_changed:
+                self._credentials.ask_keyring(url)
+            return self.find(url)
+
+
+class FixedLogin:
+    """Credentials that are one Authorization value for the host of a URL, or none at all."""
+
+    def __init__(self, url: str, authorization: str | None) -> None:
+        self._origin = origin(url)
+        self._authorization = authorization
+
+    def find(self, url: str) -> str | None:
+        """Return the Authorization value of a URL."""
+        return self._authorization if origin(url) == self._origin else None
+
+    ask_keyring = find
+
+
+def basic(user: str, password: str) -> str:
+    """Return the Authorization value of RFC 7617."""
+    return "Basic " + b64encode(f"{user}:{password}".encode()).decode()
+
+
+def _from_keyring(services: Iterable[str], user: str | None) -> Login | None:
+    """Ask the keyring library if it is there, else the `keyring` command, by URL then host."""
+    look_up = _of_library
+    try:
+        import_module("keyring")
+    except Exception:  # noqa: BLE001 - back ends are set up on import and raise anything
+        look_up = _of_command
+    try:
+        return next(filter(None, (look_up(service, user) for service in services)), None)
+    except Exception:  # noqa: BLE001 - no key is no error
+        return None
+
+
+def _of_library(service: str, user: str | None) -> Login | None:
+    keyring = import_module("keyring")
+    if hasattr(keyring, "get_credential"):
+        found = keyring.get_credential(service, user)
+        return (found.username or user or "", found.password) if found else None
+    # Libraries before version 15 know passwords of users only.
+    password = keyring.get_password(service, user) if user else None
+    return (str(user), password) if password else None
+
+
+def _of_command(service: str, user: str | None) -> Login | None:
+    # Before version 25.2, keyring fails if no user name is given.
+    words = ["get", service, user] if user else ["--mode=creds", "--output=json", "get", service]
+    try:
+        output = subprocess.run(
+            as_in_shell(["keyring", *words]), stdin=subprocess.DEVNULL, capture_output=True,
+            text=True, timeout=60, check=True,
+        ).stdout.strip("\r\n")  # fmt: skip
+        found = {"username": user, "password": output} if user else json.loads(output)
+        return (str(found["username"]), str(found["password"])) if output else None
+    except (OSError, subprocess.SubprocessError, ValueError, LookupError, TypeError):
+        return None

@@ -1,0 +1,108 @@
+"""Parts of URLs: origins, credentials, the targets of redirects."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from ipaddress import ip_address
+from urllib.parse import unquote, urljoin, urlsplit
+
+from dpip import __version__
+from dpip.base.http.errors import BadAnswer
+
+REDIRECTS = frozenset({301, 302, 303, 307, 308})
+_LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
+_HOST_NAME = re.compile(rf"(?!.{{254}})(?:{_LABEL}\.)*(?!\d+$){_LABEL}")
+"""One invalid name in the proxy's certificate would make tools reject it for all hosts."""
+USER_AGENT = f"dpip/{__version__} pip/compatible"
+"""Some indexes, such as devpi, have pages only for clients that they know as installers."""
+ONLY_CACHED = "only-if-cached"
+"""With this `Cache-Control`, a cache answers by itself, or with 504 (RFC 9111, 5.2.1.7)."""
+DENIES_UNKNOWN_NAMES = ("https://download.pytorch.org/",)
+"""Indexes that answer 403 instead of 404. uv makes the same exception."""
+MAX_REDIRECTS = 10
+_URL_IN_TEXT = re.compile(r"""\b\w+://(?:[^\s/]*@)?(?P<host>[\w.-]*)\S*(?<![.,:;'")])""")
+_LONGEST_MESSAGE = 1000
+_USUAL_FOLDERS = frozenset(
+    {"", "simple", "+simple", "pypi", "packages", "web", "whl", "root", "api", "repository"}
+)
+"""Parts of a path that mirrors and index servers have in common, and so are no token."""
+
+
+@lru_cache(256)
+def origin(url: str) -> tuple[str, str, int]:
+    """Return (scheme, host, port). Raises ValueError for an invalid port."""
+    parts = urlsplit(url)
+    port = parts.port or (443 if parts.scheme == "https" else 80)
+    return parts.scheme, (parts.hostname or "").lower(), port
+
+
+def without_credentials(url: str) -> str:
+    """Return a URL without user and password, fit for messages, logs and lock files."""
+    return split_credentials(url)[0]
+
+
+def split_credentials(url: str) -> tuple[str, tuple[str, str] | None]:
+    """Split a URL into the URL without credentials and the decoded credentials, if any."""
+    if "@" not in url:
+        return url, None
+    parts = urlsplit(url)
+    secret, at, host = parts.netloc.rpartition("@")
+    user, _, password = secret.partition(":")
+    bare = parts._replace(netloc=host).geturl()
+    return bare, (unquote(user), unquote(password)) if at else None
+
+
+def without_urls(text: str) -> str:
+    """Return a message without URLs and their hosts. That of an index may hold a token."""
+    # A message may quote a request, and the time for the search grows faster than its length.
+    text = text[:_LONGEST_MESSAGE]
+    hosts = {found["host"] for found in _URL_IN_TEXT.finditer(text)} - {""}
+    text = _URL_IN_TEXT.sub("[hidden URL]", text)
+    for host in hosts:
+        text = re.sub(rf"\b{re.escape(host)}\b", "[hidden host]", text)
+    return text
+
+
+def may_hold_token(url: str, index_url: str) -> bool:
+    """Return whether a URL repeats a part of the path of an index, which may be a token.
+
+    A token cannot be told from the name of a folder, so only the usual names count as harmless.
+    """
+    folders = set(urlsplit(index_url).path.split("/")) - _USUAL_FOLDERS
+    return not folders.isdisjoint(re.split("[/?&=]", url))
+
+
+def redirected(url: str, location: str) -> str:
+    """Return the target of a redirect. Raises BadAnswer if it is not an HTTP URL."""
+    shown = without_credentials(url)
+    try:
+        target = urljoin(url, location)
+        scheme, host, _ = origin(target)
+    except ValueError:
+        raise BadAnswer(f"{shown} redirects to an invalid URL") from None
+    if scheme not in {"http", "https"} or not host:
+        raise BadAnswer(f"{shown} redirects to {without_credentials(target)!r}, no HTTP address")
+    return target
+
+
+@lru_cache(256)
+def index_root(url: str) -> str | None:
+    """Return an index URL without credentials and with a final slash; None if it is invalid."""
+    try:
+        parts = urlsplit(url)
+        default_port = {"http": 80, "https": 443}[parts.scheme]
+        port = "" if parts.port in {None, default_port} else f":{parts.port}"
+        host = parts.hostname or ""
+        if not _HOST_NAME.fullmatch(host):
+            ip_address(host)
+    except (ValueError, KeyError):
+        return None
+    host = f"[{host}]" if ":" in host else host
+    root = f"{parts.scheme}://{host}{port}{parts.path.rstrip('/')}/"
+    return root if len(root) < 512 else None
+
+
+def location_of(url: str) -> str:
+    """Return a URL without its scheme, its query and its fragment."""
+    return url.partition("://")[2].partition("#")[0].partition("?")[0]

@@ -1,0 +1,45 @@
+"""An invitation to a team: `https://KEY:TOKEN@HOST/PATH`.
+
+It has the form of a URL with a login, so whatever masks the passwords of URLs masks its token too.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+
+from dpip.base.errors import UsageError
+
+_FORM = re.compile(
+    r"(https?://)([0-9a-f]{64}):(dpip-[\w-]{43})@"
+    r"((?:[\w.-]+|\[[0-9a-fA-F:]+\])(?::(\d{1,5}))?(?:/[\w.~%-]+)*)/?",
+    re.ASCII,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Invitation:
+    """The base URL of the team's node, the hash of its key, and a token that may read."""
+
+    url: str
+    key: str
+    token: str = field(repr=False)
+
+    @classmethod
+    def parse(cls, text: str) -> Invitation:
+        """Read an invitation. Raises UsageError, which does not repeat the text."""
+        found = _FORM.fullmatch(text.strip())
+        if found is None or int(found[5] or 0) > 65535:
+            hint = "copy the whole line that `dpip invite` prints on the team's node"
+            raise UsageError("this is not an invitation to a team", hint=hint)
+        return cls(found[1] + found[4], found[2], found[3])
+
+    @property
+    def text(self) -> str:
+        """The line that `parse` reads. It is a secret."""
+        return self.url.replace("://", f"://{self.key}:{self.token}@", 1)
+
+    @property
+    def index_url(self) -> str:
+        """The index of the team's node, which projects name for their private packages."""
+        return f"{self.url}/simple/"

@@ -1,0 +1,278 @@
+"""Output files: atomic writes to paths that the user gave.
+
+A regular file is replaced atomically and keeps its mode and owner; after a failure or Ctrl-C it has
+its old content, without temporary files. Symbolic links are followed. Devices, pipes, sockets and
+open descriptors such as `/dev/stdout` are written to, never replaced.
+
+Imports only modules that are loaded anyway, because repeated commands must be fast.
+"""
+
+import errno
+import os
+import stat
+import sys
+
+from dpip.base.system import files
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from types import TracebackType
+    from typing import BinaryIO
+
+    from dpip.base.errors import DpipError
+
+    Path = str | os.PathLike[str]
+
+_FULL = (errno.ENOSPC, errno.EDQUOT)
+
+
+def check(path: "Path") -> None:
+    """Raise OutputNotWritable if a file cannot be written. Call this before long work."""
+    try:
+        _examine(*_follow(os.fspath(path)))
+    except OSError as error:
+        raise _failure(path, error) from None
+
+
+def write(path: "Path", body: bytes, *, private: bool = False, executable: bool = False) -> None:
+    """Write a whole file, see `OutputFile`. Raises OutputNotWritable and DiskFull."""
+    try:
+        if private or executable or not _is_unchanged(os.fspath(path), body):
+            with OutputFile(path, private=private, executable=executable) as file:
+                file.write(body)
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        raise _failure(path, error) from None
+
+
+def write_text(path: "Path", text: str) -> None:
+    """Write a text file in UTF-8, see `write`. Windows line ends of an existing file are kept."""
+    if not is_stream(path):
+        try:
+            with open(path, "rb") as file:
+                if file.readline(1 << 16).endswith(b"\r\n"):
+                    text = text.replace("\n", "\r\n")
+        except OSError:
+            pass
+    write(path, text.encode())
+
+
+def is_stream(path: "Path") -> bool:
+    """Return whether a path is a device, a pipe, a socket or an open descriptor, not a file."""
+    try:
+        place, descriptor = _follow(os.fspath(path))
+        mode = os.stat(place).st_mode
+    except OSError:
+        return False
+    return descriptor is not None or not (stat.S_ISREG(mode) or stat.S_ISDIR(mode))
+
+
+def report(path: "Path", text: str) -> None:
+    """Print what was written: on standard error if the file itself is standard output."""
+    try:
+        is_stdout = os.path.samestat(os.stat(path), os.fstat(1))
+    except OSError:
+        is_stdout = False
+    (sys.stderr if is_stdout else sys.stdout).write(f"{text}\n")
+
+
+class OutputFile:
+    """Context manager that opens an output file, and keeps it if the block succeeds.
+
+    `private` removes all permissions of other users; `executable` allows everybody to run the file
+    who can read it. Raises OSError.
+    """
+
+    def __init__(self, path: "Path", *, private: bool = False, executable: bool = False) -> None:
+        self._path = os.fspath(path)
+        self._private = private
+        self._executable = executable
+        self._temporary = ""
+        self._file: BinaryIO
+
+    def __enter__(self) -> "BinaryIO":
+        """Open the file, or a temporary one that will replace it."""
+        self._place, descriptor = _follow(self._path)
+        before = _examine(self._place, descriptor)
+        self._is_regular = descriptor is None and (before is None or stat.S_ISREG(before.st_mode))
+        if descriptor is not None:
+            # Opening a redirected file by name would overwrite it from the beginning.
+            self._file = os.fdopen(os.dup(descriptor), "wb")
+        elif before is not None and stat.S_ISSOCK(before.st_mode):
+            self._file = _connected(self._place)
+        elif not self._is_regular or not self._replace(before):
+            self._file = _existing(self._place)
+            if self._is_regular:
+                self._adjust_mode()
+        return self._file
+
+    def __exit__(
+        self,
+        kind: "type[BaseException] | None",
+        error: "BaseException | None",
+        traceback: "TracebackType | None",
+    ) -> None:
+        """Replace the old file, or delete the temporary one."""
+        try:
+            if kind is None:
+                self._keep()
+        finally:
+            self._discard()
+
+    def _replace(self, before: "os.stat_result | None") -> bool:
+        """Open a new file beside the old one; False if the old one has to be written itself."""
+        if before is not None and before.st_nlink > 1:
+            return False
+        # An old file's mode is copied later. Windows has none to copy.
+        mode = self._mode(0o666) if before is None or os.name == "nt" else 0o600
+        self._temporary = os.path.join(os.path.dirname(self._place), f".dpip-{os.urandom(8).hex()}")
+        try:
+            self._file = files.create(self._temporary, mode)
+            if before is not None:
+                self._resemble(before)
+        except BaseException as error:
+            self._discard()
+            # The directory is not writable, or the new file cannot get the old owner.
+            if isinstance(error, OSError) and before and error.errno not in _FULL:
+                return False
+            raise
+        return True
+
+    def _keep(self) -> None:
+        if self._is_regular:
+            _complete(self._file)
+        self._file.close()
+        if not self._temporary:
+            return
+        try:
+            files.replace(self._temporary, self._place)
+        except OSError as error:
+            if error.errno != errno.EBUSY:
+                raise
+            # A single file that is mounted into a container cannot be replaced.
+            with open(self._temporary, "rb") as source, _existing(self._place) as target:
+                while piece := source.read(1 << 20):
+                    target.write(piece)
+                _complete(target)
+            self._adjust_mode()
+        try:
+            files.sync_folder(os.path.dirname(self._place))
+        except OSError:
+            pass
+
+    def _discard(self) -> None:
+        """Close the file, and delete a temporary one."""
+        try:
+            self._file.close()
+        except (AttributeError, OSError):
+            pass
+        try:
+            os.unlink(self._temporary)
+        except OSError:
+            pass
+        self._temporary = ""
+
+    def _resemble(self, before: os.stat_result) -> None:
+        """Copy owner, mode and extended attributes of the old file. Raises OSError."""
+        files.copy_permissions(self._place, self._temporary, with_attributes=not self._private)
+        os.chmod(self._temporary, self._mode(stat.S_IMODE(before.st_mode)))
+
+    def _adjust_mode(self) -> None:
+        """Change the mode of a file that is written in place, if the options ask for it."""
+        if self._private:
+            files.make_private(self._place)
+        before = stat.S_IMODE(os.stat(self._place).st_mode)
+        if (wanted := self._mode(before)) != before:
+            try:
+                os.chmod(self._place, wanted)
+            except PermissionError:
+                if self._private:
+                    raise
+
+    def _mode(self, mode: int) -> int:
+        if self._executable:
+            mode |= (mode & 0o444) >> 2
+        return mode & 0o700 if self._private else mode
+
+
+def _follow(path: str) -> tuple[str, int | None]:
+    """Resolve symbolic links; also return the descriptor that a link such as `/dev/stdout` names.
+
+    Such a descriptor may be a pipe or a deleted file, which have no path.
+    """
+    while True:
+        folder, name = os.path.split(path)
+        folder = os.path.realpath(folder)
+        path = os.path.join(folder, name)
+        if name.isdigit() and folder in {os.path.realpath("/proc/self/fd"), "/dev/fd"}:
+            return path, int(name)
+        if folder.startswith("/proc/") or not os.path.islink(path):
+            return path, None
+        try:
+            # Raises OSError for loops, and for links of other users in /tmp, which Linux refuses.
+            os.stat(path)
+        except FileNotFoundError:
+            pass
+        path = os.path.join(folder, os.readlink(path))
+
+
+def _examine(place: str, descriptor: int | None) -> os.stat_result | None:
+    """Return the status of the existing file, if any. Raises OSError if it cannot be written."""
+    if descriptor is not None:
+        return os.fstat(descriptor)
+    try:
+        found = os.stat(place)
+    except FileNotFoundError:
+        found = None
+        place = os.path.dirname(place)
+        if not os.path.isdir(place):
+            raise NotADirectoryError(errno.ENOENT, f"there is no directory {place}") from None
+    if found is not None and stat.S_ISDIR(found.st_mode):
+        raise IsADirectoryError(errno.EISDIR, "it is a directory")
+    if not os.access(place, os.W_OK, effective_ids=os.access in os.supports_effective_ids):
+        reason = f"no permission to create files in {place}" if found is None else "no permission"
+        raise PermissionError(errno.EACCES, reason)
+    return found
+
+
+def _is_unchanged(path: str, body: bytes) -> bool:
+    """Return whether a regular file already has this content, and update its time then."""
+    place, descriptor = _follow(path)
+    found = _examine(place, descriptor)
+    if descriptor is not None or found is None or not stat.S_ISREG(found.st_mode):
+        return False
+    if found.st_size != len(body) or not os.access(place, os.R_OK):
+        return False
+    with open(place, "rb") as file:
+        if file.read() != body:
+            return False
+    os.utime(place)
+    return True
+
+
+def _existing(place: str) -> "BinaryIO":
+    """Open an existing file without truncating it, which happens when it is complete."""
+    flags = os.O_CREAT | os.O_TRUNC
+    return open(place, "wb", opener=lambda name, given: os.open(name, given & ~flags))
+
+
+def _connected(place: str) -> "BinaryIO":
+    import socket
+
+    with socket.socket(socket.AddressFamily["AF_UNIX"]) as connection:
+        connection.connect(place)
+        return connection.makefile("wb")
+
+
+def _complete(file: "BinaryIO") -> None:
+    """Truncate a regular file at the current position, and sync it to disk."""
+    file.truncate()
+    files.sync(file.fileno())
+
+
+def _failure(path: "Path", error: OSError) -> "DpipError":
+    from dpip.base.errors import DiskFull, OutputNotWritable
+
+    kind = DiskFull if error.errno in _FULL else OutputNotWritable
+    return kind(f"cannot write {path}: {error.strerror or error}")

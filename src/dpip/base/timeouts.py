@@ -1,0 +1,143 @@
+"""How long dpip waits for others, as one value: `Settings.timeouts`.
+
+These are the limits that a slow machine can reach although nothing is wrong, and whose expiry
+changes a result. Pauses between attempts are not among them, nor are waits that often run to
+their end, such as that for answers to a multicast query.
+
+They are no settings, because many depend on each other and on how long installers wait. Tests
+change them with the variable DPIP_TIMEOUTS.
+"""
+
+import os
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+
+from dpip.base.errors import UsageError
+
+VARIABLE = "DPIP_TIMEOUTS"
+
+
+@dataclass(frozen=True, slots=True)
+class Timeouts:
+    """Time-outs in seconds. What a client waits for stays below 15, after which pip gives up."""
+
+    # Files
+    hash_check: float = 0.1
+    """For a file to arrive and be verified. Then clients get its bytes as they arrive."""
+    hash_check_after_failure: float = 5.0
+    """The same for a file whose download has failed before."""
+    unverified_file: float = 8.0
+    """For a file from peers, of which clients get nothing until it is verified. Then they get a
+    preview from a trusted source, so that they keep waiting."""
+    preview: float = 5.0
+    """For a trusted source to send that preview. Then clients go on waiting without one."""
+    storing: float = 3.0
+    """For a verified file to be stored. Then clients get its last byte all the same."""
+    object_store: float = 5.0
+    """For an object store to respond. Then the file is requested from upstream."""
+
+    # Pages and outages
+    stored_page: float = 5.0
+    """For upstream to confirm or replace a stored page. Then that page is served as stale."""
+    changed_page: float = 5.0
+    """Further time for a page that is known to have changed: more than `peer_update`."""
+    slow_page: float = 1.0
+    """For a host to send a page of which a copy is stored. Then the host is probed."""
+    lookup_turn: float = 0.5
+    """For a turn to request the page of a locked file. Then it is requested out of turn, because
+    the host may be slow or far."""
+    probe: float = 4.0
+    """For a host to accept a connection, or to show that it is back. Then it counts as down."""
+    outage: float = 3.0
+    """For a host that fails to come back. Then clients are told not to retry."""
+
+    # Peers
+    peer_search: float = 3.0
+    """For the first search for peers. Then downloads begin with those found so far."""
+    peer_greeting: float = 1.0
+    """For a new node of the KOI network, which may be long gone, to answer a greeting. Then
+    downloads begin without it."""
+    peer_response: float = 3.0
+    """For a peer to respond; longer responses get a multiple. Then it is left out for a while."""
+    peer_progress: float = 6.0
+    """For a peer to show its rate. Then a slow one is compared with other sources."""
+    peer_document: float = 12.0
+    """For a page or a metadata file from peers. Then upstream is asked."""
+    peer_update: float = 2.0
+    """The same for a changed page. With more, a peer could fake an outage and so hide a release."""
+    peer_block: float = 5.0
+    """For a peer to send a block of a followed index. Then other sources are asked."""
+    peer_introduction: float = 5.0
+    """For a peer that is being added to introduce itself. Then the command fails."""
+    koi_start: float = 15.0
+    """For this node to join the KOI network. Then requests that need its identity fail."""
+
+    # Teams
+    team_response: float = 10.0
+    """For data from the team's node. Then it counts as unreachable."""
+    team_rules: float = 8.0
+    """For the team's current rules. Then a request is answered by the stored ones."""
+    team_rules_after_silence: float = 1.0
+    """The same after a question took too long: away from the office, packets are often dropped."""
+    team_page: float = 8.0
+    """For a page that a member has asked for. Then the member is told to ask the index itself,
+    before it gives up on the team's node."""
+
+    # Published indexes
+    first_head: float = 10.0
+    """For the first head of a followed index. Then requests are answered without that index."""
+    publisher: float = 4.0
+    """For a publisher, if upstream may have the answer too. Then it counts as down for a while."""
+    publishing_lock: float = 1.0
+    """For the lock of a published index, enough for a node's renewal. Then publishing fails."""
+
+    # Other work of the node
+    first_feeds: float = 12.0
+    """For the first copy of the OSV feeds. Then requests are answered without it."""
+    refusal_reason: float = 5.0
+    """For the page that tells why an install has failed. Then no reason is given."""
+    web_search: float = 1.0
+    """For the search index of the web page; other views wait a fraction. Then they show what has
+    been indexed so far."""
+    web_readme: float = 10.0
+    """For a README to be formatted. Then it is shown as plain text."""
+    quiet_store: float = 10.0
+    """For another new file, because installs come in bursts. Then store maintenance begins."""
+
+    # Commands
+    node_start: float = 60.0 if sys.platform == "win32" else 15.0
+    """For a node to start; on Windows, a virus scanner reads each module first. Then it is killed,
+    and the command fails."""
+    node_stop: float = 15.0
+    """For a node to stop, which gives its clients ten seconds. Then it is killed."""
+    node_settling: float = 15.0
+    """For a node that is starting or stopping, or to hear from it at all. Then it counts as
+    unreachable."""
+    proxy_request: float = 10.0
+    """For the first request on a connection to the proxy. Then the connection is closed."""
+    hints: float = 2.0
+    """For hints after a conflict; longer if the search took longer. Then there are no more."""
+    longest_hints: float = 10.0
+    """The same at most, however long the search took."""
+    build_cleanup: float = 0.5
+    """For the directories of builds to be removed at the end of a run. Then they are left."""
+
+    @classmethod
+    def from_environment(cls, environ: Mapping[str, str] = os.environ) -> "Timeouts":
+        """Return the defaults, changed by a variable such as `all=3600,peer_response=0.1`.
+
+        Later entries replace earlier ones. Raises UsageError.
+        """
+        names = [field.name for field in fields(cls)]
+        changed: dict[str, float] = {}
+        for entry in filter(None, environ.get(VARIABLE, "").split(",")):
+            name, _, text = entry.strip().partition("=")
+            if name != "all" and name not in names:
+                hint = f"use all, or one of {', '.join(names)}"
+                raise UsageError(f"{VARIABLE}: unknown time-out {name!r}", hint=hint)
+            if not text.replace(".", "", 1).isdecimal():
+                hint = f"write {name}=60 or {name}=0.5"
+                raise UsageError(f"{VARIABLE}: {text!r} is not a number of seconds", hint=hint)
+            changed |= dict.fromkeys(names if name == "all" else [name], float(text))
+        return cls(**changed)

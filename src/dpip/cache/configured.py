@@ -1,0 +1,365 @@
+"""An index that the node asks in its own name: upstream, or the index of a route.
+
+The URL of upstream may come from pip's configuration. Reading that takes a second, so it happens in
+the background, and only requests to upstream wait for it.
+
+Each request is noted in the `HostHealth` of the index. One that fails is repeated until upstream
+answers, so that the node notices without other requests. If an index does not respond for a while,
+requests for files fail at once, with an error that installers do not retry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import time
+from dataclasses import dataclass
+from functools import cached_property
+from typing import TYPE_CHECKING
+from urllib.parse import unquote, urlsplit
+
+from dpip.base.cache_directory import state
+from dpip.base.errors import DpipError
+from dpip.base.http.async_transport import AsyncPool, AsyncTransport
+from dpip.base.http.connection_settings import Identity
+from dpip.base.http.credentials import RenewedLogin
+from dpip.base.http.pip_config import configuration, public_index, upstream_of
+from dpip.base.http.urls import index_root, without_credentials
+from dpip.cache.outages import HostHealth
+from dpip.cache.sharing import UpstreamSharing
+from dpip.simple.client.index_client import Fetched, IndexClient
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.repository import (
+    AccessDenied,
+    NoResponse,
+    NotStored,
+    UpstreamUnavailable,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+
+    from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.settings import Settings
+    from dpip.simple.client.changelog import Changelog
+    from dpip.simple.client.index_client import FileStream, PageExchange, Range
+    from dpip.simple.model import ProjectEntry
+    from dpip.simple.response import Validators
+
+
+log = logging.getLogger(__name__)
+FIRST_PAUSE = 1.0
+LONGEST_PAUSE = 4.0
+"""Maximum seconds between requests to an upstream that is down."""
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """A request to upstream that can be repeated to check whether it is reachable again.
+
+    If `project` is None, the root list is requested instead.
+    """
+
+    project: str | None = None
+    repeat: Callable[[IndexClient], Awaitable[object]] | None = None
+
+
+class ConfiguredIndex:
+    """The index of the setting `index_url`, or else that of the user's pip.
+
+    A project for which `is_private` is true is never requested to check on the index. With
+    `offline`, no page is requested. The index of a route takes no page from another host, and its
+    login does not concern `sharing`.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        *,
+        is_private: Callable[[str], bool] = lambda _: False,
+        offline: bool = False,
+        is_route: bool = False,
+    ) -> None:
+        self.sharing = UpstreamSharing(settings)
+        self.health = HostHealth(settings.timeouts)
+        self.is_offline = offline
+        self._is_route = is_route
+        self._settings = settings
+        self._is_private = is_private
+        self._pool = AsyncPool()
+        self._asked: asyncio.Task[IndexClient] | None = None
+        self._connection: ConnectionSettings | None = None
+        self._configured: tuple[str, list[str]] = "", []
+        """The URL with credentials, and the state of pip's files when it was read."""
+        self._login: RenewedLogin | None = None
+        self._probe = Probe()
+        """The last request that has failed."""
+        self._network_check: asyncio.Task[None] | None = None
+        self.url = without_credentials(settings.index_url or "")
+        """The URL of upstream without credentials; empty until it is known."""
+
+    async def client(self) -> IndexClient:
+        """Return the client for upstream. Raises UpstreamUnavailable if its URL cannot be found."""
+        if self._asked is None or _failed(self._asked):
+            self._asked = asyncio.create_task(self._open())
+        return await asyncio.shield(self._asked)
+
+    async def prepare(self) -> None:
+        """Wait until the URL of upstream is known, or cannot be found."""
+        with contextlib.suppress(UpstreamUnavailable):
+            await self.client()
+
+    async def url_with_login(self) -> str:
+        """Return the URL of upstream as it is configured; "" if it cannot be found."""
+        try:
+            await self.client()
+        except UpstreamUnavailable:
+            return ""
+        return await asyncio.to_thread(self._current_url)
+
+    async def read_login_again(self) -> None:
+        """Use the login that is configured now, if the node has one."""
+        if self._login is not None and self._login.find(self.url):
+            await asyncio.to_thread(self._login.read_again)
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        if self._network_check is not None:
+            self._network_check.cancel()
+        if self._asked is not None:
+            self._asked.cancel()
+            with contextlib.suppress(asyncio.CancelledError, DpipError):
+                await self._asked
+        await self._pool.aclose()
+
+    async def fetch(
+        self, name: str, known: Validators | None = None, peers: PageExchange | None = None
+    ) -> Fetched:
+        """Return a page, or that it is not modified. Its body may come from `peers`."""
+        if self.is_offline:
+            raise UpstreamUnavailable("the node is offline", retry_after=0)
+        # While the index is down, requests do not wait for pages that are stored.
+        insist = known is None or self.health.failure is None
+        with self.health.noting():
+            try:
+                return await (await self.client()).fetch(name, known, insist=insist, peers=peers)
+            except AccessDenied as error:
+                # Indexes on object stores answer 403 for the names that they lack.
+                if known is not None or error.status != 403:
+                    raise
+                unknown_name = error
+        raise unknown_name
+
+    @contextlib.contextmanager
+    def repeating(self, probe: Probe) -> Iterator[None]:
+        """Have `watch` repeat a request if the block fails."""
+        try:
+            yield
+        except UpstreamUnavailable:
+            self._probe = probe
+            raise
+
+    @property
+    def root(self) -> str:
+        """`url` in the form that identifies an index."""
+        return index_root(self.url) or ""
+
+    def identity(self) -> Identity | None:
+        """Return as whom the node connects to upstream; None until that is known."""
+        asked = self._asked
+        if asked is None or not asked.done() or _failed(asked) or self._connection is None:
+            return None
+        return Identity.of(asked.result().authorization, self._connection, self.url)
+
+    @property
+    def is_unverified(self) -> bool:
+        """Whether the node is known to accept any TLS certificate of the index."""
+        return (identity := self.identity()) is not None and not identity.is_verified
+
+    def has_changed(self, name: str) -> bool:
+        """Return whether upstream has announced a new page that has not arrived yet."""
+        asked = self._asked
+        if asked is None or not asked.done() or _failed(asked):
+            return False
+        return name in asked.result().changed
+
+    async def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the root list."""
+        async for entry in (await self.client()).projects():
+            yield entry
+
+    async def changelog(self) -> Changelog | None:
+        """Return a client for the changelog of upstream, if it may have one."""
+        return (await self.client()).changelog()
+
+    @contextlib.asynccontextmanager
+    async def open_file(
+        self, url: str, *, offset: int = 0, known: Validators | None = None
+    ) -> AsyncIterator[FileStream]:
+        """Open a file from `offset` on."""
+        project = project_from_filename(url.partition("#")[0].rpartition("/")[2])
+        probe = Probe(project, lambda upstream: upstream.read_range(url, 0, 1))
+        await self.prepare()
+        async with contextlib.AsyncExitStack() as stack:
+            with self._ending_retries(url), self.repeating(probe), self.health.noting():
+                opening = (await self.client()).open_file(url, offset=offset, known=known)
+                stream = await stack.enter_async_context(opening)
+            yield stream
+
+    async def read(self, url: str, limit: int) -> bytes:
+        """Return a small resource whole."""
+        with self._ending_retries(url):
+            return await (await self.client()).read(url, limit)
+
+    async def read_tail(self, url: str, length: int) -> Range:
+        """Return a file's last bytes."""
+        with self._ending_retries(url):
+            return await (await self.client()).read_tail(url, length)
+
+    async def read_range(self, url: str, offset: int, length: int) -> Range:
+        """Return bytes of a file."""
+        with self._ending_retries(url):
+            return await (await self.client()).read_range(url, offset, length)
+
+    def check_network(self) -> None:
+        """Find out in the background whether the index can be reached. Sends no request.
+
+        Otherwise, for some minutes after the network is gone, fresh pages would offer files that
+        cannot be downloaded.
+        """
+
+        async def check() -> None:
+            # This is no failure yet: the next command may not need upstream at all.
+            self.health.is_doubted = not await self.health.accepts_connections()
+
+        is_running = self._network_check is not None and not self._network_check.done()
+        if not (is_running or self.is_offline or self.health.failure):
+            self._network_check = asyncio.create_task(check())
+
+    async def watch(self) -> None:
+        """Find the URL of upstream; while upstream is down, check whether it answers again."""
+        health = self.health
+        try:
+            await self.client()
+        except UpstreamUnavailable as error:
+            health.note_failure(error, time.monotonic())
+        health.is_watched = True
+        while True:
+            await health.has_failed.wait()
+            pause = FIRST_PAUSE
+            while health.failure is not None:
+                await asyncio.sleep(pause)
+                pause = min(2 * pause, LONGEST_PAUSE)
+                if await self._is_answered(self._probe):
+                    health.note_answer()
+                    health.recoveries += 1
+            self._probe = Probe()
+            health.has_failed.clear()
+
+    async def _is_answered(self, probe: Probe) -> bool:
+        """Repeat a request, unless its project has become private."""
+        project, repeat = probe.project, probe.repeat
+        if project is None or repeat is None or self._is_private(project):
+            repeat = self._open_root
+        try:
+            async with asyncio.timeout(self._settings.timeouts.probe):
+                await repeat(await self.client())
+        except AccessDenied:
+            # Many indexes refuse to list their projects.
+            return repeat == self._open_root
+        except (UpstreamUnavailable, TimeoutError):
+            return False
+        except DpipError:
+            # An error such as "not found" is an answer too.
+            return True
+        return True
+
+    async def _open_root(self, upstream: IndexClient) -> None:
+        """Request the root list without reading it."""
+        async with upstream.open_file(self.url):
+            return
+
+    @contextlib.contextmanager
+    def _ending_retries(self, url: str) -> Iterator[None]:
+        """Raise NotStored for a file if upstream has not responded for a while."""
+        if self.health.is_watched:
+            self._check_outage(url)
+        try:
+            yield
+        except NoResponse:
+            self._check_outage(url)
+            raise
+
+    def _check_outage(self, url: str) -> None:
+        failure = self.health.failure
+        if failure is not None and self.health.is_lost(time.monotonic()):
+            filename = unquote(urlsplit(url).path).rpartition("/")[2]
+            raise NotStored(
+                f"{filename} is not stored, and upstream does not respond", hint=failure.hint
+            )
+
+    async def _open(self) -> IndexClient:
+        states = _pip_files()
+        try:
+            found = await asyncio.to_thread(upstream_of, self._settings)
+        except DpipError as error:
+            raise UpstreamUnavailable(
+                f"no upstream index: {error.message}", hint=error.hint
+            ) from None
+        self.url = without_credentials(found.index_url)
+        self._connection = found.connection
+        self.health.address = self.url, found.connection
+        log.info("upstream is %s", self.url)
+        self._configured = found.index_url, states
+        self._login = RenewedLogin(found.index_url, self._current_url, on_use=self.note_login)
+        if self._login.find(self.url) or found.connection.client_certificate:
+            self.note_login()
+        transport = AsyncTransport(
+            self.url,
+            found.connection,
+            timeout=self._settings.upstream_timeout,
+            pool=self._pool,
+            login=self._login,
+        )
+        upstream = IndexClient(
+            self.url,
+            transport=transport,
+            max_page_size=self._settings.page_size_limit,
+            own_pages_only=self._is_route,
+        )
+        await upstream.prepare()
+        return upstream
+
+    def note_login(self) -> None:
+        """Note that pages or files have come with a login, and so are not for everybody."""
+        if not (self._is_route or self._is_public_index):
+            self.sharing.note_login()
+
+    @cached_property
+    def _is_public_index(self) -> bool:
+        """The public index ignores logins, such as the `default` entry of a netrc file."""
+        try:
+            return self.root == index_root(public_index().url)
+        except DpipError:
+            return False
+
+    def _current_url(self) -> str:
+        """Return the URL of upstream with the login that pip's configuration has for it now."""
+        url, states = self._configured
+        if not self._settings.index_url and (current := _pip_files()) != states:
+            with contextlib.suppress(DpipError):
+                found = upstream_of(self._settings).index_url
+                # The login of another index is not for this one, even on the same host.
+                self._configured = found if index_root(found) == self.root else url, current
+        return self._configured[0]
+
+
+def _pip_files() -> list[str]:
+    """Return the state of pip's configuration, which takes long to read."""
+    return [state(str(path)) for path in configuration(None, os.environ)]
+
+
+def _failed(task: asyncio.Task[IndexClient]) -> bool:
+    return task.done() and (task.cancelled() or task.exception() is not None)

@@ -1,0 +1,327 @@
+"""Download archives: one transfer per file for all clients, verified by SHA-256.
+
+The bytes come from an ordered list of sources (`sources.py`, `file_transfer.py`). A file with a
+wrong hash is deleted, and never stored. If no client has received a byte of it, it is downloaded
+again at once; otherwise it gets a new edition (`partial_download.py`), so that no client resumes a
+wrong file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import logging
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from cachetools import LRUCache
+
+from dpip.base.errors import DpipError
+from dpip.cache.files.file_transfer import FileTransfer
+from dpip.cache.files.partial_download import Editions, PartialDownload, delete_part
+from dpip.cache.files.sources import FileRequest, StoredCopy
+from dpip.cache.files.traffic import Traffic
+from dpip.home import disk_errors
+from dpip.simple.client.index_client import is_retryable
+from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.records import ArchiveRecord
+from dpip.store.soundness import is_sound, wrong_hash
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Sequence
+    from pathlib import Path
+
+    from dpip.base.timeouts import Timeouts
+    from dpip.cache.files.sources import BlobSource
+    from dpip.cache.protocols import FileFetcher
+    from dpip.ipfs.disk.archive_store import ArchiveStore, StoredArchive
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.owner_files import Audience
+
+log = logging.getLogger(__name__)
+SPARE = 2**20
+"""Bytes that a new file must leave free: the catalog has to grow with it."""
+MAX_ATTEMPTS = 3
+"""Downloads of a file per request if the hash is wrong."""
+MAX_RETRY_DELAY = 600.0
+"""Longest time in seconds until a file with a wrong hash is downloaded again."""
+STORING_THREADS = 16
+"""Threads that wait for the disk or a bucket. A disk commits simultaneous syncs together."""
+MAX_INVALID_FILES = 1000
+MAX_FOLLOW_UP_DELAY = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class _InvalidFile:
+    """A file with a wrong hash in `times` consecutive requests, last at `failed_at` (epoch)."""
+
+    times: int
+    failed_at: float
+    message: str
+
+    def retry_in(self, now: float) -> float:
+        """Return the seconds until upstream is asked again: at first 0, then 4, 16, 64 …"""
+        pause = min(MAX_RETRY_DELAY, 4.0 ** min(self.times - 1, 9)) if self.times > 1 else 0.0
+        return self.failed_at + pause - now if self.failed_at <= now else 0.0
+
+
+class Downloader:
+    """Downloads files into the archives and the catalog.
+
+    `sources` are asked in order. `now` returns seconds since the epoch. `traffic` counts where
+    files came from. `audience` marks those that only the owner may read.
+    """
+
+    def __init__(
+        self,
+        *,
+        sources: Sequence[BlobSource],
+        archives: ArchiveStore,
+        catalog: Catalog,
+        now: Callable[[], float],
+        max_size: int,
+        timeouts: Timeouts,
+        traffic: Traffic | None = None,
+        audience: Audience | None = None,
+    ) -> None:
+        self._sources = sources
+        self._archives = archives
+        self._catalog = catalog
+        self._now = now
+        self._max_size = max_size
+        self._timeouts = timeouts
+        self._traffic = traffic or Traffic()
+        self._follow_ups: list[Callable[[FileRecord], Awaitable[None]]] = []
+        self._audience = audience
+        self.editions = Editions(catalog)
+        self._invalid: LRUCache[str, _InvalidFile] = LRUCache(MAX_INVALID_FILES)
+        self._running: dict[str, PartialDownload] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._following_up: set[asyncio.Task[None]] = set()
+        self._none_running = asyncio.Event()
+        self._storing = ThreadPoolExecutor(STORING_THREADS, "store")
+
+    def after_storing(self, follow_up: Callable[[FileRecord], Awaitable[None]]) -> None:
+        """Have a function called for each new file of the node's own index, after its clients."""
+        self._follow_ups.append(follow_up)
+
+    def has_room(self, size: int | None) -> bool:
+        """Return whether there is room on the disk for a file of that size."""
+        try:
+            return shutil.disk_usage(self._archives.scratch).free > (size or 0) + SPARE
+        except FileNotFoundError:
+            return False  # not even for the folder
+
+    def has_begun(self, record: FileRecord) -> bool:
+        """Return whether clients may have the beginning of a file from a download."""
+        is_running = _download_id(record) in self._running
+        return is_running or self.editions.get(record.key) > 0 or self._part(record).exists()
+
+    def _part(self, record: FileRecord) -> Path:
+        """Return where the bytes of an arriving file are collected, also after a restart."""
+        return self._archives.scratch / f"{_download_id(record)}.part"
+
+    def fetch(
+        self, record: FileRecord, *, origin: FileFetcher | None = None, shareable: bool = True
+    ) -> PartialDownload:
+        """Return the download of a file, starting it if none is running.
+
+        It continues if all clients disconnect, so that the next one finds the whole file. `origin`
+        is asked in place of upstream. Unless `shareable`, peers and the bucket are neither asked
+        for the file nor offered it. The call that starts a download decides both.
+        """
+        download = self._running.get(_download_id(record))
+        if download is None:
+            if self._audience is not None:
+                self._audience.before_download(record)
+            part, error = self._part(record), self._origin_error(record)
+            request = FileRequest(record, part, self._max_size, origin, shareable, error)
+            download = self._running[_download_id(record)] = PartialDownload(record.key)
+            self._none_running.clear()
+            self._traffic.start_download(record.key)
+            self._run_in_background(
+                asyncio.create_task(self._run(request, download), name=f"fetch {record.filename}")
+            )
+        return download
+
+    def _run_in_background(self, task: asyncio.Task[None]) -> None:
+        """Keep a reference to a task until it ends; `close` cancels it."""
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def wait_for_follow_ups(self) -> None:
+        """Wait for the follow-ups of the files that are stored by now, not for later ones."""
+        if self._following_up:
+            await asyncio.wait(set(self._following_up))
+
+    async def close(self) -> None:
+        """Cancel all downloads and end their threads; the partial files stay, to be resumed."""
+        while self._tasks:
+            for task in self._tasks:
+                task.cancel()
+            # Not `gather`: for finished tasks it returns before they have left the set.
+            await asyncio.wait(self._tasks)
+        # A slow upload is not waited for. A new pool has no threads until it is used.
+        self._storing.shutdown(wait=False, cancel_futures=True)
+        self._storing = ThreadPoolExecutor(STORING_THREADS, "store")
+
+    async def _run(self, request: FileRequest, download: PartialDownload) -> None:
+        record = request.record
+        try:
+            download.finish(await self._download(request, download))
+            if self._follow_ups and record.index_url == OWN_INDEX:
+                task = asyncio.create_task(self._follow_up(record))
+                self._run_in_background(task)
+                self._following_up.add(task)
+                task.add_done_callback(self._following_up.discard)
+        except DpipError as error:
+            # Messages may contain a hash or a time, so equal errors are grouped by slug.
+            extra = {"cause": f"fetching {record.filename}: {error.slug}"}
+            extra["fault"] = error.context.get("fault", "")
+            log.warning("fetching %s failed: %s", record.filename, error.message, extra=extra)
+            download.finish(error)
+        except asyncio.CancelledError:
+            stopped = f"fetching {record.filename} was stopped"
+            download.finish(UpstreamUnavailable(stopped, retry_after=0))
+            raise
+        finally:
+            del self._running[_download_id(record)]
+            if not self._running:
+                self._none_running.set()
+
+    async def _follow_up(self, record: FileRecord) -> None:
+        """Call the follow-ups. Running downloads go first, unless a page lacks the file's hash."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(MAX_FOLLOW_UP_DELAY if record.sha256 else 0):
+                await self._none_running.wait()
+        for follow_up in self._follow_ups:
+            await follow_up(record)
+
+    async def _download(self, request: FileRequest, download: PartialDownload) -> StoredArchive:
+        readers = [reader for source in self._sources if (reader := source.open(request))]
+        transfer = FileTransfer(request, readers, download, self.editions, self._timeouts)
+        stored, sizes = None, transfer.sizes
+        try:
+            stored = await self._transfer(request.record, download, transfer)
+            # What an earlier download has left counts for the source that completed it.
+            sizes[transfer.source] += stored.size - sizes.total()
+        finally:
+            for reader in readers:
+                await reader.close(None if stored is None else sizes[reader.name])
+        reason = transfer.miss_reason
+        self._traffic.count_download(sizes, reason, self._now())
+        log.debug("%s: bytes by source: %s; %s", request.record.filename, dict(sizes), reason)
+        return stored
+
+    async def _transfer(
+        self, record: FileRecord, download: PartialDownload, transfer: FileTransfer
+    ) -> StoredArchive:
+        download.resumed = self._part(record).exists()
+        if record.sha256 is None and download.resumed:
+            # Without a hash, nothing proves that the old part belongs to the same file.
+            await self._drop_part(record, download)
+        for attempt in range(1, MAX_ATTEMPTS + 1):
+            try:
+                found = await transfer.run()
+                if not isinstance(found, StoredCopy):
+                    return await self._store(record, found.sha256, found.cid, transfer.source)
+                await self._record(record, found.archive, found.cid, transfer.source)
+            except UpstreamInvalid as error:
+                is_temporary = is_retryable(error) and _download_id(record) not in self._invalid
+                again = download.resumed or is_temporary
+                again = again and not download.has_readers and attempt < MAX_ATTEMPTS
+                if not download.has_readers:
+                    download.restart()
+                await self._drop_part(record, download)
+                if not again:
+                    if is_retryable(error):
+                        await self._note_invalid(record, error)
+                    raise
+            else:
+                return found.archive
+        raise AssertionError("the last try returns or raises")
+
+    async def _drop_part(self, record: FileRecord, download: PartialDownload) -> None:
+        """Delete a partial file that is wrong or unused; clients may have received bytes of it."""
+        if download.resumed or download.has_readers:
+            await self.editions.increment(download.key)
+        download.resumed = False
+        await asyncio.to_thread(delete_part, self._part(record))
+
+    async def _note_invalid(self, record: FileRecord, error: UpstreamInvalid) -> None:
+        """Remember that upstream's file has a wrong hash, to wait longer before each retry.
+
+        Its page is expired as well: the file may have been replaced.
+        """
+        await asyncio.wrap_future(self._catalog.expire_page_of(record))
+        before = self._invalid.pop(_download_id(record), None)
+        times = before.times + 1 if before else 1
+        self._invalid[_download_id(record)] = _InvalidFile(times, self._now(), error.message)
+
+    def _origin_error(self, record: FileRecord) -> DpipError | None:
+        """Return the error for a file whose origin is not asked again yet, or None."""
+        previous = self._invalid.get(_download_id(record))
+        seconds = previous.retry_in(self._now()) if previous else 0.0
+        if previous is None or seconds <= 0:
+            return None
+        return UpstreamInvalid(
+            f"{previous.message}. Repeated failures: next attempt in {seconds:.0f} s"
+        )
+
+    async def _store(self, record: FileRecord, sha256: str, cid: str, origin: str) -> StoredArchive:
+        part = self._part(record)
+        if record.sha256 is not None and sha256 != record.sha256:
+            raise UpstreamInvalid(
+                f"{record.filename}: hash mismatch: expected SHA-256 {record.sha256}, got"
+                f" {sha256}; the file was not stored",
+                retry_after=0,
+                fault="wrong-hash",
+            )
+        if record.sha256 is None and not await asyncio.to_thread(is_sound, part):
+            raise UpstreamInvalid(
+                f"{record.filename} is damaged, and the index gives no hash; it was not stored",
+                retry_after=0,
+            )
+        if record.other_hashes and (name := await asyncio.to_thread(wrong_hash, part, record)):
+            raise UpstreamInvalid(
+                f"{record.filename}: hash mismatch: its {name} differs from the index; the file was"
+                " not stored",
+                retry_after=0,
+                fault="wrong-hash",
+            )
+        self._invalid.pop(_download_id(record), None)
+        if self._audience is not None:
+            await self._audience.before_storing(record, sha256)
+        with disk_errors(part):
+            whole = await self._put(record, sha256)
+        await self._record(record, whole, cid, origin)
+        return whole
+
+    async def _put(self, record: FileRecord, sha256: str) -> StoredArchive:
+        """Move a verified file into the store. Clients do not wait for a slow upload."""
+        part, download = self._part(record), self._running[_download_id(record)]
+        loop, size = asyncio.get_running_loop(), part.stat().st_size
+        timer = loop.call_later(self._timeouts.storing, download.release, part, size)
+        try:
+            put = self._archives.put
+            return await loop.run_in_executor(self._storing, put, part, sha256, record.filename)
+        finally:
+            timer.cancel()
+
+    async def _record(self, record: FileRecord, file: StoredArchive, cid: str, origin: str) -> None:
+        stored = ArchiveRecord(
+            file.sha256, record.filename, file.size, cid=cid, origin=origin, stored_at=self._now()
+        )
+        await asyncio.wrap_future(self._catalog.put_archive(stored, record))
+
+
+def _download_id(record: FileRecord) -> str:
+    """Return what identifies a download. Any index can claim any hash, so indexes share none."""
+    if record.index_url == OWN_INDEX:
+        return record.key
+    return f"{record.key}-{hashlib.sha256(record.index_url.encode()).hexdigest()[:16]}"

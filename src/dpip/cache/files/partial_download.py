@@ -1,0 +1,394 @@
+"""Partial downloads: a growing file on disk that many clients read.
+
+The downloader appends to the file and calls `advance`. Each client has its own read position, so a
+slow one delays nobody and a late one misses nothing. The last byte is held back until the hash is
+verified, so that no client gets a complete wrong file. Clients get their first bytes after a short
+delay: a file that is complete by then is verified before, and can be downloaded again unnoticed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import enum
+import hashlib
+import logging
+import os
+import struct
+import zlib
+from math import inf
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.base.system.files import open_shared, read_at, remove
+from dpip.home import disk_errors
+from dpip.ipfs.disk.archive_store import StoredArchive
+from dpip.ipfs.unixfs.importer import FileHasher
+from dpip.simple.repository import FileUnreadable
+
+if TYPE_CHECKING:
+    import sqlite3
+    from collections.abc import AsyncIterator, Callable
+    from pathlib import Path
+    from typing import BinaryIO
+
+    from dpip.store.catalog.catalog import Catalog
+
+
+SEND_SIZE = 256 * 1024
+
+
+class PartialDownload:
+    """State of one download. `size` is the total in bytes once upstream has sent it.
+
+    Clients get the first bytes `check_delay` seconds after the start, and this `edition`.
+    """
+
+    def __init__(self, key: str) -> None:
+        self.key = key
+        self.size: int | None = None
+        self.written = 0
+        """The bytes at the start of the file that come from trusted sources."""
+        self.preview = b""
+        """Bytes that clients get from memory, while those in the file are not trusted."""
+        self._preview_offset = 0
+        self.edition = 0
+        self.check_delay = 0.0
+        self.resumed = False
+        """Whether the file continues an earlier download, whose bytes clients may have."""
+        self.has_readers = False
+        """Whether clients may have bytes of the file, so that it cannot be restarted unnoticed."""
+        self._started = 0.0
+        self._is_released = False
+        self._part: Path | None = None
+        self._outcome: StoredArchive | DpipError | None = None
+        self._changed = asyncio.Event()
+
+    def start(self, part: Path, size: int | None) -> None:
+        """Set the path and the total size; called when upstream starts to send."""
+        if self._part is None:
+            self._started = asyncio.get_running_loop().time()
+        self._part, self.size = part, size
+        self._wake()
+
+    def restart(self) -> None:
+        """Discard everything received so far. Only allowed without readers."""
+        assert not self.has_readers, "clients have received data"
+        self._part, self.size, self.written, self.preview = None, None, 0, b""
+
+    def advance(self, written: int) -> None:
+        """Report that the first `written` bytes can be read."""
+        self.written = written
+        self._wake()
+
+    def set_preview(self, offset: int, data: bytes) -> None:
+        """Let clients have `data` as the bytes at `offset`. It must not include the last byte."""
+        self._preview_offset, self.preview = offset, data
+        self._wake()
+
+    def matches_preview(self, part: Path) -> bool:
+        """Return whether a complete file has the bytes that clients got as a preview."""
+        if not self.preview:
+            return True
+        with disk_errors(part), open_shared(part) as file:
+            file.seek(self._preview_offset)
+            return file.read(len(self.preview)) == self.preview
+
+    def release(self, part: Path, size: int) -> None:
+        """Let clients read all of a verified file that is not stored yet."""
+        self._is_released, self.check_delay, self.written = True, 0.0, size
+        self.start(part, size)
+
+    def finish(self, outcome: StoredArchive | DpipError) -> None:
+        """End the download with the verified file, or with an error."""
+        self._outcome = outcome
+        if isinstance(outcome, StoredArchive):
+            self.written = outcome.size
+        self._wake()
+
+    async def wait_started(self) -> StoredArchive | None:
+        """Wait until clients may read (None) or the download has ended; raises its error."""
+        while self._outcome is None:
+            changed, wait = self._changed, None
+            # An empty file has no last byte that could be held back.
+            if self._part is not None and self.check_delay < inf and self.size != 0:
+                wait = self._started + self.check_delay - asyncio.get_running_loop().time()
+                if wait <= 0:
+                    self.has_readers = True
+                    return None
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(wait):
+                    await changed.wait()
+        if isinstance(self._outcome, DpipError):
+            raise self._outcome
+        return self._outcome
+
+    async def wait_finished(self) -> StoredArchive:
+        """Wait for the verified file; raises the error of the download."""
+        while self._outcome is None:
+            await self._changed.wait()
+        if isinstance(self._outcome, DpipError):
+            raise self._outcome
+        return self._outcome
+
+    async def chunks(self) -> AsyncIterator[bytes]:
+        """Yield the file from its first byte; ends only if the file is complete and verified."""
+        position, file = 0, None
+        with contextlib.ExitStack() as opened:
+            while not isinstance(self._outcome, DpipError):
+                changed, is_verified = self._changed, self._is_released or self._outcome is not None
+                readable = self.written - (0 if is_verified else 1)
+                if position < readable:
+                    # Not earlier: a file without trusted bytes may be replaced by another.
+                    file = file or opened.enter_context(await self._open())
+                    file.seek(position)
+                    if not (chunk := file.read(min(SEND_SIZE, readable - position))):
+                        raise FileUnreadable("the file was replaced during the download")
+                elif is_verified:
+                    return
+                elif not (chunk := self.preview[position - self._preview_offset :]):
+                    await changed.wait()
+                    continue
+                position += len(chunk)
+                yield chunk
+            raise self._outcome
+
+    async def _open(self) -> BinaryIO:
+        """Open the partial file, or the stored archive that it has become."""
+        while True:
+            changed, outcome = self._changed, self._outcome
+            if isinstance(outcome, DpipError):
+                raise outcome
+            try:
+                if outcome is not None:
+                    return outcome.open()
+                assert self._part is not None, "chunks() before begun()"
+                return open_shared(self._part)
+            except FileNotFoundError:
+                if outcome is not None:
+                    # Not FileNotFound, after which installers do not retry.
+                    raise FileUnreadable("the file was deleted during the download") from None
+            except OSError as error:
+                raise FileUnreadable(f"the file cannot be opened: {error.strerror}") from None
+            # The file is renamed shortly before the outcome is set.
+            await changed.wait()
+
+    def _wake(self) -> None:
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
+
+
+# Editions: an interrupted client keeps its part of a file and requests the rest. If bytes that were
+# sent are wrong, or can no longer be verified, the file gets a new edition: its ETag changes, and
+# ranges are only sent to clients that have the new one (`simple/server/file_responses.py`).
+# Editions are stored, because a client may resume weeks later.
+
+
+log = logging.getLogger(__name__)
+_PREFIX = "edition:"
+_BEHIND = "edition;"
+"""Sorts directly after all keys with the prefix."""
+
+
+class Editions:
+    """Edition numbers of files by key, cached in memory. Most files stay at edition 0."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+        rows = catalog.read("SELECT key, value FROM marks WHERE key>? AND key<?", _PREFIX, _BEHIND)
+        self._numbers = {key.removeprefix(_PREFIX): int(value) for key, value in rows}
+
+    def get(self, key: str) -> int:
+        """Return the current edition of a file."""
+        return self._numbers.get(key, 0)
+
+    async def increment(self, key: str) -> None:
+        """Start a new edition, because bytes that were sent may be wrong."""
+        number = self._numbers[key] = self.get(key) + 1
+
+        def write(connection: sqlite3.Connection) -> None:
+            connection.execute("REPLACE INTO marks VALUES (?,?)", (_PREFIX + key, str(number)))
+
+        try:
+            await asyncio.wrap_future(self._catalog.write(write))
+        except DpipError as error:
+            log.warning("cannot store the edition of %s: %s", key, error.message)
+
+
+# Writing: received data goes to disk, SHA-256 and CID in one pass. While one batch is written and
+# hashed in threads (which releases the GIL), the next one is collected. The length and CRC-32 of
+# each batch are stored in a second file: after a power failure they show which part is intact.
+# Untrusted bytes, and all after them, get no checksums, so that no later download sends them on.
+
+
+MAX_BUFFERED = 2**19
+"""Bytes of a download that wait for the disk. A tool may start fifty downloads at once."""
+READ_SIZE = 2**20
+_SUM = struct.Struct("<II")
+
+
+class PartState(enum.Enum):
+    """What an earlier download left on disk."""
+
+    NOTHING = "no data"
+    INTACT = "all checksums match"
+    DAMAGED = "damaged data was cut off"
+    UNKNOWN = "data without checksums: only the whole file can be verified"
+
+
+class PartWriter:
+    """Appends to a partial file and hashes it. `advanced` gets the size of its trusted part."""
+
+    def __init__(self, part: Path, advanced: Callable[[int], None]) -> None:
+        self._path = part
+        self._file = _open_part(part)
+        self._checksums = _open_part(_sums_of(part))
+        self._sha256 = hashlib.sha256()
+        self._content = FileHasher()
+        self._advanced = advanced
+        self._waiting: list[bytes] = []
+        self._waiting_size = 0
+        self._flush: asyncio.Task[None] | None = None
+        self._has_room = asyncio.Event()
+        self._written = 0
+        self._trusted: int | None = None
+        """The offset of the first untrusted byte."""
+        self.received = 0
+        """Bytes received, including those of earlier downloads; valid after a cancelled `write`."""
+        self.found = PartState.NOTHING
+        """Set by `resume`."""
+
+    @property
+    def has_untrusted(self) -> bool:
+        """Whether the file has bytes of an untrusted source."""
+        return self._trusted is not None
+
+    async def resume(self) -> None:
+        """Verify and hash the data of an earlier download."""
+        is_new = not (self._file.tell() or self._checksums.tell())
+        size = 0 if is_new else await asyncio.to_thread(self._check)
+        for offset in range(0, size, READ_SIZE):
+            data = read_at(self._file.fileno(), READ_SIZE, offset)
+            await asyncio.to_thread(self._hash, data)
+        self._advanced(size)
+        self.received = self._written = size
+
+    def _check(self) -> int:
+        """Cut off damaged data; return the remaining size."""
+        part, sums = self._file.fileno(), self._checksums.fileno()
+        size, noted = os.fstat(part).st_size, read_at(sums, os.fstat(sums).st_size, 0)
+        if not noted:
+            self.found = PartState.UNKNOWN if size else PartState.NOTHING
+            return size
+        # Clients only get bytes whose checksum is written, so the rest can be cut off.
+        notes = len(noted) // _SUM.size
+        right = count = 0
+        for length, checksum in _SUM.iter_unpack(noted[: notes * _SUM.size]):
+            data = read_at(part, length, right)
+            if len(data) != length or zlib.crc32(data) != checksum:
+                break
+            right, count = right + length, count + 1
+        self.found = PartState.INTACT if count == notes else PartState.DAMAGED
+        os.ftruncate(part, right)
+        os.ftruncate(sums, count * _SUM.size)
+        return right
+
+    async def write(self, data: bytes, *, is_trusted: bool = True) -> None:
+        """Add received data; waits only if too much is buffered.
+
+        Raises DiskFull or HomeNotWritable, possibly for data of an earlier call.
+        """
+        if not is_trusted and self._trusted is None:
+            self._trusted = self.received
+        self._waiting.append(data)
+        self._waiting_size += len(data)
+        self.received += len(data)
+        if self._flush is not None and self._flush.done():
+            self._flush.result()
+            self._flush = None
+        self._flush = self._flush or asyncio.create_task(self._write_waiting())
+        if self._waiting_size >= MAX_BUFFERED:
+            self._has_room.clear()
+            await self._has_room.wait()
+
+    async def sha256(self) -> str:
+        """Write the buffered data; return the SHA-256 of the file so far, in hexadecimal."""
+        if self._flush is not None:
+            # The caller may be cancelled, but not the write.
+            await asyncio.shield(self._flush)
+        return self._sha256.hexdigest()
+
+    async def finish(self) -> tuple[str, str]:
+        """Complete the file; return the SHA-256 in hexadecimal, and the CID."""
+        sha256 = await self.sha256()
+        content = await asyncio.to_thread(self._content.finish)
+        self._file.close()
+        self._checksums.close()
+        _sums_of(self._path).unlink(missing_ok=True)
+        return sha256, str(content.cid)
+
+    async def close(self) -> None:
+        """Close the files. Of an unfinished download, the trusted part is kept."""
+        if self._flush is not None:
+            await asyncio.wait([self._flush])
+            self._flush.exception()
+        if self._file.closed:
+            return
+        with contextlib.suppress(OSError):
+            with self._file, self._checksums:
+                if self._trusted is not None:
+                    self._file.truncate(self._trusted_of(self._written))
+                is_empty = not self._file.seek(0, os.SEEK_END)
+            if is_empty:
+                delete_part(self._path)
+
+    async def _write_waiting(self) -> None:
+        try:
+            while self._waiting:
+                data = b"".join(self._waiting)
+                self._waiting, self._waiting_size = [], 0
+                self._has_room.set()
+                await self._write_and_hash(data)
+        finally:
+            self._has_room.set()
+
+    async def _write_and_hash(self, data: bytes) -> None:
+        await asyncio.to_thread(self._append_and_hash, data)
+        self._written += len(data)
+        self._advanced(self._trusted_of(self._written))
+
+    def _trusted_of(self, size: int) -> int:
+        return size if self._trusted is None else min(size, self._trusted)
+
+    def _append_and_hash(self, data: bytes) -> None:
+        self._append(data)
+        self._hash(data)
+
+    def _hash(self, data: bytes) -> None:
+        # Leaves are hashed in threads of their own: start them first.
+        self._content.update(data)
+        self._sha256.update(data)
+
+    def _append(self, data: bytes) -> None:
+        view = memoryview(data)
+        trusted = view[: max(0, self._trusted_of(self._written + len(data)) - self._written)]
+        with disk_errors(self._path):
+            while view:
+                view = view[self._file.write(view) :]
+            if trusted:
+                self._checksums.write(_SUM.pack(len(trusted), zlib.crc32(trusted)))
+
+
+def _open_part(path: Path) -> BinaryIO:
+    with disk_errors(path):
+        return path.open("ab+", buffering=0)
+
+
+def delete_part(part: Path) -> None:
+    """Delete a partial file and its checksums, if they exist."""
+    remove(part)
+    remove(_sums_of(part))
+
+
+def _sums_of(part: Path) -> Path:
+    return part.with_suffix(".sums")

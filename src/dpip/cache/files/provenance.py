@@ -1,0 +1,79 @@
+"""Store provenance objects (PEP 740), so that they are available offline.
+
+Pages keep the provenance URL of their index, as the standard requires. An object is stored
+unchanged after the first request: it is small, belongs to one file, and is signed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.cache.protocols import fetcher_for
+from dpip.simple.provenance import Provenance
+from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid
+
+if TYPE_CHECKING:
+    from dpip.cache.protocols import FileFetcher
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+
+log = logging.getLogger(__name__)
+MAX_SIZE = 4 * 2**20
+"""Maximum size of an object in bytes; most have about 10 kB."""
+
+_decoder = msgspec.json.Decoder(Provenance)
+
+
+class ProvenanceStore:
+    """Provenance objects by file, from the catalog or from the URL on the page."""
+
+    def __init__(self, catalog: Catalog, upstream: FileFetcher, *, offline: bool = False) -> None:
+        self._catalog = catalog
+        self._upstream = upstream
+        self._offline = offline
+
+    def stored(self, key: str, filename: str) -> bytes | None:
+        """Return the stored provenance of a file, or None."""
+        return self._catalog.provenance(key, filename)
+
+    async def get(self, key: str, filename: str) -> bytes:
+        """Return the provenance of a listed file.
+
+        Raises FileNotFound if it has none, NotStored, UpstreamUnavailable, UpstreamInvalid.
+        """
+        stored = self.stored(key, filename)
+        if stored is not None:
+            return stored
+        record = self._catalog.file(key, filename)
+        if record is None or record.provenance is None:
+            raise FileNotFound(f"there is no provenance of {filename[:200]!r}")
+        return await self.fetch(record)
+
+    async def fetch(self, record: FileRecord) -> bytes:
+        """Download the provenance of a file and store it."""
+        url = record.provenance or ""
+        if self._offline:
+            raise NotStored(
+                f"the provenance of {record.filename} is not stored, and the node is offline"
+            )
+        body = await fetcher_for(self._upstream, record).read(url, MAX_SIZE)
+        try:
+            _decoder.decode(body)
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+            raise UpstreamInvalid(f"{url} is not a provenance object: {error}") from None
+        await asyncio.wrap_future(self._catalog.put_provenance(record.key, record.filename, body))
+        return body
+
+    async def prefetch(self, record: FileRecord) -> None:
+        """Store the provenance of a downloaded file, if it is available."""
+        if not (record.provenance or "").startswith(("https://", "http://")):
+            return
+        try:
+            await self.get(record.key, record.filename)
+        except DpipError as error:
+            log.info("no provenance for %s: %s", record.filename, error.message)

@@ -1,0 +1,360 @@
+"""Which files and blocks are private: those of projects that do not come from the public index.
+
+A project is private if it was uploaded here, or if the routing table gives it another source than
+the default one. `node/access/private_packages.py` checks who may read them.
+
+`PrivateFiles.is_private` is the one answer to whether a hash may be public: for the node, and for
+the commands that publish. The keys of private files are held in memory, so a public file costs no
+query. Such a key is only a candidate, because a public index may have the same file: for candidates
+the catalog decides.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import threading
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from dpip.cache.protocols import fetcher_for
+from dpip.ipfs.cid import DAG_PB, RAW
+from dpip.ipfs.disk.archive_store import is_sha256
+from dpip.ipfs.disk.leaves import RestrictedBlockstore
+from dpip.ipfs.errors import InvalidBlock, NotFound
+from dpip.ipfs.unixfs.dag import children, get
+from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.owner_files import OwnerFiles, ReaderFiles
+
+if TYPE_CHECKING:
+    import sqlite3
+    from collections.abc import Callable, Collection, Iterable
+
+    from dpip.cache.protocols import FileFetcher
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.simple.routing import Routes
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.databases import Databases
+
+
+_PUBLIC = "public "
+"""Prefix of the catalog's marks for private files that are also on a public index."""
+_END = "-~"
+"""Appended to a prefix, sorts after every name that starts with the prefix and a hyphen."""
+_SHA256 = bytes.fromhex("1220")
+"""Prefix of a SHA-256 in a multihash: the code of the function, and the length."""
+
+
+class HiddenParts:
+    """Blocks of files that some clients must not read, unless another file has them too.
+
+    Clients that follow links from a file that they may read get such a block. Those that guess its
+    CID, to find out what a hidden file contains, do not.
+    """
+
+    def __init__(self) -> None:
+        self._parts: set[int] = set()
+        """Hashes of multihashes."""
+        self._linked: set[int] = set()
+        """The subset that a served block links to."""
+
+    def __len__(self) -> int:
+        return len(self._parts)
+
+    def __contains__(self, cid: CID) -> bool:
+        part = hash(cid.multihash)
+        return part in self._parts and part not in self._linked
+
+    def add_below(self, store: Blockstore, root: CID) -> None:
+        """Add all blocks that a root links to, directly or not."""
+        nodes = [root]
+        while nodes:
+            cid = nodes.pop()
+            with suppress(NotFound):
+                for child in children(cid, get(store, cid)):
+                    part = hash(child.multihash)
+                    if part not in self._parts and child.codec != RAW:
+                        nodes.append(child)
+                    self._parts.add(part)
+
+    def note_served(self, cid: CID, data: bytes) -> None:
+        """Reveal the blocks that a served block links to."""
+        if self._parts and cid.codec == DAG_PB:
+            with suppress(InvalidBlock):
+                self._linked |= self._parts & {
+                    hash(child.multihash) for child in children(cid, data)
+                }
+
+
+class PrivateFiles:
+    """The private files of a home. `is_private` returns whether a project is private.
+
+    The methods that add must run in the event loop; the rest is thread-safe.
+    """
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        archives: Archives,
+        is_private: Callable[[str], bool],
+        owner_files: OwnerFiles,
+        reader_files: ReaderFiles,
+    ) -> None:
+        self._reader_files = reader_files
+        self.owner_files = owner_files
+        """They are private too, and not even for readers."""
+        self._catalog = catalog
+        self._archives = archives
+        self._is_private_project = is_private
+        self._keys: set[str] = set()
+        """Keys and SHA-256 hashes of the candidates."""
+        self._roots: dict[bytes, str] = {}
+        """Multihash of each root block of a candidate to its SHA-256."""
+        self._found: set[str] = set()
+        """Candidates whose blocks are in `_roots` and `parts`."""
+        self.parts = HiddenParts()
+        """The blocks of all private files."""
+        self.owner_parts = HiddenParts()
+        """The blocks of the files that only the owner may read."""
+        self._scanning = threading.Lock()
+        self._scanned: tuple[int, int] | None = None
+        """State of the store and of `_keys` at the last `scan_blocks`."""
+        self._table: frozenset[tuple[str, str]] = frozenset()
+        """Routes whose files are in `_keys`, as ranges of names."""
+        self._everything = False
+        """Whether all projects are private, because the default source is not the public index."""
+        self.add(reader_files)
+
+    @classmethod
+    def of(cls, databases: Databases, archives: Archives) -> PrivateFiles:
+        """Return the private files of a home, by its present routes and uploads."""
+        routes, home = databases.routes(), databases.home.root
+        files = cls(
+            databases.catalog,
+            archives,
+            lambda name: routes.source_of(name) != DEFAULT_SOURCE,
+            OwnerFiles(home),
+            ReaderFiles(home),
+        )
+        files.add(databases.private.all_hashes())
+        files.add_routes(routes)
+        return files
+
+    def __bool__(self) -> bool:
+        """Return whether there may be private files."""
+        return bool(self._keys or self.owner_files) or self._everything
+
+    def add(self, keys: Iterable[str]) -> None:
+        """Add private files by key or SHA-256."""
+        for key in keys:
+            self._keys.add(key)
+            if is_sha256(key):
+                # A small file is a single block.
+                self._roots[_SHA256 + bytes.fromhex(key)] = key
+
+    def add_page(self, files: Iterable[FileRecord]) -> None:
+        """Add the files of a private project's page. Must be called before the page is served."""
+        self.add(key for file in files for key in (file.key, file.sha256) if key)
+
+    async def mark(self, hashes: Collection[str]) -> None:
+        """Add archives durably, before they are stored. Raises DiskFull and HomeNotWritable."""
+
+        def write() -> None:
+            for sha256 in hashes:
+                self._reader_files.add(sha256)
+            self._reader_files.sync()
+
+        self.add(hashes)
+        await asyncio.to_thread(write)
+
+    def restore_marks(self) -> None:
+        """Write deleted marks again. Raises DiskFull and HomeNotWritable."""
+        self.owner_files.restore()
+        self._reader_files.restore()
+
+    async def add_download(self, file: FileRecord, sha256: str) -> None:
+        """Mark a downloaded file if its project is private; its page may not have had the hash."""
+        if self._is_private_project(file.project):
+            await self.mark([sha256])
+
+    def add_routes(self, routes: Routes) -> None:
+        """Add the files of all projects that a routing table makes private.
+
+        Costs one query per new route, independent of the size of the catalog.
+        """
+        self._everything = routes.default != DEFAULT_SOURCE
+        names = {name for name, source in routes.names.items() if source != DEFAULT_SOURCE}
+        stems = {stem for stem, source in routes.prefixes.items() if source != DEFAULT_SOURCE}
+        table = frozenset({*((name, name) for name in names), *((stem, _END) for stem in stems)})
+        for first, last in table - self._table:
+            until = last if last == first else first + _END
+            self.add(self._catalog.file_keys(first, until))
+        self._table = table
+
+    def is_private(self, key: str) -> bool:
+        """Return whether the file with this key or SHA-256 is private."""
+        is_candidate = self._has_key(key) or self._everything
+        return key in self.owner_files or (is_candidate and not self._is_public(key))
+
+    def _has_key(self, key: str) -> bool:
+        return key in self._keys or key in self._reader_files
+
+    def blocks_for_indexes(self, archives: Archives) -> RestrictedBlockstore:
+        """Return the store for others' indexes. They can link to any CID, and so publish it."""
+        return RestrictedBlockstore(archives, archive=self.is_private, block=self._is_whole_file)
+
+    def _is_whole_file(self, cid: CID) -> bool:
+        """Return whether a block is all of a private file, so that lock files have its hash."""
+        key = cid.multihash.removeprefix(_SHA256).hex()
+        return (key in self._keys or key in self.owner_files) and self.is_private(key)
+
+    def is_owner_block(self, cid: CID) -> bool:
+        """Return whether a block belongs only to files that only the owner may read."""
+        return bool(self.owner_files) and (cid in self.owner_parts or self._is_owner_root(cid))
+
+    def _is_owner_root(self, cid: CID) -> bool:
+        archive = self._archives.published_as(cid)
+        sha256 = archive.sha256 if archive else self._roots.get(cid.multihash)
+        # A small file is a single block.
+        return (sha256 or cid.multihash.removeprefix(_SHA256).hex()) in self.owner_files
+
+    def is_private_block(self, cid: CID) -> bool:
+        """Return whether a block is known to belong only to private files."""
+        if self.owner_files and self._is_owner_root(cid):
+            return True
+        sha256 = self._roots.get(cid.multihash)
+        if sha256 is None and self._everything:
+            archive = self._archives.published_as(cid)
+            sha256 = None if archive is None else archive.sha256
+        if sha256 is not None:
+            return self.is_private(sha256)
+        return cid in self.parts
+
+    @property
+    def version(self) -> int:
+        """A number that grows with every private file or block that becomes known."""
+        return len(self._keys) + len(self.owner_files) + len(self._roots) + len(self.parts)
+
+    def scan_blocks(self) -> None:
+        """Find the blocks of private files that were added to the block store.
+
+        Costs one query if the store is unchanged. Otherwise one for each private file not found
+        yet, and reading the tree of each new one.
+        """
+        with self._scanning:
+            self._scan()
+
+    def _scan(self) -> None:
+        now = (self._archives.newest(), len(self._keys) + len(self.owner_files))
+        if now == self._scanned:
+            return
+        for sha256 in (*self._keys, *self.owner_files):
+            archive = None if sha256 in self._found else self._archives.find(sha256)
+            if archive is None:
+                continue
+            self._found.add(sha256)
+            for root in (archive.root, archive.profile, archive.recipe):
+                if root is not None:
+                    self._roots[root.multihash] = sha256
+            if archive.recipe is not None:
+                self.parts.add_below(self._archives.store, archive.recipe)
+                if sha256 in self.owner_files:
+                    self.owner_parts.add_below(self._archives.store, archive.recipe)
+        self._scanned = now
+
+    def public_listing(self, key: str) -> FileRecord | None:
+        """Return a file as a public page lists it, or None."""
+        files = self._catalog.files_with_key(key)
+        return next(filter(self._is_on_public_page, files), None)
+
+    def _is_on_public_page(self, file: FileRecord) -> bool:
+        # A name that was private until lately still has the records of its former source.
+        page = self._catalog.page_record(file.project)
+        is_listed = self._catalog.tombstone(file)[0] is None
+        is_of_upstream = page is not None and page.source == DEFAULT_SOURCE
+        return is_listed and is_of_upstream and not self._is_private_project(file.project)
+
+    def any_listing(self, key: str) -> FileRecord | None:
+        """Return a file as a page of the node's own index lists it, or None."""
+        return self.public_listing(key) or next(iter(self._catalog.files_with_key(key)), None)
+
+    async def mark_public(self, key: str) -> None:
+        """Remember that a public index has the content of a file."""
+
+        def write(connection: sqlite3.Connection) -> None:
+            connection.execute("REPLACE INTO marks VALUES (?,'')", (_PUBLIC + key,))
+
+        await asyncio.wrap_future(self._catalog.write(write))
+
+    def _is_public(self, key: str) -> bool:
+        public = [
+            not self._is_private_project(project) for project, _ in self._catalog.listings(key)
+        ]
+        if public and all(public) and not self._has_key(key):
+            return True
+        mark = "SELECT 1 FROM marks WHERE key=?"
+        return any(public) and bool(self._catalog.read(mark, _PUBLIC + key))
+
+
+# Any index can list any hash, and lock files contain the hashes of private files. So a private file
+# only becomes public if it can be downloaded from the public index that lists it.
+
+
+class PublicCopies:
+    """Checks whether a private file is also on a public index, by downloading it from there.
+
+    Files larger than `max_size` bytes stay private.
+    """
+
+    def __init__(
+        self,
+        private_files: PrivateFiles,
+        upstream: FileFetcher,
+        *,
+        max_size: int,
+        offline: bool = False,
+    ) -> None:
+        self._private_files = private_files
+        self._upstream = upstream
+        self._max_size = max_size
+        self._offline = offline
+        self._downloads: dict[str, asyncio.Task[None]] = {}
+
+    async def is_public(self, key: str) -> bool:
+        """Return whether a private file is also public. Raises the errors of the download."""
+        if not await self._has_copy(key, self._private_files.public_listing(key)):
+            return False
+        await self._private_files.mark_public(key)
+        return True
+
+    async def release(self, key: str) -> bool:
+        """Return whether the node's own index has a file of the owner too, and unmark it if so."""
+        return await self._has_copy(key, self._private_files.any_listing(key))
+
+    async def _has_copy(self, key: str, record: FileRecord | None) -> bool:
+        # Files of a subscribed IPFS index may come from our own blocks, which proves nothing.
+        is_remote = record is not None and record.url.startswith(("https://", "http://"))
+        if record is None or not is_remote or self._offline or not is_sha256(key):
+            return False
+        download = self._downloads.get(key)
+        if download is None:
+            download = self._downloads[key] = asyncio.create_task(self._download(record))
+            download.add_done_callback(lambda _: self._downloads.pop(key))
+        await asyncio.shield(download)
+        return True
+
+    async def _download(self, record: FileRecord) -> None:
+        digest, size = hashlib.sha256(), 0
+        async with fetcher_for(self._upstream, record).open_file(record.url) as stream:
+            async for chunk in stream.chunks:
+                digest.update(chunk)
+                size += len(chunk)
+                if size > self._max_size:
+                    raise UpstreamInvalid(f"{record.filename} is too large")
+        if digest.hexdigest() != record.key:
+            raise UpstreamInvalid(f"{record.filename}: the SHA-256 differs from the index")
+        self._private_files.owner_files.discard(record.key)

@@ -1,0 +1,152 @@
+"""Whether a host is down: the one record that pages, files and the status all read.
+
+Every request to a host is noted here, and these follow:
+
+    answering   it has answered a moment ago, so a page that it lets caches keep may be reused
+    doubted     a check of the network has failed; pages are confirmed before use
+    failing     the last request got an error or no response; the same, and the status says so
+    down        that was no response at all; stored files are sent without asking it again
+    silent      somebody has waited for it in vain; for a while, nobody waits who has a fallback
+    lost        it has been down for some seconds; clients are told that retries will not help
+
+A slow host is not down. A tool that would wait for it without dpip also waits with dpip, for as
+long as the host accepts connections.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.errors import DpipError
+from dpip.base.http.async_transport import accepts_connections
+from dpip.simple.repository import NoResponse, UpstreamInvalid, UpstreamUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.base.timeouts import Timeouts
+
+RECENTLY = 5.0
+"""Seconds for which a host that has answered counts as answering, and one that has not as down."""
+SILENCE = 10.0
+"""Seconds for which nobody waits for a host after somebody has done so in vain."""
+SAME_OUTAGE = 20.0
+"""Seconds between two failures that belong to one outage. Tools pause less between retries."""
+
+
+class HostHealth:
+    """What recent requests have shown about one host. Times are those of the monotonic clock."""
+
+    def __init__(self, timeouts: Timeouts) -> None:
+        self._timeouts = timeouts
+        self.address: tuple[str, ConnectionSettings] | None = None
+        """A URL of the host and how it is reached; None for a source without a host."""
+        self.failure: UpstreamUnavailable | None = None
+        """Why the last request has failed; None if it has not."""
+        self.is_doubted = False
+        """Whether the host has not accepted a connection since it last answered."""
+        self.has_failed = asyncio.Event()
+        """Set at each failure, for a task that watches the host."""
+        self.is_watched = False
+        """Whether such a task asks until the host answers. Otherwise failures are forgotten."""
+        self.recoveries = 0
+        """How often that task has found the host back."""
+        self._answered_at = self._failed_at = -inf
+        self._down_since: float | None = None
+        self._silent_until = self._slow_until = -inf
+        self._connecting: asyncio.Task[bool] | None = None
+
+    @property
+    def is_answering(self) -> bool:
+        """Whether the host has answered a moment ago."""
+        return time.monotonic() - self._answered_at < RECENTLY
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the last request got no response, and that is still likely to be so."""
+        is_current = self.is_watched or time.monotonic() - self._failed_at < RECENTLY
+        return self._down_since is not None and is_current
+
+    def is_lost(self, at: float) -> bool:
+        """Return whether the host had been down for longer than a brief outage at some time."""
+        return self._down_since is not None and at - self._down_since > self._timeouts.outage
+
+    def is_silent(self, *, patient: bool) -> bool:
+        """Return whether a client with a fallback should not wait for the host.
+
+        A `patient` client also waits for a host that is only too slow for the others.
+        """
+        until = self._silent_until if patient else max(self._silent_until, self._slow_until)
+        return time.monotonic() < until
+
+    @contextlib.contextmanager
+    def noting(self) -> Iterator[None]:
+        """Note how the request in the block ends."""
+        began = time.monotonic()
+        try:
+            yield
+        except UpstreamUnavailable as error:
+            self.note_failure(error, began)
+            raise
+        except UpstreamInvalid:
+            # That may be a captive portal, or a link that was never followed.
+            raise
+        except DpipError:
+            # "Not found" is an answer too.
+            self.note_answer()
+            raise
+        self.note_answer()
+
+    def note_answer(self) -> None:
+        """Note that the host has answered."""
+        self._answered_at, self.failure, self._down_since = time.monotonic(), None, None
+        self._silent_until = self._slow_until = -inf
+        self.is_doubted = False
+
+    def note_failure(self, error: UpstreamUnavailable, began: float) -> None:
+        """Note that a request has failed which was sent at the time `began`."""
+        now = time.monotonic()
+        is_after_pause = not self.is_watched and began - self._failed_at > SAME_OUTAGE
+        if not isinstance(error, NoResponse):
+            self._down_since = None
+        elif self._down_since is None or is_after_pause:
+            self._down_since = began
+        self.failure, self._failed_at, self._answered_at = error, now, -inf
+        self.has_failed.set()
+
+    def note_silence(self) -> None:
+        """Note that a page was waited for in vain, so that the next ones need not wait as long."""
+        self._silent_until = time.monotonic() + SILENCE
+
+    async def wait_for(self, request: asyncio.Task[Any], seconds: float | None) -> None:
+        """Wait for a request for a page of which a copy is stored. It goes on after the wait.
+
+        With `seconds`, the host counts as slow if it answers no request at all in that time.
+        Without, the wait ends early only if the host turns out to be unreachable.
+        """
+        began = time.monotonic()
+        await asyncio.wait([request], timeout=seconds or self._timeouts.slow_page)
+        if request.done():
+            return
+        if seconds is not None:
+            if self._answered_at < began:
+                self._slow_until = time.monotonic() + SILENCE
+        elif self.is_answering or await self.accepts_connections():
+            await asyncio.wait([request])
+        elif not request.done():
+            self.note_failure(NoResponse("the host does not respond", retry_after=0), began)
+            self.note_silence()
+
+    async def accepts_connections(self) -> bool:
+        """Return whether the host, or the proxy for it, can be reached. Sends no request."""
+        if self.address is None:
+            return False
+        if self._connecting is None or self._connecting.done():
+            connecting = accepts_connections(*self.address, self._timeouts.probe)
+            self._connecting = asyncio.create_task(connecting)
+        return await asyncio.shield(self._connecting)

@@ -1,0 +1,597 @@
+"""The page cache: the one way from a request to a page, whichever way the request came in.
+
+A request names a cache, which is an index, and a client, which is a login. From there on nothing
+differs between a tool behind the proxy and a client of `/simple/`:
+
+1. `freshness.py` decides whether the stored page will do.
+2. If not, the index is asked. All clients that would send the same request wait for one.
+3. Its answer confirms the stored page, replaces it, or is refused because its serial is older.
+4. If there is no answer in time, the stored page is served as stale (`cache/outages.py`).
+
+The catalog is the only copy of a page. Each request reads it, so what a sync, a download or another
+process has written takes effect at once, and nothing has to be told to forget a page.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from dataclasses import dataclass, replace
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.base.errors import DpipError
+from dpip.cache.pages.clients import IndexRefusal
+from dpip.cache.pages.freshness import (
+    CONFIRMED_FOR,
+    FreshnessDecision,
+    PageState,
+    decide,
+    is_older,
+    retry_after,
+)
+from dpip.cache.pages.storing import store_page
+from dpip.cache.protocols import FilteringFetcher
+from dpip.simple.client.index_client import decoded
+from dpip.simple.model import ProjectEntry
+from dpip.simple.page import Page, PageRequest
+from dpip.simple.repository import (
+    AccessDenied,
+    NoResponse,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
+from dpip.simple.response import PageResponse
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.file_records import OWN_INDEX, to_records
+from dpip.store.catalog.records import PageRecord
+from dpip.store.catalog.tombstones import QUARANTINED
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
+
+    from dpip.base.timeouts import Timeouts
+    from dpip.cache.files.restricted_files import PrivateFiles
+    from dpip.cache.pages.clients import NodeClient, PageClient
+    from dpip.cache.pages.writes import PageWrites
+    from dpip.simple.client.index_client import Fetched
+    from dpip.simple.model import Project
+    from dpip.simple.page import PageContent
+    from dpip.store.catalog.catalog import Catalog
+
+log = logging.getLogger(__name__)
+_NOT_FOUND = frozenset({404, 410})
+_LASTING_REFUSALS = frozenset({*_NOT_FOUND, 401, 403, *range(301, 400)})
+"""The statuses after which a tool goes on to its next index, or to another URL."""
+
+
+class OlderPage(UpstreamInvalid):
+    """An index has sent a page with an older serial than that of the stored one."""
+
+
+class StoredAnswer(NamedTuple):
+    """The last answer of an index about a page; `content` is None if there is no such page."""
+
+    record: PageRecord
+    content: PageContent | None
+
+
+class _Running(NamedTuple):
+    task: asyncio.Task[Page]
+    began: float
+
+
+class _Failures(NamedTuple):
+    """The failed requests for one page. They end when its host has recovered."""
+
+    number: int
+    last_at: float
+    last_error: DpipError
+    recoveries: int
+
+
+@dataclass(frozen=True, slots=True)
+class _Lookup:
+    """A request, and all that it can be answered with."""
+
+    request: PageRequest
+    client: PageClient
+    stored: StoredAnswer | None
+    others: Sequence[PageCache]
+
+    @property
+    def name(self) -> str:
+        return self.request.name
+
+
+class PageCache:
+    """The pages of one source in the catalog of one index.
+
+    `client` asks the source in the node's own name. `source` is its name in the routing table:
+    stored pages of other sources are ignored. `private_files` is told of the files on each page
+    before anybody can request them. `now` returns seconds since the epoch.
+    """
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        client: NodeClient,
+        writes: PageWrites,
+        timeouts: Timeouts,
+        *,
+        source: str = DEFAULT_SOURCE,
+        private_files: PrivateFiles | None = None,
+        now: Callable[[], float] = time.time,
+    ) -> None:
+        self.catalog = catalog
+        self.client = client
+        self._writes = writes
+        self._timeouts = timeouts
+        self._source = source
+        self._private_files = private_files
+        self._now = now
+        self._running: dict[tuple[str, Hashable], _Running] = {}
+        """The requests that others can join, by project and `PageClient.key`."""
+        self._tasks: set[asyncio.Task[Page]] = set()
+        self._failures: dict[str, _Failures] = {}
+        self._expired: set[str] = set()
+        self._expired_before = 0.0
+        self.requests = 0
+        """Requests to the source since the node started, for the metrics."""
+
+    async def get(
+        self,
+        request: PageRequest,
+        client: PageClient | None = None,
+        others: Sequence[PageCache] = (),
+    ) -> Page:
+        """Return a page as its index has it, or had it. No filter has been applied.
+
+        `client` is a tool's, in place of the node's own. `others` have pages of the same index for
+        other logins, which are better than none in an outage. Raises ProjectNotFound,
+        UpstreamUnavailable and UpstreamInvalid.
+        """
+        client, name = client or self.client, request.name
+        await self._writes.finish(name)
+        if not (client.index_url or client.policy.offline):
+            await client.prepare()
+        if client is self.client and client.policy.offline and self.client.is_readable_offline:
+            with contextlib.suppress(DpipError):
+                await self._update(self._look_up(request, client))
+        lookup = self._look_up(request, client, others)
+        known = self._state(lookup)
+        match decide(request, known, self._now(), client.policy):
+            case FreshnessDecision.FRESH:
+                return self._page(lookup.stored)
+            case FreshnessDecision.ABSENT:
+                raise ProjectNotFound(f"there is no project {name!r}")
+            case FreshnessDecision.ASK:
+                return await self._ask(lookup)
+            case FreshnessDecision.PAUSE:
+                error = UpstreamUnavailable(
+                    f"project {name!r} is not stored, and upstream is unavailable",
+                    retry_after=retry_after(request, known, self._now(), client.policy),
+                )
+                return self._after_failure(lookup, self._failures[name].last_error, otherwise=error)
+            case FreshnessDecision.OFFLINE:
+                unknown = ProjectNotFound(
+                    f"project {name!r} is not stored, and the node is offline",
+                    hint="offline, only projects that were requested before can be installed",
+                )
+                return self._during_outage(lookup, otherwise=unknown)
+
+    # What is stored
+
+    def _look_up(
+        self, request: PageRequest, client: PageClient, others: Sequence[PageCache] = ()
+    ) -> _Lookup:
+        return _Lookup(request, client, self.last_answer(request.name, client), others)
+
+    def last_answer(self, name: str, client: PageClient) -> StoredAnswer | None:
+        """Return the last answer about a page, if it counts for a client."""
+        record = self.catalog.page_record(name)
+        if record is None or record.source != self._source:
+            return None
+        if not record.is_from(client.index_url) or record.confirmed_at < self.client.valid_since:
+            return None
+        if record.absent:
+            # A tool was refused or redirected. That does not mean that the index lacks the name.
+            counts = client.is_tool or record.http_status in _NOT_FOUND
+            return StoredAnswer(record, None) if counts else None
+        content = self.catalog.content(name)
+        return None if content is None else StoredAnswer(record, content)
+
+    def _state(self, lookup: _Lookup) -> PageState:
+        client, health = lookup.client, lookup.client.health
+        state = PageState(
+            is_index_answering=health.is_answering,
+            is_index_failing=health.is_doubted or health.failure is not None,
+        )
+        failures = self._failures.get(lookup.name)
+        if failures is not None and failures.recoveries == health.recoveries:
+            state = replace(state, failures=failures.number, failed_at=failures.last_at)
+        if lookup.stored is None:
+            return state
+        record, content = lookup.stored
+        is_expired = lookup.name in self._expired or record.confirmed_at < self._expired_before
+        if content is None:
+            return replace(
+                state, absent=True, confirmed_at=None if is_expired else record.confirmed_at
+            )
+        if is_expired or not (client.can_use(content) and client.is_current(record.etag)):
+            return replace(state, stored=True)
+        # Reading the response means decompressing it, which other policies have no need for.
+        response = content.response if client.policy.obeys_index else None
+        max_age = response.max_age if response else 0.0
+        return replace(state, stored=True, confirmed_at=record.confirmed_at, index_max_age=max_age)
+
+    def _page(self, stored: StoredAnswer | None) -> Page:
+        assert stored is not None and stored.content is not None, "a page is stored"  # noqa: PT018
+        return Page(stored.record.name, stored.content, self.catalog.index_url)
+
+    # Asking the index
+
+    async def _ask(self, lookup: _Lookup) -> Page:
+        """Return the page with which the index answers; the stored one if it does not in time."""
+        client = lookup.client
+        has_fallback = self._fallback(lookup) is not None
+        silent = NoResponse(f"the index does not respond for {lookup.name!r}", retry_after=0)
+        if has_fallback and client.health.is_silent(patient=client.is_tool):
+            return self._during_outage(lookup, otherwise=silent)
+        task = self._join_or_start(lookup)
+        if has_fallback:
+            await self._wait_for(task, lookup)
+        else:
+            # A client that leaves does not cancel a request that others may wait for.
+            await asyncio.wait([task])
+        if not task.done():
+            if not client.health.is_silent(patient=client.is_tool):
+                # The index answers others, so its files can be downloaded.
+                return replace(self._page(lookup.stored), is_stale=True)
+            # The connection may be dead, so the next request gets a new one.
+            self._running.pop((lookup.name, client.key), None)
+            return self._during_outage(lookup, otherwise=silent)
+        try:
+            return task.result()
+        except DpipError as error:
+            if _is_answer(lookup, error):
+                raise
+            page = self._after_failure(lookup, error, otherwise=error)
+            log.warning("serving the stale page of %s: %s", lookup.name, error.message)
+            return page
+
+    def _join_or_start(self, lookup: _Lookup) -> asyncio.Task[Page]:
+        """Return the running request for a page. Start one unless a client can join another's."""
+        key, now = (lookup.name, lookup.client.key), time.monotonic()
+        if (running := self._running.get(key)) is not None:
+            # A tool that tries again after its time-out expects a new connection.
+            is_retry = lookup.client.is_tool and now - running.began > CONFIRMED_FOR
+            if not is_retry:
+                return running.task
+        running = _Running(asyncio.create_task(self._update(lookup), name=lookup.name), now)
+        self._running[key] = running
+        self._tasks.add(running.task)
+        running.task.add_done_callback(lambda _: self._on_done(lookup, running))
+        return running.task
+
+    async def _wait_for(self, task: asyncio.Task[Page], lookup: _Lookup) -> None:
+        client = lookup.client
+        if client.is_tool:
+            await client.health.wait_for(task, None)
+            return
+        await client.prepare()
+        await client.health.wait_for(task, self._timeouts.stored_page)
+        if not task.done() and client.has_changed(lookup.name):
+            await asyncio.wait([task], timeout=self._timeouts.changed_page)
+
+    def _on_done(self, lookup: _Lookup, running: _Running) -> None:
+        """Forget a finished request, and count it if it has failed."""
+        name, client, task = lookup.name, lookup.client, running.task
+        self._tasks.discard(task)
+        if self._running.get((name, client.key)) is running:
+            del self._running[name, client.key]
+        if task.cancelled():
+            return
+        error, took = task.exception(), time.monotonic() - running.began
+        if not isinstance(error, DpipError) or _is_answer(lookup, error):
+            self._failures.pop(name, None)
+        elif not client.is_tool:
+            before, recoveries = self._failures.get(name), client.health.recoveries
+            number = before.number + 1 if before and before.recoveries == recoveries else 1
+            self._failures[name] = _Failures(number, self._now(), error, recoveries)
+        elif isinstance(error, NoResponse) and took > self._timeouts.slow_page:
+            # A tool's failure may be due to its own settings, so it makes no other client pause.
+            # But the other pages of its install need not wait as long.
+            client.health.note_silence()
+
+    # Doing without the index
+
+    def _after_failure(self, lookup: _Lookup, error: DpipError, *, otherwise: DpipError) -> Page:
+        """Return the stored page after a request for it has failed with `error`."""
+        if isinstance(error, UpstreamUnavailable):
+            return self._during_outage(lookup, otherwise=otherwise)
+        is_older_page = isinstance(error, OlderPage)
+        if lookup.stored is None or lookup.stored.content is None:
+            raise otherwise
+        if lookup.client.is_tool and not is_older_page:
+            # The tool may understand what the node does not.
+            raise otherwise
+        return replace(self._page(lookup.stored), is_stale=True, is_newer_than_index=is_older_page)
+
+    def _during_outage(self, lookup: _Lookup, *, otherwise: DpipError) -> Page:
+        """Return the last page of an index that cannot be asked, or repeat its last refusal."""
+        if (fallback := self._fallback(lookup)) is None:
+            raise otherwise
+        cache, (record, content) = fallback
+        if content is None:
+            headers = {"location": record.location} if record.location else {}
+            response = PageResponse(f"{record.origin}{lookup.name}/", record.http_status, headers)
+            raise IndexRefusal(lookup.name, response, is_stale=True)
+        return Page(lookup.name, content, cache.catalog.index_url, is_stale=True, is_outage=True)
+
+    def _fallback(self, lookup: _Lookup) -> tuple[PageCache, StoredAnswer] | None:
+        """Return the best stored answer: a page rather than a refusal, and then the latest."""
+        answers = [(self, lookup.stored)]
+        answers += [
+            (cache, cache.last_answer(lookup.name, lookup.client)) for cache in lookup.others
+        ]
+        # After a refusal, a tool goes on to its next index, as it did before the outage.
+        usable = [
+            (cache, stored)
+            for cache, stored in answers
+            if stored is not None and (stored.content is not None or lookup.client.is_tool)
+        ]
+        return max(
+            usable,
+            key=lambda pair: (not pair[1].record.absent, pair[1].record.confirmed_at),
+            default=None,
+        )
+
+    # Storing the answer
+
+    async def _update(self, lookup: _Lookup) -> Page:
+        """Ask the index, and store its answer."""
+        name, client, stored = lookup.name, lookup.client, lookup.stored
+        known = None
+        if stored and stored.content and client.can_use(stored.content):
+            known = stored.record.validators
+        was_expired = name in self._expired
+        # An `expire` from now on is about a change that this answer may lack.
+        self._expired.discard(name)
+        self.requests += 1
+        source = self.client.source
+        answer: Fetched | ProjectNotFound
+        try:
+            answer = await client.fetch(name, known)
+        except ProjectNotFound as error:
+            answer = error
+        except BaseException:
+            if was_expired:
+                self._expired.add(name)
+            raise
+        if client is self.client and source is not self.client.source:
+            # The followed indexes have changed meanwhile, and may have closed this name.
+            return await self._update(self._look_up(lookup.request, client))
+        if isinstance(answer, ProjectNotFound):
+            await self._store_refusal(lookup, answer)
+            raise answer
+        page = await (self._store_answer if answer.is_modified else self._confirm)(lookup, answer)
+        if answer.stale:
+            # The index is a node that cannot reach its own index, and may hide files meanwhile.
+            self._expired.add(name)
+        cookies = answer.response.cookies if answer.response else ()
+        return replace(page, is_stale=answer.stale, cookies=cookies)
+
+    async def _confirm(self, lookup: _Lookup, _: Fetched) -> Page:
+        """Store that a page has not changed."""
+        stored = lookup.stored
+        if stored is None or stored.content is None:
+            raise UpstreamUnavailable(
+                f"upstream answers 304 for {lookup.name!r}, which is not stored", retry_after=0
+            )
+        with _unless_disk_fails(lookup.name):
+            await asyncio.wrap_future(self.catalog.confirm_page(stored.record, self._now()))
+        # A download may have added to the page meanwhile, or news may have replaced it.
+        content = self.catalog.content(lookup.name) or stored.content
+        return Page(lookup.name, content, self.catalog.index_url)
+
+    async def _store_answer(self, lookup: _Lookup, fetched: Fetched) -> Page:
+        """Store a new page. Raises OlderPage, and UpstreamInvalid if it cannot be decoded."""
+        name, client, now = lookup.name, lookup.client, self._now()
+        if fetched.project is None:
+            assert fetched.response is not None, "a page that is not decoded is a response"
+            received = _ReceivedContent(name, fetched.response, self.catalog)
+            page = Page(name, received, self.catalog.index_url)
+            if not client.may_store(fetched.response):
+                return page
+            if self.catalog.page_record(name) is None:
+                # There is nothing to compare the page with, so the tool need not wait for it.
+                write = partial(self._store_first, lookup, fetched.response, now)
+                # The files that are downloaded meanwhile would not be stored under their sender.
+                postpone = client.may_postpone and not fetched.response.sender
+                self._writes.add(name, write, len(fetched.response.body), postpone=postpone)
+                return page
+            fetched = await decoded(fetched.response, name, client.index_url)
+            if not client.is_page(fetched):
+                return page
+        self._refuse_if_older(self.last_answer(name, client), fetched)
+        with _unless_disk_fails(name):
+            await self._store(name, fetched, now)
+        if (content := self.catalog.content(name)) is None:
+            raise ProjectNotFound(f"there is no project {name!r}")
+        return Page(name, content, self.catalog.index_url)
+
+    async def _store_first(self, lookup: _Lookup, response: PageResponse, now: float) -> None:
+        """Store a page in the background, unless somebody has brought a newer one meanwhile."""
+        fetched = await decoded(response, lookup.name, lookup.client.index_url)
+        if lookup.client.is_page(fetched) and self.catalog.page_record(lookup.name) is None:
+            await self._store(lookup.name, fetched, now)
+
+    def _refuse_if_older(self, stored: StoredAnswer | None, fetched: Fetched) -> None:
+        """Raise OlderPage if a cache in front of the index has sent an old copy of a page."""
+        if stored is None or stored.content is None or fetched.project is None:
+            return
+        if not _has_older_serial(stored.record, fetched.project):
+            return
+        # Serials begin anew if an index stops forwarding a name, and has a project of its own.
+        listed = {file.filename for file in stored.content.project.files}
+        if all(file.filename in listed for file in fetched.project.files):
+            name = stored.record.name
+            raise OlderPage(
+                f"the index's page of {name!r} is older than the stored one", retry_after=0
+            )
+
+    async def _store(self, name: str, fetched: Fetched, now: float) -> None:
+        if self._private_files is not None and fetched.project is not None:
+            project = self.catalog.with_known_facts(replace(fetched.project, name=name))
+            self._private_files.add_page(list(to_records(project)))
+        await store_page(self.catalog, name, fetched, now=now, source=self._source)
+
+    async def _store_refusal(self, lookup: _Lookup, error: ProjectNotFound) -> None:
+        """Store that the index has no page, or none for this client."""
+        name, client = lookup.name, lookup.client
+        absent = PageRecord(name, self._now(), absent=True, source=self._source)
+        absent, cache = replace(absent, origin=client.index_url), self
+        if isinstance(error, IndexRefusal):
+            response = error.response
+            if not (client.may_store(response) and _replaces(response, lookup.stored)):
+                return
+            location = response.headers.get("location", "")
+            absent = replace(absent, http_status=response.status, location=location)
+            if response.status not in _NOT_FOUND and self.catalog.index_url == OWN_INDEX:
+                # Others read the node's own index, and would take this for a deleted project.
+                cache = lookup.others[0]
+                if not _replaces(response, cache.last_answer(name, client)):
+                    return
+        with _unless_disk_fails(name):
+            await asyncio.wrap_future(cache.catalog.put_absence(absent))
+
+    # Changes that no request has caused
+
+    async def refresh(self, name: str) -> None:
+        """Ask the source now, even if the stored page is fresh."""
+        if (running := self._running.get((name, self.client.key))) is not None:
+            # It may have started before the caller's change.
+            await asyncio.wait([running.task])
+        await self._ask(self._look_up(PageRequest(name), self.client))
+
+    async def store_news(self, name: str, fetched: Fetched, at: float) -> None:
+        """Store a page that a trusted peer has sent, and got from its source at the time `at`.
+
+        Raises UpstreamUnavailable if the page is older than the stored one, or filtered out.
+        """
+        await self._writes.finish(name)
+        if isinstance(source := self.client.source, FilteringFetcher):
+            try:
+                fetched = await source.filter_page(name, fetched)
+            except ProjectNotFound as error:
+                raise UpstreamUnavailable(error.message) from None
+        assert fetched.project is not None, "news contain a page"
+        stored = self.last_answer(name, self.client)
+        if stored is not None and _has_older_serial(stored.record, fetched.project):
+            raise UpstreamUnavailable(f"the page of {name!r} is older than the stored one")
+        await self._store(name, fetched, at)
+        self._expired.discard(name)
+
+    async def mark_absent(self, name: str, at: float) -> None:
+        """Record that a trusted peer reports a project as deleted.
+
+        `at` is the time of the latest page that is known to be deleted: a later one is news again.
+        """
+        absent = PageRecord(name, at, absent=True, source=self._source)
+        await asyncio.wrap_future(self.catalog.put_absence(absent))
+
+    def expire(self, name: str) -> None:
+        """Ask the source at the next request, even if the page is fresh."""
+        # The record keeps its time, which is that of the source's last response.
+        if self.catalog.page_record(name) is not None:
+            self._expired.add(name)
+
+    def expire_all(self) -> None:
+        """Ask the source for each page at its next request."""
+        self._expired_before = self._now()
+        self._failures.clear()
+
+    async def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the project list of the source, or the stored names if it is unavailable."""
+        started = False
+        if not self.client.policy.offline:
+            try:
+                async for entry in self.client.source.projects():
+                    started = True
+                    yield entry
+            except DpipError as error:
+                if started:
+                    raise
+                log.warning("using the stored project list: %s", error.message)
+            else:
+                return
+        last = ""
+        while names := self.catalog.page_names(after=last):
+            for name, serial, source in names:
+                if source == self._source:
+                    yield ProjectEntry(name, serial)
+            last = names[-1][0]
+
+    async def close(self) -> None:
+        """Cancel running requests to the source."""
+        tasks = list(self._tasks)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+class _ReceivedContent:
+    """A response that is not in the catalog, or not yet."""
+
+    def __init__(self, name: str, response: PageResponse, catalog: Catalog) -> None:
+        self._name = name
+        self._catalog = catalog
+        self.response = response
+        self.version = object()
+
+    @cached_property
+    def project(self) -> Project:
+        return self._catalog.with_known_facts(self.response.decode(self._name))
+
+
+def _is_answer(lookup: _Lookup, error: DpipError) -> bool:
+    """Return whether an error is what the index says about a page, and not a failure."""
+    if isinstance(error, AccessDenied):
+        # Indexes on object stores answer 403 for the names that they lack.
+        is_stored = lookup.stored is not None and lookup.stored.content is not None
+        return error.status == 403 and not is_stored
+    return isinstance(error, ProjectNotFound)
+
+
+def _has_older_serial(stored: PageRecord, project: Project) -> bool:
+    is_empty = not project.files and project.status != QUARANTINED
+    return is_older(stored.serial, project.last_serial, empty=is_empty)
+
+
+def _replaces(refusal: PageResponse, stored: StoredAnswer | None) -> bool:
+    """Return whether the refusal of a tool takes the place of what is stored."""
+    if refusal.status not in _LASTING_REFUSALS:
+        return False
+    if stored is None:
+        return True
+    if refusal.status == 401 and not refusal.has_login:
+        # Tools try without their login first.
+        return False
+    if stored.content is None:
+        return True
+    page = stored.content.response
+    lacks_login = page is not None and page.has_login and not refusal.has_login
+    return refusal.status in _NOT_FOUND and not lacks_login
+
+
+@contextlib.contextmanager
+def _unless_disk_fails(name: str) -> Iterator[None]:
+    """Log an error of the catalog: a full disk must not keep a client from its page."""
+    try:
+        yield
+    except DpipError as error:
+        log.warning("cannot store the page of %s: %s", name, error.message)

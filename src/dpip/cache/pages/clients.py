@@ -1,0 +1,167 @@
+"""With whose login a source is asked for pages: the node's own, or that of a tool."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.cache.protocols import FilteringFetcher
+from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
+
+    from dpip.cache.configured import ConfiguredIndex
+    from dpip.cache.outages import HostHealth
+    from dpip.cache.pages.freshness import FreshnessPolicy
+    from dpip.cache.protocols import PageFetcher
+    from dpip.simple.client.index_client import Fetched
+    from dpip.simple.model import ProjectEntry
+    from dpip.simple.page import PageContent
+    from dpip.simple.response import PageResponse, Validators
+
+
+class IndexRefusal(ProjectNotFound):
+    """An index has answered a tool with no page: with 404, a redirect, or a demand to log in.
+
+    The tool gets that response as it is. `is_stale`: it is the last one from before an outage.
+    """
+
+    def __init__(self, name: str, response: PageResponse, *, is_stale: bool = False) -> None:
+        super().__init__(f"the index has no project {name!r}", project=name)
+        self.response = response
+        self.is_stale = is_stale
+
+
+class IndexFailure(UpstreamUnavailable):
+    """An index has answered a tool with a temporary error. Without a fallback, the tool gets it."""
+
+    def __init__(self, response: PageResponse) -> None:
+        super().__init__(f"{response.url} returned {response.status}")
+        self.response = response
+
+
+class PageClient:
+    """Asks one source for pages. `index_url` is empty for a source that is no index."""
+
+    is_tool = False
+    """Whether the client takes the node for the index. It then has time-outs of its own, and wants
+    to see the index's refusals and errors."""
+    may_postpone = False
+    """Whether a first page may be stored after the install that needs it; see `writes.py`."""
+
+    def __init__(self, policy: FreshnessPolicy, health: HostHealth, index_url: str = "") -> None:
+        self.policy = policy
+        self.health = health
+        self._index_url = index_url
+
+    @property
+    def index_url(self) -> str:
+        """The URL of the index. Stored pages of another one do not count, unless this is empty."""
+        return self._index_url
+
+    @property
+    def key(self) -> Hashable:
+        """A value that is equal for clients whose requests an index cannot tell apart."""
+        return None
+
+    async def prepare(self) -> None:
+        """Do what the first request needs, for which the index must not be blamed."""
+
+    async def fetch(self, name: str, known: Validators | None) -> Fetched:
+        """Return a page, or that it has not changed. Raises the errors of a `PageFetcher`."""
+        raise NotImplementedError
+
+    def has_changed(self, name: str) -> bool:  # noqa: ARG002
+        """Return whether the index has announced a new page that has not arrived yet."""
+        return False
+
+    def can_use(self, stored: PageContent) -> bool:  # noqa: ARG002
+        """Return whether the index would have sent a stored page to this client, too."""
+        return True
+
+    def is_current(self, etag: str | None) -> bool:  # noqa: ARG002
+        """Return whether a page with this validator was stored under the present mirror rules."""
+        return True
+
+    def may_store(self, response: PageResponse) -> bool:  # noqa: ARG002
+        """Return whether a response may be kept as the answer of the index."""
+        return True
+
+    def is_page(self, fetched: Fetched) -> bool:  # noqa: ARG002
+        """Return whether a decoded response is a project page, and not just any web page."""
+        return True
+
+
+class NodeClient(PageClient):
+    """Asks a source in the node's own name, such as the uploads or the team's node."""
+
+    def __init__(
+        self, source: PageFetcher, policy: FreshnessPolicy, health: HostHealth, index_url: str = ""
+    ) -> None:
+        super().__init__(policy, health, index_url)
+        self.source = source
+        self.valid_since = 0.0
+        """Pages that were last confirmed before this time are ignored, even during an outage."""
+        self.is_readable_offline = False
+        """Whether the source has followed indexes, whose pages may be in the home."""
+
+    async def fetch(self, name: str, known: Validators | None) -> Fetched:
+        """Return a page, or that it has not changed."""
+        with self.health.noting():
+            return await self.source.fetch(name, known)
+
+    def is_current(self, etag: str | None) -> bool:
+        """Return whether a page with this validator was stored under the present mirror rules."""
+        return not isinstance(self.source, FilteringFetcher) or self.source.is_current(etag)
+
+
+class ConfiguredClient(NodeClient):
+    """Asks upstream or the index of a route. `source` may filter its pages, or add to them.
+
+    `prepare` takes the place of `index.prepare`. With `takes_any_index`, stored pages count even
+    if they are from another URL.
+    """
+
+    def __init__(
+        self,
+        index: ConfiguredIndex,
+        source: PageFetcher,
+        policy: FreshnessPolicy,
+        *,
+        prepare: Callable[[], Awaitable[None]] | None = None,
+        takes_any_index: bool = False,
+    ) -> None:
+        super().__init__(source, policy, index.health)
+        self._index = index
+        self._prepare = prepare or index.prepare
+        self._takes_any_index = takes_any_index
+
+    @property
+    def index_url(self) -> str:
+        """The URL of the index; empty until pip has said which one it is."""
+        return "" if self._takes_any_index else self._index.root
+
+    async def prepare(self) -> None:
+        """Wait until the URL of the index is known, or cannot be found."""
+        await self._prepare()
+
+    async def fetch(self, name: str, known: Validators | None) -> Fetched:
+        """Return a page, or that it has not changed."""
+        # The index notes its own health. An error here may also be that of a followed index.
+        return await self.source.fetch(name, known)
+
+    def has_changed(self, name: str) -> bool:
+        """Return whether the index has announced a new page that has not arrived yet."""
+        return self._index.has_changed(name)
+
+
+class NoLogin:
+    """The PageFetcher of an index that only tools can ask, because they have the login."""
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:  # noqa: ARG002
+        """Raise UpstreamUnavailable."""
+        raise UpstreamUnavailable(f"the node does not ask this index for {name!r}")
+
+    def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Raise UpstreamUnavailable."""
+        raise UpstreamUnavailable("the node does not ask this index for its projects")

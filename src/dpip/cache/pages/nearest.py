@@ -1,0 +1,110 @@
+"""Upstream's pages from the nearest who has them: the team's node, a peer, or upstream itself."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+from msgspec import structs
+
+from dpip.cache.configured import Probe
+from dpip.simple.client.index_client import Fetched, decoded, received
+from dpip.simple.repository import UpstreamUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from dpip.cache.configured import ConfiguredIndex
+    from dpip.simple.client.index_client import PageExchange
+    from dpip.simple.model import ProjectEntry
+    from dpip.simple.response import PageResponse, Validators
+
+
+class PageCopies(Protocol):
+    """A node that has copies of an index's responses: the team's."""
+
+    async def copy_of(self, index: str, name: str, known: Validators | None) -> PageResponse | None:
+        """Return the response of an index for a page in JSON, with this node as its `sender`."""
+        ...
+
+
+class PagePeers(Protocol):
+    """The peers that pass on pages."""
+
+    async def if_connected(self) -> PageExchange | None:
+        """Return the exchange with them, once they had time to answer; None if there are none."""
+        ...
+
+
+class AskIndex(Protocol):
+    """Sends a request to upstream: in the node's own name, or in that of a tool."""
+
+    async def __call__(
+        self, name: str, known: Validators | None, peers: PageExchange | None, /
+    ) -> Fetched:
+        """Return a page, whose body may come from `peers`."""
+        ...
+
+
+class NearestPages:
+    """The PageFetcher of upstream."""
+
+    def __init__(self, index: ConfiguredIndex, peers: PagePeers, team: PageCopies | None) -> None:
+        self._index = index
+        self._peers = peers
+        self._team = team
+
+    async def prepare(self) -> None:
+        """Wait for the URL of upstream, and for the first peers."""
+        await self._index.prepare()
+        await self._peers.if_connected()
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return a page, or that it has not changed."""
+        if self._index.is_offline:
+            raise UpstreamUnavailable("the node is offline", retry_after=0)
+        await self.prepare()
+        fetched = await self.fetch_with(self._index.fetch, name, known, takes_copy=True)
+        if fetched.project is None and fetched.response is not None and fetched.is_modified:
+            return await decoded(fetched.response, name, self._index.root)
+        return fetched
+
+    async def fetch_with(
+        self, ask: AskIndex, name: str, known: Validators | None, *, takes_copy: bool
+    ) -> Fetched:
+        """Return the team's copy of a page, which is not decoded, or else what `ask` returns."""
+        copy = await self._copy_of_team(name, known) if takes_copy else None
+        if copy is not None and not copy.stale:
+            # The team's node reaches upstream, and has its files too.
+            self._index.health.note_answer()
+            return copy
+        try:
+            with self._index.repeating(Probe(name, lambda index: index.fetch(name))):
+                return await ask(name, known, await self._peers.if_connected())
+        except UpstreamUnavailable:
+            # A stale copy is only better than no answer at all.
+            if copy is None:
+                raise
+            return copy
+
+    async def has_peers(self) -> bool:
+        """Return whether there are peers, or any are expected."""
+        return await self._peers.if_connected() is not None
+
+    def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the project list."""
+        return self._index.projects()
+
+    async def _copy_of_team(self, name: str, known: Validators | None) -> Fetched | None:
+        if self._team is None:
+            return None
+        identity = self._index.identity()
+        if identity is None or identity.authorization or identity.client_certificate:
+            # With a login, an index may show more.
+            return None
+        copy = await self._team.copy_of(self._index.root, name, known)
+        if copy is None or (copy.is_stale and copy.status == 304):
+            return None
+        if copy.has_login:
+            # The team's node has logged in, so what comes from there is not for everybody.
+            self._index.note_login()
+        return received(structs.replace(copy, has_login=False), known, self._index.root)

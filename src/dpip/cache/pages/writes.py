@@ -1,0 +1,110 @@
+"""The first pages of projects, on their way into the catalog.
+
+A tool does not wait for such a page to be stored, but later requests about that project do.
+
+An install from a lock file requests no pages. The node fetches them all the same, for the hashes of
+the files, and storing them takes longer than the whole install. So all but the smallest are
+postponed until tools pause. A kill meanwhile loses only pages that no tool has asked for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.simple.client.index_client import QUICK
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterator
+
+log = logging.getLogger(__name__)
+PAUSE = 0.2
+"""Seconds without a request after which postponed pages are stored."""
+MAX_DELAY = 10.0
+"""Seconds after which they are stored in any case."""
+SMALL = 2**14
+"""Bytes of a page that is never postponed: searching it for a file costs as much as storing it."""
+MAX_POSTPONED = 32 * 2**20
+"""Bytes of all postponed pages."""
+LARGE_AT_ONCE = 2
+"""Large pages that are decoded and written at a time. More would only take more memory."""
+
+
+class PageWrites:
+    """Stores pages in the background, by the name of their project."""
+
+    def __init__(self) -> None:
+        self._tasks: dict[str, dict[asyncio.Task[None], asyncio.Event]] = {}
+        """Each write, with the event that ends its postponement."""
+        self._large = asyncio.Semaphore(LARGE_AT_ONCE)
+        self._postponed = 0
+        self._requests = 0
+        self._pause: asyncio.TimerHandle | None = None
+
+    @contextlib.contextmanager
+    def answering(self) -> Iterator[None]:
+        """Note that a tool is waiting for a response."""
+        self._requests += 1
+        if self._pause is not None:
+            self._pause.cancel()
+        try:
+            yield
+        finally:
+            self._requests -= 1
+            if self._postponed and not self._requests:
+                self._pause = asyncio.get_running_loop().call_later(PAUSE, self._start_all)
+
+    def add(
+        self, name: str, write: Callable[[], Awaitable[None]], size: int, *, postpone: bool
+    ) -> None:
+        """Store a page of `size` bytes. With `postpone`, that may wait until tools pause."""
+        is_large = size > QUICK
+        may_wait = postpone and size > SMALL and self._postponed + size <= MAX_POSTPONED
+        postponed, due = size if may_wait else 0, asyncio.Event()
+
+        async def store() -> None:
+            try:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(MAX_DELAY):
+                        await due.wait()
+                async with self._large if is_large else contextlib.nullcontext():
+                    await write()
+            except DpipError as error:
+                log.warning("cannot store the page of %s: %s", name, error.message)
+            finally:
+                self._postponed -= postponed
+                del tasks[task]
+                if not tasks:
+                    del self._tasks[name]
+
+        self._postponed += postponed
+        if not postponed:
+            due.set()
+        tasks = self._tasks.setdefault(name, {})
+        tasks[task := asyncio.create_task(store())] = due
+
+    def is_postponed(self, name: str) -> bool:
+        """Return whether all pages of a project are postponed, and there are any."""
+        tasks = self._tasks.get(name, {})
+        return bool(tasks) and not any(due.is_set() for due in tasks.values())
+
+    async def finish(self, name: str) -> None:
+        """Wait until the pages of a project are in the catalog."""
+        if tasks := self._tasks.get(name):
+            for due in tasks.values():
+                due.set()
+            await asyncio.wait(tuple(tasks))
+
+    async def finish_all(self) -> None:
+        """Wait until all pages are in the catalog."""
+        self._start_all()
+        for name in list(self._tasks):
+            await self.finish(name)
+
+    def _start_all(self) -> None:
+        for tasks in self._tasks.values():
+            for due in tasks.values():
+                due.set()

@@ -1,1 +1,0 @@
-"""Commands that install and resolve packages."""

@@ -1,1 +1,0 @@
-"""`dpip rules`: what the node serves, and from where."""

@@ -1,0 +1,48 @@
+"""`dpip run -- COMMAND`: run a package tool in an environment that uses the node."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+
+HELP = """\
+usage: dpip run [--no-node] [--] COMMAND [ARGS]
+
+Run uv, pdm or another tool through the node
+
+The tool keeps its index, so lock files do not change. Pages and files come from the node.
+
+options:
+  --no-node  Run the command with your own settings, without the node
+
+examples:
+  dpip run -- uv sync
+  dpip run -- pip-compile requirements.in
+"""
+
+
+def run_raw(argv: Sequence[str]) -> int:
+    """Run a command; returns its exit code. Raises CommandNotFound."""
+    from dpip.cli.commands.pip import NO_NODE, run_through_node
+    from dpip.client.environment import run
+    from dpip.client.target_environment import users_path
+
+    if argv[:1] in (["-h"], ["--help"]):
+        sys.stdout.write(HELP)
+        return 0
+    without_node = argv[:1] == [NO_NODE]
+    words = list(argv[1:] if without_node else argv)
+    words = words[1:] if words[:1] == ["--"] else words
+    if not words or words[0].startswith("-"):
+        raise UsageError("no command given", hint="use it as in `dpip run -- uv sync`")
+    os.environ["PATH"] = users_path(os.environ.get("PATH", os.defpath))
+    if without_node:
+        return run(words, os.environ)
+    return run_through_node(words, f"{words[0]} runs with its own settings")

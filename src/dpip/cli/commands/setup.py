@@ -1,0 +1,312 @@
+"""`dpip setup`: make plain pip and uv use the node from now on.
+
+They know the node by its port. So the home gets a port of its own and keeps it, and its settings
+name the upstream, because pip's configuration then names the node. `setup.json` in the home lists
+all that was changed, for `--undo`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import socket
+from dataclasses import asdict, dataclass, field, replace
+from hashlib import sha256
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from dpip import settings
+from dpip.base import output
+from dpip.base.config_lines import restore
+from dpip.base.errors import NotRunning, OutputNotWritable, PortTaken, UsageError
+from dpip.base.http.credentials import Credentials
+from dpip.base.http.pip_config import pip_index, public_index
+from dpip.base.http.urls import without_credentials
+from dpip.cli.arguments import add_home, add_json
+from dpip.cli.commands.config import change
+from dpip.cli.output import print_result
+from dpip.client import control, service, setup
+from dpip.client.control import SETUP_HINT
+from dpip.client.ipc.owner import Owner, readable_url, with_token
+from dpip.client.ipc.process import read_record
+from dpip.client.plain_tools import FIRST_UV_TEXT
+from dpip.client.setup import read, write
+from dpip.home import Home, prepare
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Iterable, Iterator
+
+    from dpip.settings import Settings
+
+FIRST_PORT, PORTS = 20000, 10000
+"""Where the home's port is chosen: below the ports of outgoing connections."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options."""
+    scopes = parser.add_mutually_exclusive_group()
+    for name, text in (
+        ("user", "Set up your user account (default)"),
+        ("project", "Set up the project in this folder only: its .venv, and uv"),
+        ("global", "Set up all users of this machine or container image"),
+    ):
+        scopes.add_argument(f"--{name}", dest="scope", action="store_const", const=name, help=text)
+    parser.add_argument("--undo", action="store_true", help="Undo this, everywhere or for a scope")
+    parser.add_argument("--dry-run", action="store_true", help="Only print what would change")
+    parser.add_argument("--port", type=int, help="Port of the node (default: one that is free)")
+    parser.add_argument(
+        "--no-service", action="store_true", help="Do not start the node at each login"
+    )
+    add_home(parser)
+    add_json(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Set up package tools, or undo that. Raises PortTaken and OutputNotWritable."""
+    config = settings.load()
+    record = SetupRecord.of(config.home)
+    if args.undo:
+        restored = [name for name, scope in record.files.items() if args.scope in {None, scope}]
+        if not args.dry_run:
+            undo(config.home, record, restored)
+        verb = "Would restore" if args.dry_run else "Restored"
+        lines = [f"{verb} {path}" for path in restored] or ["Nothing to undo"]
+        print_result({"restored": restored}, *lines, as_json=args.json)
+        return 0
+    scope, as_service = args.scope or "user", not args.no_service
+    answer = set_up(config, record, scope, args.port, dry_run=args.dry_run, as_service=as_service)
+    print_result(answer, *describe(answer, dry_run=args.dry_run), as_json=args.json)
+    return 0
+
+
+def set_up(
+    config: Settings,
+    record: SetupRecord,
+    scope: str = "user",
+    port: int | None = None,
+    *,
+    dry_run: bool = False,
+    as_service: bool = True,
+) -> dict[str, Any]:
+    """Start the node and change all files; returns what was done, or would be with `--dry-run`."""
+    if not 0 <= (port or 0) < 2**16:
+        raise UsageError("--port must be between 1 and 65535")
+    # The port of the home counts here, not that of the environment.
+    own = _own_settings(config, port)
+    config = replace(config, **own)
+    require_port(config)
+    node = _url(config, scope)
+    planned = list(setup.changes(scope, Path.cwd(), os.environ, node, own["index_url"]))
+    files = {each.path: each for each in planned if each.path}
+    answer: dict[str, Any] = {
+        "node": without_credentials(node),
+        "upstream": without_credentials(own["index_url"]) if own.get("index_url") else None,
+        "changed": [{"tool": each.tool, "path": str(path)} for path, each in files.items()],
+        "not_changed": [{"tool": e.tool, "reason": e.reason} for e in planned if not e.path],
+    }
+    if dry_run:
+        return answer
+    with record.saved():
+        _create_folders(files, record)
+        record.node = answer["node"]
+        _change_settings(config.home, own, record)
+        answer["service"] = _start(config, as_service=as_service)
+        record.port = config.port
+        for path, each in files.items():
+            if not path.exists():
+                record.created.append(str(path))
+            record.files[str(path)] = scope
+            setup.write(path, each.text, private="@" in node)
+    # Another file or a variable may have priority.
+    tools = setup.plain_tools(Path.cwd(), os.environ, record.node)
+    changed = {each.tool for each in files.values()}
+    answer["warnings"] = [
+        f"plain {tool.tool} does not use the node: {tool.reason}"
+        for tool in tools
+        if tool.tool in changed and not tool.uses_node
+    ]
+    return answer
+
+
+def describe(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
+    """Yield the result of `set_up` as lines."""
+    yield f"node:    {answer['node']}"
+    if answer["upstream"]:
+        yield f"index:   {answer['upstream']}"
+    if "service" in answer:
+        yield f"started: {answer['service'] or 'now; after a restart, run `dpip node start`'}"
+    for each in answer["changed"]:
+        yield f"{'would change' if dry_run else 'changed'}: {each['path']} ({each['tool']})"
+    if any(each["tool"] == "uv" for each in answer["changed"]):
+        # Projects and editors may have a uv of their own, which is not on PATH.
+        yield f"note:    a uv older than {FIRST_UV_TEXT} stops at these settings"
+    for each in answer["not_changed"]:
+        yield f"not set up: {each['tool']}: {each['reason']}"
+    yield from answer.get("warnings", ())
+
+
+# The node.
+
+
+def _own_settings(config: Settings, port: int | None) -> dict[str, Any]:
+    """Return the settings that the home needs: a port of its own, and the URL of its upstream."""
+    found = settings.from_file(Home(config.home).config)
+    return {
+        "port": port or found.get("port") or _free_port(config.home),
+        "index_url": found.get("index_url")
+        or config.index_url
+        or pip_index(config.url, os.environ, undo_setup=True)
+        or public_index().url,
+    }
+
+
+def _free_port(home: Path) -> int:
+    """Return a free port, if possible always the same for a home."""
+    first = int(sha256(os.fsencode(home.absolute())).hexdigest(), 16)
+    ports = (FIRST_PORT + (first + number) % PORTS for number in range(PORTS))
+    return next(port for port in ports if _is_free("127.0.0.1", port))
+
+
+def _is_free(host: str, port: int) -> bool:
+    try:
+        socket.create_server((host, port)).close()
+    except OSError:
+        return False
+    return True
+
+
+def _url(config: Settings, scope: str) -> str:
+    """Return the URL by which tools reach the home's node, with a token if reading needs one."""
+    host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(config.host, config.host)
+    url = replace(config, host=host).url
+    if scope == "global":
+        return url
+    if Credentials().find(url):
+        # Tools would send the login that netrc has for this host, and the node would refuse it.
+        prepare(config.home)  # The key of the token is kept there.
+        return with_token(url, Owner(config.home).reader_token())
+    return readable_url(config, url, Owner.reader_token)
+
+
+def require_port(config: Settings) -> None:
+    """Raise PortTaken if another process than the home's node listens on its port."""
+    if not _has_port(config) and not _is_free(config.host, config.port):
+        message = f"another process listens on {config.host}:{config.port}"
+        raise PortTaken(message, hint=SETUP_HINT)
+
+
+def _has_port(config: Settings) -> bool:
+    """Return whether the home's node runs on its port."""
+    node = read_record(config.home)
+    return node is not None and urlsplit(node.url).port == config.port
+
+
+def _start(config: Settings, *, as_service: bool) -> str | None:
+    """Run the node on its port, if possible at each login; returns the file of the service."""
+    if as_service:
+        with contextlib.suppress(service.NoServiceManager):
+            path = service.install(config.home, os.environ)
+            if control.wait_for(config.home) is None:
+                raise control.StartFailed("the service does not answer")
+            return str(path)
+    if not _has_port(config):
+        with contextlib.suppress(NotRunning):
+            control.stop(config.home)
+        # The node outlives this command, so it has only the saved settings.
+        own = {settings.ENVIRONMENT_PREFIX + name.upper() for name in settings.SELECT_PACKAGES}
+        environ = {k: v for k, v in os.environ.items() if k not in own}
+        control.start(config, ["--port", str(config.port)], environ)
+    return None
+
+
+# The files.
+
+
+@dataclass
+class SetupRecord:
+    """All changes: files with their scope, new files and folders, and settings of the home.
+
+    A setting has its value before and after. `node` is the URL that tools use, and `port` its port.
+    `is_for_team`: `dpip join` has set up the user account, so `dpip leave` undoes that.
+    """
+
+    node: str = ""
+    port: int = 0
+    is_for_team: bool = False
+    files: dict[str, str] = field(default_factory=dict)
+    created: list[str] = field(default_factory=list)
+    settings: dict[str, list[Any]] = field(default_factory=dict)
+    path: Path = Path()
+
+    @classmethod
+    def of(cls, home: Path) -> SetupRecord:
+        """Read the record of a home."""
+        try:
+            found = json.loads(Home(home).setup_record.read_text("utf-8"))
+            return cls(**found, path=Home(home).setup_record)
+        except (OSError, TypeError, ValueError):
+            return cls(path=Home(home).setup_record)
+
+    @contextlib.contextmanager
+    def saved(self) -> Iterator[None]:
+        """Write the record at the end, also after an error."""
+        prepare(self.path.parent)
+        try:
+            yield
+        finally:
+            if self.files or self.settings:
+                facts = {key: value for key, value in asdict(self).items() if key != "path"}
+                output.write(self.path, json.dumps(facts, indent=1).encode(), private=True)
+            else:
+                self.path.unlink(missing_ok=True)
+
+
+def _change_settings(home: Path, own: dict[str, Any], record: SetupRecord) -> None:
+    found = settings.from_file(Home(home).config)
+    for name, value in own.items():
+        if found.get(name) != value:
+            before = record.settings.get(name, [found.get(name)])[0]
+            record.settings[name] = [before, value]
+            change(home, name, str(value))
+
+
+def _create_folders(files: Iterable[Path], record: SetupRecord) -> None:
+    """Create missing folders, and check that all files can be written."""
+    for path in files:
+        for folder in reversed(path.parents):
+            if not folder.exists():
+                try:
+                    folder.mkdir()
+                except OSError as error:
+                    message = f"cannot create {folder}: {error.strerror}"
+                    raise OutputNotWritable(message) from None
+                record.created.append(str(folder))
+        output.check(path)
+
+
+def undo(home: Path, record: SetupRecord, names: list[str]) -> None:
+    """Restore files, and in the end the settings of the home."""
+    with record.saved():
+        for name in names:
+            path = Path(name)
+            if path.is_file():
+                text = restore(read(path))
+                if text or name not in record.created:
+                    write(path, text)
+                else:
+                    path.unlink()
+            del record.files[name]
+        if record.files:
+            return
+        service.uninstall(home)
+        for folder in reversed(record.created):
+            with contextlib.suppress(OSError):
+                Path(folder).rmdir()
+        found = settings.from_file(Home(home).config)
+        for name, (before, value) in record.settings.items():
+            if found.get(name) == value:
+                change(home, name, None if before is None else str(before))
+        record.created, record.settings, record.node, record.port = [], {}, "", 0

@@ -1,0 +1,150 @@
+"""The client of the admin API, for commands. It is imported before each install.
+
+`GET /admin/NAME?KEY=TEXT` asks, and `POST /admin/NAME` with a JSON object changes something. The
+answer is one JSON value, or with a status other than 200 an error. Long operations answer with
+lines of JSON instead. `operations.py` has the names.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import socket
+import time
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlencode, urlsplit
+
+from dpip.base.errors import DpipError, NotRunning
+from dpip.base.http.node_proof import NotOurNode, require_proof
+from dpip.base.timeouts import Timeouts
+from dpip.client.ipc.owner import Owner
+from dpip.client.ipc.process import is_locked, read_record, resume_if_suspended
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator
+    from pathlib import Path
+
+    from dpip.client.ipc.process import RunningNode
+
+TIMEOUT = 60.0
+"""Seconds to wait for an answer. `who-has` waits for the members of a team."""
+RESTART_HINT = "run `dpip node restart`"
+
+
+class NodeUnreachable(DpipError):
+    """A node is using the home, but does not answer this command."""
+
+    slug = "node-unreachable"
+    exit_code = 6
+    default_hint = "if it runs in a container or on another machine, run this command there"
+
+
+class Admin:
+    """The admin API of a running node. Requests raise its errors, and NotRunning for no answer."""
+
+    def __init__(self, home: Path, node: RunningNode) -> None:
+        self.node = node
+        self._home = home
+        self._owner = Owner(home)
+
+    @classmethod
+    def find(cls, home: Path) -> Admin | None:
+        """Return the API of a home's node, once it has started; None if there is none.
+
+        A node locks its home before it reads anything. So after None, any node will see what was
+        written before. Raises NodeUnreachable.
+        """
+        deadline = time.monotonic() + Timeouts.from_environment().node_settling
+        while True:
+            if (node := read_record(home)) is not None and _is_listening(node.url):
+                return cls(home, node)
+            if node is None and not is_locked(home):
+                return None
+            if time.monotonic() > deadline:
+                raise NodeUnreachable(f"a node is using {home}, but cannot be reached")
+            time.sleep(0.05)
+
+    def get(self, name: str, /, **arguments: object) -> Any:
+        """Ask a question. Arguments are sent as text."""
+        query = urlencode(arguments, errors="surrogateescape")
+        with self._request("GET", f"{name}?{query}", None, TIMEOUT) as response:
+            return json.load(response)
+
+    def post(self, name: str, /, **arguments: object) -> Any:
+        """Make a change, which is in force when this returns. Arguments are sent as JSON."""
+        with self._request("POST", name, json.dumps(arguments), TIMEOUT) as response:
+            return json.load(response)
+
+    def stream(self, name: str, /, **arguments: object) -> Generator[Any]:
+        """Run a long operation and yield its reports. Closing the iterator cancels it."""
+        with self._request("POST", name, json.dumps(arguments), None) as response:
+            for line in response:
+                if "error" in (report := json.loads(line)):
+                    raise _error(report)
+                yield report
+
+    @contextlib.contextmanager
+    def _request(
+        self, method: str, path: str, body: str | None, timeout: float | None
+    ) -> Iterator[http.client.HTTPResponse]:
+        node = self.node
+        resume_if_suspended(self._home, node)
+        headers = {"Authorization": f"Bearer {self._owner.admin_token(node.pid, node.started)}"}
+        with contextlib.closing(http_connection(node.url, timeout)) as connection:
+            try:
+                # An operation may take long, but a node that works proves itself at once.
+                seconds = Timeouts.from_environment().node_settling
+                connection.sock = connect(node.url, self._owner.token(), timeout=seconds)
+                connection.sock.settimeout(timeout)
+                connection.request(method, f"/admin/{path}", body, headers)
+                with connection.getresponse() as response:
+                    if response.status != 200:
+                        raise _error(json.load(response))
+                    yield response
+            except (OSError, ValueError, http.client.HTTPException) as error:
+                raise NotRunning(
+                    f"{node.url} does not answer: {error}", hint=RESTART_HINT
+                ) from None
+
+
+def connect(
+    url: str, token: str, *, pid: int | None = None, timeout: float | None = None
+) -> socket.socket:
+    """Return a connection to a node that has proved to know the owner's `token`.
+
+    With `pid`, it must be that process. Raises NotOurNode, and other kinds of OSError.
+    """
+    parts = urlsplit(url)
+    with contextlib.ExitStack() as unproved:
+        address = parts.hostname or "", parts.port or 80
+        found = unproved.enter_context(socket.create_connection(address, timeout or TIMEOUT))
+        found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if require_proof(found, token) != pid and pid is not None:
+            raise NotOurNode("the node has been replaced by another one")
+        found.settimeout(timeout)
+        unproved.pop_all()
+    return found
+
+
+def http_connection(url: str, timeout: float | None) -> http.client.HTTPConnection:
+    """Return an HTTP client for a node, which is not connected yet."""
+    parts = urlsplit(url)
+    return http.client.HTTPConnection(parts.hostname or "", parts.port, timeout=timeout)
+
+
+def _is_listening(url: str) -> bool:
+    with contextlib.suppress(OSError), contextlib.closing(http_connection(url, 2.0)) as connection:
+        connection.connect()
+        return True
+    return False
+
+
+def _error(answer: dict[str, Any]) -> DpipError:
+    """Return the error that the node has reported, with its slug and exit code."""
+    if "exit_code" not in answer:
+        hint = f"if it is of another version, {RESTART_HINT}"
+        return NotRunning(f"the node cannot answer: {answer.get('message')}", hint=hint)
+    error = DpipError(answer["message"], hint=answer["hint"], **answer["context"])
+    vars(error).update(slug=answer["error"], exit_code=answer["exit_code"], side=answer["side"])
+    return error

@@ -1,0 +1,44 @@
+"""Which code a process runs. A version number does not tell: a clone has many states under one.
+
+Each install compares its code with that of the node. Reading all files would delay it, so they are
+read only if their sizes or times differ, as for two installations of the same wheel.
+"""
+
+from __future__ import annotations
+
+import functools
+import importlib.util
+import os
+from hashlib import sha256
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.cache_directory import state
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_PACKAGES = ("dpip", "koinode")
+
+
+@functools.cache
+def code_state() -> str:
+    """Return a digest of the sizes and times of the source files."""
+    return sha256(" ".join(map(state, _sources())).encode()).hexdigest()
+
+
+def code_digest() -> str:
+    """Return a digest of the content of the source files."""
+    digest = sha256()
+    # An editor may leave a link to nowhere.
+    for path in filter(os.path.isfile, _sources()):
+        digest.update(Path(path).read_bytes())
+    return digest.hexdigest()
+
+
+def _sources() -> Iterator[str]:
+    for spec in filter(None, map(importlib.util.find_spec, _PACKAGES)):
+        for root in spec.submodule_search_locations or ():
+            for folder, below, names in os.walk(root):
+                below[:] = sorted(name for name in below if name != "__pycache__")
+                yield from (f"{folder}/{name}" for name in sorted(names) if name.endswith(".py"))

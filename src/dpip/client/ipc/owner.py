@@ -1,0 +1,158 @@
+"""The owner's key, and the credentials for reading private packages that are derived from it.
+
+Whoever can read `owner.key` in the home is the owner. The key itself is never sent; its HMACs are:
+
+- the owner's token, which dpip's commands send to a node that has proved to be theirs
+  (`base/http/node_proof.py`);
+- the reader's token, which `dpip setup` gives to plain pip and uv;
+- a ticket, which `dpip node open` puts into a link to the node's page, and which works once;
+- a session, the cookie that a client gets for a ticket.
+
+The last three only allow reading private packages, because they leak easily: tools trust whoever
+listens on a port, browsers send a cookie to every port of a host, and other users can see a link in
+the browser's command line. The owner's token also lets the node use the owner's logins.
+
+The admin API, which changes things, takes a fifth one, valid for one process of the node.
+"""
+
+from __future__ import annotations
+
+import hmac
+import secrets
+import time
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from dpip.base.http.addresses import is_reader_address
+from dpip.base.http.node_proof import OWNER_PREFIX
+from dpip.base.system.files import create, rename_new, sync
+from dpip.home import Home
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from dpip.settings import Settings
+
+
+LINK_TIME = 60.0
+"""Seconds until a ticket expires."""
+SESSION_TIME = 12 * 3600.0
+"""Seconds until a session expires."""
+_KEY_SIZE = 32
+
+
+class Owner:
+    """Makes and checks the credentials of the owner of a home."""
+
+    def __init__(self, home: Path, clock: Callable[[], float] = time.time) -> None:
+        """Read the home's key, or create one."""
+        try:
+            self._key = _read_or_make(Home(home).owner_key)
+        except OSError as error:
+            import logging  # noqa: PLC0415 - slow, and each install imports this module
+
+            log = logging.getLogger(__name__)
+            # On a full or read-only disk the node works, but other processes do not have this key.
+            log.warning("cannot create the owner's key in %s: %s", home, error.strerror or error)
+            self._key = secrets.token_bytes(_KEY_SIZE)
+        self._clock = clock
+        self._started = clock()
+        self._used: set[str] = set()
+
+    def token(self) -> str:
+        """Return the owner's token, which is always the same."""
+        return OWNER_PREFIX + self._sign("owner")
+
+    def reader_token(self) -> str:
+        """Return the reader's token, which is always the same."""
+        return "dpip-read-" + self._sign("token")
+
+    def is_token(self, secret: str) -> bool:
+        """Return whether a secret is the owner's token."""
+        return hmac.compare_digest(secret.encode(), self.token().encode())
+
+    def may_read(self, secret: str) -> bool:
+        """Return whether a secret is one of the two tokens."""
+        is_reader = hmac.compare_digest(secret.encode(), self.reader_token().encode())
+        return is_reader or self.is_token(secret)
+
+    def admin_token(self, pid: int, started: str) -> str:
+        """Return the token for the admin API of the node with this process ID and start time."""
+        return "dpip-admin-" + self._sign(f"admin.{pid}.{started}")
+
+    def ticket(self) -> str:
+        """Return a new ticket."""
+        return self._issue("link", LINK_TIME)
+
+    def redeem(self, ticket: str) -> str | None:
+        """Return a new session for a ticket; None if that is invalid, expired or was used."""
+        # Which tickets were used is forgotten at a restart, so older ones are refused.
+        issued = self._expiry("link", ticket) - LINK_TIME
+        if issued < self._started - 1 or ticket in self._used:
+            return None
+        self._used.add(ticket)
+        return self._issue("session", SESSION_TIME)
+
+    def is_session(self, cookie: str) -> bool:
+        """Return whether a cookie is a session that has not expired."""
+        return self._expiry("session", cookie) > 0
+
+    def _issue(self, purpose: str, seconds: float) -> str:
+        """Return `EXPIRY.NONCE.SIGNATURE`."""
+        stem = f"{self._clock() + seconds:.0f}.{secrets.token_hex(8)}"
+        return f"{stem}.{self._sign(f'{purpose}.{stem}')}"
+
+    def _expiry(self, purpose: str, text: str) -> float:
+        """Return when something issued expires, in seconds since 1970; 0 if it is not valid."""
+        stem, _, signature = text.rpartition(".")
+        expected = self._sign(f"{purpose}.{stem}")
+        if not hmac.compare_digest(signature.encode(), expected.encode()):
+            return 0.0
+        expiry = float(stem.partition(".")[0])
+        return expiry if expiry > self._clock() else 0.0
+
+    def _sign(self, text: str) -> str:
+        return hmac.digest(self._key, text.encode(), "sha256").hex()
+
+
+def _read_or_make(path: Path) -> bytes:
+    """Read or create a key file. If several processes create it at once, the first wins."""
+    for _ in range(3):
+        try:
+            found = path.read_bytes()
+            if len(found) == _KEY_SIZE:
+                return found
+            # Incomplete after a crash. A new key only ends sessions.
+            path.unlink(missing_ok=True)
+        except FileNotFoundError:
+            pass
+        made, temporary = (
+            secrets.token_bytes(_KEY_SIZE),
+            path.with_suffix("." + secrets.token_hex(8)),
+        )
+        file = create(temporary, 0o600)
+        try:
+            with file:
+                file.write(made)
+                file.flush()
+                sync(file.fileno())
+            rename_new(temporary, path)
+        except FileExistsError:
+            continue
+        finally:
+            temporary.unlink(missing_ok=True)
+        return made
+    raise FileExistsError(f"cannot read {path}")
+
+
+def readable_url(settings: Settings, url: str, token: Callable[[Owner], str]) -> str:
+    """Return the URL of the home's node, with one of the owner's tokens if reading requires one."""
+    if is_reader_address(settings.private_readers, urlsplit(url).hostname or ""):
+        return url
+    return with_token(url, token(Owner(settings.home)))
+
+
+def with_token(url: str, secret: str) -> str:
+    """Return the URL of a node with a token as its login."""
+    return url.replace("://", f"://__token__:{secret}@", 1)

@@ -1,0 +1,179 @@
+"""The node's process: the lock of its home, and `node.json`, by which commands find it.
+
+`node.json` has the process ID, the start time of the process (IDs are reused) and the address. Only
+the lock decides whether a node runs. On Linux without /proc, start times are unknown.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import os
+import stat
+import sys
+import time
+from dataclasses import asdict, dataclass, fields
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip import __version__
+from dpip.base.errors import AlreadyRunning, DiskFull, HomeNotWritable
+from dpip.base.system.files import is_private, is_read_only, open_shared, remove, replace, user_id
+from dpip.base.system.locks import try_lock
+from dpip.base.system.processes import is_suspended, resume, start_time
+from dpip.client.ipc.code import code_digest, code_state
+from dpip.home import Home, prepare
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+STARTED_WITH = "DPIP_STARTED_WITH"
+"""Variable that hands `RunningNode.variables` to a new node, as JSON."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunningNode:
+    """A node's process. `started` tells it from other processes that had the same ID.
+
+    `variables` is None unless a command has started the node for itself, see `control.py`.
+    """
+
+    pid: int
+    started: str
+    url: str
+    version: str = __version__
+    variables: dict[str, str] | None = None
+    code_state: str | None = None
+    code_digest: str | None = None
+
+    def has_our_code(self) -> bool:
+        """Return whether the node runs the same code as this process."""
+        if self.version != __version__:
+            return False
+        return self.code_state == code_state() or self.code_digest == code_digest()
+
+
+@contextlib.contextmanager
+def home_lock(home: Path) -> Iterator[None]:
+    """Lock a home for one node. Raises AlreadyRunning and HomeNotWritable."""
+    try:
+        prepare(home)
+        try:
+            release = try_lock(Home(home).node_lock)
+        except TimeoutError:
+            time.sleep(0.05)  # `is_locked` holds the lock for a moment
+            release = try_lock(Home(home).node_lock)
+    except TimeoutError:
+        found = read_record(home)
+        where = f" at {found.url} (process {found.pid})" if found else ""
+        raise AlreadyRunning(f"a node already runs on {home}{where}") from None
+    except OSError as error:
+        raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None
+    try:
+        yield
+    finally:
+        release()
+
+
+def is_locked(home: Path) -> bool:
+    """Return whether a node has locked a home, even one that this process cannot see."""
+    path = Home(home).node_lock
+    try:
+        if path.exists():
+            try_lock(path)()
+    except OSError as error:
+        return isinstance(error, TimeoutError)
+    return False
+
+
+@contextlib.contextmanager
+def node_record(home: Path, url: str) -> Iterator[None]:
+    """Write `node.json`, and delete it at the end."""
+    path = Home(home).node_record
+    variables = json.loads(os.environ.get(STARTED_WITH, "null"))
+    record = RunningNode(*this_process(), url, __version__, variables, code_state(), code_digest())
+    temporary = path.with_suffix(".tmp")
+    try:
+        temporary.write_text(json.dumps(asdict(record)) + "\n")
+        replace(temporary, path)
+    except OSError as error:
+        kind = DiskFull if error.errno == 28 else HomeNotWritable
+        raise kind(f"cannot write {path}: {error.strerror}") from None
+    try:
+        yield
+    finally:
+        # On a disk that has become read-only, the file stays, but names no running process.
+        with contextlib.suppress(OSError):
+            remove(path)
+
+
+def read_record(home: Path) -> RunningNode | None:
+    """Return the node of a home if it is running."""
+    for place in _places(home):
+        try:
+            with open_shared(Home(place).node_record) as file:
+                found = json.load(file)
+            # Another version may have more fields.
+            record = RunningNode(*(found.get(field.name) for field in fields(RunningNode)))
+        except (AttributeError, OSError, ValueError):
+            continue
+        if is_alive(record):
+            return record
+        # Without start times, only the lock tells that a killed node has not left this record.
+        if record.pid and not (record.started and this_process()[1]) and is_locked(place):
+            return record
+    return None
+
+
+def is_alive(node: RunningNode) -> bool:
+    """Return whether the process with the ID of a record is known to be the one that it names."""
+    return bool(node.pid and node.started) and start_time(node.pid) == node.started
+
+
+def may_signal(home: Path, node: RunningNode) -> bool:
+    """Return whether the process of a record is certain to be the node of a home."""
+    # A record may have been copied from another home, or have come with a repository.
+    return is_alive(node) and any(map(is_locked, _places(home)))
+
+
+def resume_if_suspended(home: Path, node: RunningNode) -> None:
+    """Let a suspended node go on. It accepts connections, so commands would wait in vain."""
+    if is_suspended(node.pid) and may_signal(home, node):
+        resume(node.pid)
+        sys.stderr.write(f"dpip: the node (process {node.pid}) was suspended; it now goes on\n")
+
+
+def _places(home: Path) -> list[Path]:
+    """Return where the node of a home may have its record and its lock."""
+    has_copy = is_read_only(home) and is_own_directory(temporary_home(home))
+    return [home, temporary_home(home)] if has_copy else [home]
+
+
+def temporary_home(home: Path) -> Path:
+    """Return the directory for the copy of a read-only home, see `stores.py`."""
+    import hashlib
+    import tempfile
+
+    try:
+        folder = tempfile.gettempdir()
+    except FileNotFoundError:
+        # /tmp is read-only as well; these are in memory.
+        folder = os.environ.get("XDG_RUNTIME_DIR") or "/dev/shm"
+    name = hashlib.sha256(os.fsencode(home.resolve())).hexdigest()[:16]
+    return Path(folder) / f"dpip-{user_id()}-{name}"
+
+
+def is_own_directory(folder: Path) -> bool:
+    """Return whether a directory exists that only this user can access."""
+    try:
+        found = folder.lstat()
+    except OSError:
+        return False
+    return stat.S_ISDIR(found.st_mode) and found.st_uid == user_id() and is_private(folder)
+
+
+@functools.cache
+def this_process() -> tuple[int, str]:
+    """Return the ID and the start time of this process."""
+    return os.getpid(), start_time(os.getpid()) or ""

@@ -1,0 +1,60 @@
+"""What the proxy of a command tells the node with each request of a tool."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.base.http.connection_settings import ConnectionSettings
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+RELAY = "dpip-relay"
+"""Header with a `RelayContext` as JSON."""
+INDEX_AUTHORIZATION = "dpip-index-authorization"
+"""Header with the `Authorization` that the tool has sent to the host."""
+WITHHELD_RELEASES = "dpip-withheld"
+"""Header of a page with the releases that rules have removed: quoted, separated by spaces."""
+FOLLOWED_PROJECT = "dpip-followed"
+"""Header of a page that links to files which only a followed index has: the project's name."""
+ROUTED = "dpip-routed"
+"""Header with the name of a project whose route has kept the tool's index from being asked."""
+OLDER_PAGE = "dpip-older-page"
+"""Header with the name of a project of which the index has sent an older page than before."""
+PASS_THROUGH = 421
+"""The status with which the node tells the proxy to ask the host itself."""
+INDEX_FOR_LOCKS = "/upstream/lock/simple/"
+"""Path of a node's index whose links are those of upstream, for plain `pip lock`."""
+
+
+class RelayContext(NamedTuple):
+    """Where a request was going, and how the tool would have connected without dpip.
+
+    `indexes` are those that the command is known to use on this host, for pages or for files;
+    `explicit` those that the user has chosen for certain packages. `started` is when a single
+    install began, in seconds since the epoch: a page confirmed since then is current. `timeout`
+    is for how many seconds the user has told the tool to wait for data, or 0. `asked` are the
+    indexes from which the command has got pages.
+
+    `is_own_command`: the client is `dpip resolve`, `pack` or `prefetch`. Unlike other tools that
+    write lock files, they get names with another source from any index that they ask, because they
+    write down the true source.
+    """
+
+    scheme: str
+    connection: ConnectionSettings = ConnectionSettings()
+    indexes: tuple[str, ...] = ()
+    explicit: tuple[str, ...] = ()
+    started: float | None = None
+    timeout: float = 0.0
+    asked: tuple[str, ...] = ()
+    is_own_command: bool = False
+
+
+def plan_headers(indexes: Iterable[str]) -> dict[str, str]:
+    """Return the headers with which `/upstream/` adds what a proxy must know before it starts.
+
+    That is `has_rules`, and `file_origins`: where each of the extra `indexes` has had its files.
+    """
+    return {RELAY: json.dumps(RelayContext("http", indexes=tuple(set(indexes))))}

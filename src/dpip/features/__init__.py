@@ -1,0 +1,5 @@
+"""What dpip does beyond caching. Each folder has its own commands, routes, tasks and tables.
+
+The core and the libraries import none of them. Only `compose.py`, the table of commands and the
+Python API name them.
+"""

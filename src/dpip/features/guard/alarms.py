@@ -1,0 +1,37 @@
+"""The alarms: facts about releases that the owner should know of, and that block nothing. Pure."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.features.guard.rules import Notice, NoticeKind, short_line, version_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+
+ALARMS = (NoticeKind.MALWARE_SERVED, NoticeKind.AGE_UNKNOWN, NoticeKind.VANISHED)
+MAX_HOLDERS = 5
+
+
+def age_unknown(name: str, filename: str = "") -> Notice:
+    """Return the alarm about a file, or a project, that the cooldown cannot judge."""
+    message = f"age unknown: the index of {name} gives no upload time, so the cooldown lets it pass"
+    return Notice(NoticeKind.AGE_UNKNOWN, name, version_of(name, filename), filename, message)
+
+
+def malware_served(block: Notice, holders: Sequence[str]) -> Notice:
+    """Return the alarm about a release that was served before it was known to be malware."""
+    more = f" and {len(holders) - MAX_HOLDERS} more" if len(holders) > MAX_HOLDERS else ""
+    named = short_line(", ".join(holders[:MAX_HOLDERS]))
+    message = f"{block.message}; but it was already {named}{more}"
+    hint = f"find all copies with `dpip rules who-has {block.project}=={block.version}`"
+    return Notice(NoticeKind.MALWARE_SERVED, block.project, block.version, "", message, hint)
+
+
+def vanished(name: str, filename: str) -> Notice:
+    """Return the alarm for a file that upstream deleted or replaced."""
+    message = f"{filename} has vanished from upstream; lock files still get the stored copy"
+    version = version_of(name, filename)
+    hint = f"if it is malicious: `dpip block {name}=={version} --why TEXT`"
+    return Notice(NoticeKind.VANISHED, name, version, filename, short_line(message), hint)

@@ -1,0 +1,80 @@
+"""The guards of a home: that of the node's own index, and one for each extra index.
+
+An extra index may be a mirror of the public index, so the rules about public projects apply to it.
+It may also be a company's, so a name that only extra indexes have is kept from peers.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from dpip.features.guard.policy import Guard
+from dpip.features.guard.rules import NoticeKind, PackageBlocked, version_of
+from dpip.resolver.popular_names import PROJECTS
+from dpip.simple.names import normalize
+from dpip.store.catalog.file_records import OWN_INDEX
+
+if TYPE_CHECKING:
+    from dpip.features.guard.rules import Notice
+
+_ARCHIVE = re.compile(r"(?i).{,255}\.(?:whl|zip|egg|t[gbxl]z|tar(?:\.\w+)?)")
+_BEFORE_VERSION = re.compile(r"(?i)-v?\d")
+
+
+class ExtraIndexGuard(Guard):
+    """The guard of an extra index. Its requests are not saved in the history."""
+
+    def __init__(self, main: Guard, index_url: str) -> None:
+        catalog, url = main.catalog.for_index(index_url), index_url.partition("#")[0]
+        super().__init__(main.policy, catalog, main.source_of, lambda: url, main.now)
+        self._main = main
+        self.warnings = main.warnings
+
+    def about_file(self, key: str, filename: str) -> Notice | None:
+        """Return the notice of a file. A copy of a file that is blocked upstream is blocked too."""
+        same = self._main.about_file(key, "")
+        if same is not None and same.filename and same.kind is NoticeKind.BLOCKED:
+            return same
+        return super().about_file(key, filename)
+
+
+class Guards:
+    """The guards of a home. The methods block, and are thread-safe."""
+
+    def __init__(self, main: Guard) -> None:
+        self.main = main
+        self._extra: dict[str, Guard] = {}
+
+    def of(self, index_url: str) -> Guard:
+        """Return the guard of an index."""
+        if index_url == OWN_INDEX:
+            return self.main
+        if index_url not in self._extra:
+            self._extra[index_url] = ExtraIndexGuard(self.main, index_url)
+        return self._extra[index_url]
+
+    def all(self, name: str | None = None) -> list[Guard]:
+        """Return the main guard, and those of the other indexes, or of those with a project."""
+        return [self.main, *map(self.of, self.main.catalog.indexes(name))]
+
+    def is_only_on_extra_index(self, name: str) -> bool:
+        """Return whether an extra index has a project that is not known to be public."""
+        if not name or name in PROJECTS or self.main.known_files(name):
+            return False
+        return bool(self.main.catalog.indexes(name))
+
+    def check_filename(self, filename: str) -> None:
+        """Raise PackageBlocked if a file of this name is blocked, whichever host has it."""
+        if not _ARCHIVE.fullmatch(filename):
+            return
+        # In `a-1-2.tar.gz`, the project is `a` or `a-1`.
+        for name in (
+            normalize(filename[: at.start()]) for at in _BEFORE_VERSION.finditer(filename)
+        ):
+            for guard in self.all(name):
+                known = guard.catalog.files_named(name, filename, listed=False)
+                by_name = guard.block_rules(name).block(version_of(name, filename), filename)
+                for notice in (by_name, *(guard.about_file(file.key, filename) for file in known)):
+                    if notice is not None and notice.kind is NoticeKind.BLOCKED:
+                        raise PackageBlocked(notice.message, hint=notice.hint)

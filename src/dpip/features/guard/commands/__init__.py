@@ -1,0 +1,1 @@
+"""`dpip block` and `dpip rules`: what the node serves."""

@@ -1,0 +1,151 @@
+"""`dpip block`: make and lift blocks. `dpip rules allow` makes its rulings here, too.
+
+Rules need no node. A running node has applied them when the command returns.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import msgspec
+from packaging.version import InvalidVersion, Version
+
+from dpip import settings
+from dpip.base.errors import DpipError, UsageError
+from dpip.cli.arguments import PACKAGE_HELP, add_home, add_json
+from dpip.cli.output import print_result
+from dpip.client import changes
+from dpip.client.ipc.admin import Admin
+from dpip.features.guard.rules import (
+    MAX_REASON,
+    Action,
+    Ruling,
+    Subject,
+    issuer_name,
+    moment,
+    short_line,
+)
+from dpip.features.guard.store import RulingLog
+from dpip.home import Home
+from dpip.resolver.popular_names import PROJECTS
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    import argparse
+    from pathlib import Path
+
+
+WHY_HELP = "The reason, which is logged and shown to clients"
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options."""
+    add = parser.add_argument
+    add("subjects", metavar="PACKAGE", nargs="+", help=PACKAGE_HELP)
+    add("--why", metavar="TEXT", default="", help=f"{WHY_HELP}; required, except with --undo")
+    add("--undo", action="store_true", help="Lift a block that was made in this home")
+    add_home(parser)
+    add_json(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Make or lift blocks; returns the exit code. Raises UsageError."""
+    return rule(Action.UNBLOCK if args.undo else Action.BLOCK, args.subjects, args)
+
+
+def rule(action: Action, subjects: list[str], args: argparse.Namespace) -> int:
+    """Make a ruling about each subject, after checking all of them. Raises UsageError."""
+    home = settings.load().home
+    rulings = [_ruling(action, text, args, home) for text in subjects]
+    lines = [line for ruling in rulings for line in _add(ruling, home)]
+    print_result(msgspec.to_builtins(rulings), *lines, as_json=args.json, is_prose=True)
+    return 0
+
+
+def _ruling(action: Action, text: str, args: argparse.Namespace, home: Path) -> Ruling:
+    subject, now = Subject.parse(text), time.time()
+    if action is not Action.UNBLOCK:
+        _check_spelling(text.strip(), subject)
+    why, until = short_line(args.why), None
+    if not why and action is not Action.UNBLOCK:
+        raise UsageError("a reason is required", hint="add --why TEXT; clients are shown it")
+    if len(why) > MAX_REASON:
+        raise UsageError(f"--why needs a reason of at most {MAX_REASON} characters")
+    if action is Action.ALLOW:
+        if not subject.version or subject.is_range:
+            hint = "to exempt a whole project, add it to the setting cooldown_exceptions"
+            raise UsageError("name one release: NAME==VERSION", hint=hint)
+        until = now + settings.parse_duration(args.duration)
+    if action is Action.UNBLOCK:
+        _check_blocked(subject, home)
+    return Ruling(action, subject, why, changes.user_name(), now, until)
+
+
+def _check_blocked(subject: Subject, home: Path) -> None:
+    """Raise UsageError unless this home has blocked exactly this subject."""
+    own = [each.subject for each in _blocks(home) if not each.issuer]
+    if any(each.key == subject.key for each in own):
+        return
+    if similar := [str(each) for each in own if subject.name and each.name == subject.name]:
+        hint = f"name a block as it was made: {', '.join(map(repr, similar))}"
+        raise UsageError(f"this home has no block of exactly {subject}", hint=hint)
+    hint = "see `dpip rules`; a block can only be lifted where it was made"
+    raise UsageError(f"this home has not blocked {subject}", hint=hint)
+
+
+def _add(ruling: Ruling, home: Path) -> list[str]:
+    action, subject, until = ruling.action, ruling.subject, ruling.until
+    changes.change(home, changes.add_ruling, ruling=msgspec.to_builtins(ruling))
+    lines = [f"{action.capitalize()}ed {subject}" + (f" until {moment(until)}" if until else "")]
+    if action is not Action.ALLOW:
+        if (admin := Admin.find(home)) is None:
+            lines.append("No node is running: members and peers get this after `dpip node start`.")
+        elif admin.get("is_private", subject=subject):
+            lines.append("The package is not public here, so only members are told, and no peers.")
+    if action is Action.BLOCK:
+        shown = f"'{subject}'" if subject.is_range else subject
+        lines.append(
+            f"Installed copies are not removed. Find them with `dpip rules who-has {shown}`."
+        )
+        if subject.name and not _is_known(subject.name, home):
+            sys.stderr.write(f"warning: this home has never seen {subject.name}; is it misspelt?\n")
+    else:
+        lines += [
+            f"{each.subject} is still blocked by {issuer_name(each)}: {each.why}"
+            for each in _blocks(home)
+            if (each.subject.name, each.subject.sha256) == (subject.name, subject.sha256)
+            and each.subject.covers(subject.version or each.subject.version)
+        ]
+    return lines
+
+
+def _is_known(name: str, home: Path) -> bool:
+    """Return whether a home has seen a project. Asking an index could reveal a private name."""
+    if name in PROJECTS:
+        return True
+    with suppress(DpipError), Databases(home) as databases:
+        if Home(home).catalog.exists():
+            return bool(databases.catalog.known_files(name) or databases.catalog.indexes(name))
+    return False
+
+
+def _blocks(home: Path) -> list[Ruling]:
+    with Databases(home) as databases:
+        return [each for each in RulingLog(databases.state).latest() if each.action is Action.BLOCK]
+
+
+def _check_spelling(text: str, subject: Subject) -> None:
+    """Raise UsageError for mistakes that would make a rule that matches nothing."""
+    hint = "use NAME, NAME==VERSION with one exact version, a range, or all 64 digits of a SHA-256"
+    if re.search(r"-\d.*\.(whl|tar\.\w+|zip)$", text):
+        raise UsageError(f"{text} is a file name", hint=hint)
+    if re.fullmatch(r"[0-9a-f]{32,}", subject.name) and not subject.version:
+        raise UsageError(f"{text} is not a SHA-256", hint=hint)
+    try:
+        Version("0" if subject.is_range else subject.version or "0")
+    except InvalidVersion:
+        raise UsageError(f"{subject.version} is not a version", hint=hint) from None

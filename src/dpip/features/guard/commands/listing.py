@@ -1,0 +1,41 @@
+"""`dpip rules` and `dpip rules list`: the blocks and exceptions that apply in a home."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip import settings
+from dpip.cli.arguments import add_home, add_json
+from dpip.cli.output import print_result
+from dpip.features.guard.policy import GuardPolicy, describe
+from dpip.features.guard.rules import moment
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    import argparse
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options."""
+    actions = parser.add_subparsers(dest="action", metavar="COMMAND")
+    listing = actions.add_parser("list", help="List blocks and exceptions (default)")
+    for each in (parser, listing):
+        each.add_argument("--log", action="store_true", help="Also list the rules that have ended")
+    add_home(parser, listing)
+    add_json(parser, listing)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Print the rules; returns the exit code."""
+    loaded = settings.load()
+    with Databases(loaded.home) as opened, closing(GuardPolicy(loaded, opened.state)) as policy:
+        allowed = [each for each in policy.rulings if (each.until or 0) > time.time()]
+        found = policy.log.entries() if args.log else [*policy.blocks, *allowed]
+    lines = [f"{moment(each.at)}  {describe(each)}" for each in found]
+    lines = lines or ["No blocks or exceptions."]
+    print_result(msgspec.to_builtins(found), *lines, as_json=args.json, is_prose=True)
+    return 0

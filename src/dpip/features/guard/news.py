@@ -1,0 +1,132 @@
+"""Blocks as news between nodes: `orn:pypi.verdict:<issuer>/public/<subject>`.
+
+A verdict carries the signature of its issuer, so any peer may pass it on, and none can forge it.
+Lifting a block is a later verdict and never a deletion: replaying an old one changes nothing.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec.structs import replace
+
+from dpip.base.errors import UsageError
+from dpip.features.guard.rules import Action, Ruling, Subject, short_line
+from dpip.features.peers.news.rids import PypiVerdict
+from dpip.features.peers.news.trust import key_hash
+from koinode import (
+    STOP_CHAIN,
+    Bundle,
+    HandlerType,
+    KnowledgeHandler,
+    KnowledgeObject,
+    KnowledgeSource,
+)
+from koinode.signing import key_id, verifies
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from dpip.features.guard.policy import GuardPolicy
+    from koinode import RID, BundleCache, NodeInterface
+    from koinode.processor.handler import StopChain
+    from koinode.processor.interface import ProcessorInterface
+    from koinode.signing import PrivateKey
+
+log = logging.getLogger(__name__)
+MAX_SIZE = 8192
+_PURPOSE = b"dpip-verdict\n"
+
+
+class _Signed(msgspec.Struct):
+    ruling: str
+    public_key: str
+    signature: str
+
+
+class _Audience(msgspec.Struct):
+    """What older nodes sign in a ruling that is not about the public project of its name."""
+
+    private: bool = False
+
+
+def rid_of(ruling: Ruling) -> PypiVerdict:
+    """Return the RID of the verdict for a ruling."""
+    return PypiVerdict(key_hash(ruling.issuer), ruling.subject.key)
+
+
+def sign(ruling: Ruling, key: PrivateKey) -> dict[str, Any]:
+    """Return the contents of a verdict."""
+    text = msgspec.json.encode(ruling)
+    signed = _Signed(text.decode(), key.public_text, key.sign(_PURPOSE + text))
+    return msgspec.structs.asdict(signed)
+
+
+def verify(rid: RID, contents: Mapping[str, Any]) -> Ruling | None:
+    """Return the ruling in a verdict, if it is well-formed and signed by the key in its RID."""
+    try:
+        signed = msgspec.convert(contents, _Signed)
+        ruling = msgspec.json.decode(signed.ruling[:MAX_SIZE], type=Ruling)
+        is_valid = (
+            rid == rid_of(ruling)
+            and not msgspec.json.decode(signed.ruling[:MAX_SIZE], type=_Audience).private
+            and ruling.action is not Action.ALLOW
+            and ruling.subject == Subject.parse(str(ruling.subject))
+            and key_id(signed.public_key) == key_hash(ruling.issuer)
+            and verifies(signed.public_key, _PURPOSE + signed.ruling.encode(), signed.signature)
+        )
+    except (ValueError, msgspec.DecodeError, RecursionError, UsageError):
+        return None
+    is_valid = is_valid and ruling.issuer.isprintable()
+    return replace(ruling, why=short_line(ruling.why)) if is_valid else None
+
+
+class VerdictNews:
+    """Publishes the owner's blocks of public packages; applies those `TrustPolicy` admits."""
+
+    def __init__(self, policy: GuardPolicy, is_private: Callable[[Subject], bool]) -> None:
+        self._policy = policy
+        self._is_private = is_private
+        self._published: set[Ruling] = set()
+
+    @property
+    def handler(self) -> KnowledgeHandler:
+        """The handler for verdicts from peers."""
+        return KnowledgeHandler(
+            self.receive, HandlerType.Bundle, [PypiVerdict], KnowledgeSource.External
+        )
+
+    def receive(self, processor: ProcessorInterface, kobj: KnowledgeObject) -> StopChain | None:
+        """Apply a verdict, unless it is forged or outdated."""
+        ruling = verify(kobj.rid, kobj.contents or {})
+        if ruling is None:
+            log.warning("invalid verdict from %s", kobj.sender)
+            return STOP_CHAIN
+        is_own = key_hash(ruling.issuer) == processor.identity.rid.id
+        if is_own or not _is_news(ruling, processor.cache):
+            return STOP_CHAIN
+        self._policy.log.add(ruling)
+        self._policy.reload()
+        return None
+
+    def publish(self, node: NodeInterface) -> None:
+        """Publish the owner's rulings that the network does not have yet, without the user name."""
+        for own in self._policy.rulings:
+            if own.issuer or own.action is Action.ALLOW or own in self._published:
+                continue
+            ruling = replace(own, by="", issuer=str(node.identity.rid))
+            # A route may have changed since the block that this ruling lifts.
+            lifts = own.action is Action.UNBLOCK and node.cache.exists(rid_of(ruling))
+            is_due = lifts or not self._is_private(own.subject)
+            if is_due and node.identity.signs and _is_news(ruling, node.cache):
+                bundle = Bundle.generate(rid_of(ruling), sign(ruling, node.identity.key))
+                node.processor.accept([KnowledgeObject.from_bundle(bundle)])
+            self._published.add(own)
+
+
+def _is_news(ruling: Ruling, cache: BundleCache) -> bool:
+    bundle = cache.read(rid_of(ruling))
+    known = None if bundle is None else verify(rid_of(ruling), bundle.contents)
+    return known is None or known.at < ruling.at

@@ -1,0 +1,136 @@
+"""The filter for rules: a page without the files that are blocked or in cooldown.
+
+Stored pages never change. Rules are applied on the way out, so they take effect at once, work
+offline, and can be undone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from math import inf
+from typing import TYPE_CHECKING, NamedTuple
+
+from cachetools import LRUCache
+from msgspec import structs
+
+from dpip.features.guard.rules import NoticeKind, Subject, listed_files, short_line, version_of
+from dpip.simple.repository import UpstreamInvalid
+from dpip.store.catalog.tombstones import QUARANTINED
+
+if TYPE_CHECKING:
+    from collections.abc import Hashable
+
+    from dpip.features.guard.catalogs import Guards
+    from dpip.features.guard.policy import Guard
+    from dpip.features.guard.rules import Notice, ProjectRules
+    from dpip.simple.model import Project
+    from dpip.simple.page import Page, PageRequest
+
+MAX_NOTICES = 100_000
+"""Notices in the decisions that are kept in memory."""
+DECISION_AGE = 60.0
+"""Seconds after which rules are applied again, because the source of a project may change."""
+
+
+class Withheld(NamedTuple):
+    """What the rules remove from one page."""
+
+    removed: tuple[Notice, ...]
+    pinned_only: tuple[Notice, ...]
+    """Files in cooldown that the lock file of a running command names."""
+    whole: Notice | None
+    """The block of the whole project, if there is one."""
+
+
+class _Decision(NamedTuple):
+    withheld: Withheld
+    rules_version: int
+    until: float
+
+
+class WithheldFiles:
+    """The PageFilter for blocks and the cooldown."""
+
+    def __init__(self, guards: Guards) -> None:
+        self._guards = guards
+        self._decisions: LRUCache[Hashable, _Decision] = LRUCache(MAX_NOTICES, _size)
+        """By the version of a page, so that it need not be decoded for each request."""
+
+    async def apply(self, page: Page, _request: PageRequest) -> Page:
+        """Return a page under the rules. Raises UpstreamInvalid if it cannot be decoded."""
+        guard = self._guards.of(page.index_url)
+        await guard.policy.wait_for_feeds()
+        guard.activity.requests[page.name] += 1
+        rules_version = guard.policy.version
+        if not (rules := guard.rules(page.name)):
+            return page
+        known = self._decisions.get(page.content.version)
+        if known is None or known.rules_version != rules_version or guard.now() >= known.until:
+            withheld, until = await asyncio.to_thread(_decide, guard, rules, page)
+            known = _Decision(withheld, rules_version, min(until, guard.now() + DECISION_AGE))
+            self._decisions[page.content.version] = known
+        withheld = known.withheld
+        page = replace(page, withheld=_for_user(page.name, withheld))
+        if not (withheld.removed or withheld.pinned_only):
+            return page
+        return page.filtered(lambda project: without_withheld(project, withheld), withheld)
+
+
+def _decide(guard: Guard, rules: ProjectRules, page: Page) -> tuple[Withheld, float]:
+    """Return what is withheld from a page, and until when that holds."""
+    try:
+        files = listed_files(page.content.project)
+    except UpstreamInvalid as error:
+        message = f"cannot apply the cooldown and blocks to {page.name}: {error.message}"
+        raise UpstreamInvalid(message) from None
+    notices = guard.decide(rules, files)
+    locked = {file.filename for file in files if file.key in guard.policy.locked}
+    removed, pinned_only = [], []
+    for notice in notices:
+        if notice.kind is NoticeKind.COOLDOWN and notice.filename in locked:
+            pinned_only.append(notice)
+        elif notice.kind is not NoticeKind.ALLOWED:
+            removed.append(notice)
+    until = min((notice.until or inf for notice in notices), default=inf)
+    return Withheld(tuple(removed), tuple(pinned_only), rules.block()), until
+
+
+def without_withheld(project: Project, withheld: Withheld) -> Project:
+    """Return a page without some files and their versions, whose status names blocks (PEP 792)."""
+    removed = {notice.filename for notice in withheld.removed}
+    # pip and poetry look up locked files on the page. Only pins choose yanked files.
+    yanked = {notice.filename: notice.message for notice in withheld.pinned_only}
+    files = tuple(
+        structs.replace(file, yanked=yanked[file.filename]) if file.filename in yanked else file
+        for file in project.files
+        if file.filename not in removed
+    )
+    gone = {notice.version for notice in withheld.removed}
+    for version in tuple(gone):
+        gone -= {version_of(project.name, f.filename) for f in files if version in f.filename}
+    versions = [version for version in project.versions if version not in gone]
+    if other_spellings := {Subject("", each).key for each in gone.difference(project.versions)}:
+        versions = [each for each in versions if Subject("", each).key not in other_spellings]
+    project = replace(project, files=files, versions=tuple(versions))
+    if withheld.whole is not None:
+        return replace(project, status=QUARANTINED, status_reason=withheld.whole.message)
+    blocks = dict.fromkeys(n.message for n in withheld.removed if n.kind is NoticeKind.BLOCKED)
+    return replace(project, status_reason=short_line("; ".join(blocks))) if blocks else project
+
+
+def _for_user(name: str, withheld: Withheld) -> tuple[str, ...]:
+    """Return the last release that each kind of rule withholds, such as "flask 3.1 (cooldown)"."""
+    # A cooldown does not apply to the releases in the lock file of a command.
+    locked = {notice.version for notice in withheld.pinned_only}
+    notices = [
+        n for n in withheld.removed if n.kind is NoticeKind.BLOCKED or n.version not in locked
+    ]
+    if withheld.whole is not None:
+        notices = [withheld.whole]
+    last = {notice.kind: f"{name} {notice.version}".strip()[:200] for notice in notices}
+    return tuple(f"{release} ({kind})" for kind, release in last.items())
+
+
+def _size(decision: _Decision) -> int:
+    return min(MAX_NOTICES, 10 + len(decision.withheld.removed))

@@ -1,0 +1,348 @@
+"""Gathers the facts for `rules.py` and `alarms.py`: the policy of a home, applied to a catalog."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import threading
+import time
+from collections import Counter, deque
+from dataclasses import dataclass, field, replace
+from math import inf
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.features.guard import alarms
+from dpip.features.guard.advisories import Advisories
+from dpip.features.guard.rules import (
+    TEAM_ISSUER,
+    Action,
+    Cooldown,
+    ListedFile,
+    Notice,
+    NoticeKind,
+    PackageBlocked,
+    ProjectRules,
+    Ruling,
+    issuer_name,
+    listed_files,
+    moment,
+    short_line,
+    version_of,
+)
+from dpip.features.guard.store import RulingLog
+from dpip.features.guard.team_rules import TeamRules, decode_rules
+from dpip.features.peers.news.trust import key_hash
+from dpip.features.team.stored_rules import Teams
+from dpip.settings import parse_duration
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM
+from dpip.store.catalog.tombstones import QUARANTINED, Reason, has_vanished
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from dpip.features.guard.osv import Advisory
+    from dpip.settings import Settings
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.state import State
+
+log = logging.getLogger(__name__)
+CHECK_AGE = 0.5
+"""Seconds for which the decision about a file is reused, unless a rule changes."""
+MAX_REMEMBERED = 20_000
+_NO_INDEX = frozenset({PRIVATE, TEAM})
+"""Sources that have no cooldown and raise no alarms here."""
+
+
+class GuardPolicy:
+    """The rules of a home, in memory. `version` grows whenever `reload` finds a change."""
+
+    def __init__(self, settings: Settings, state: State) -> None:
+        self._settings = settings
+        self._issuers = {"", *map(key_hash, settings.trusted_nodes)}
+        self._reloading = threading.Lock()
+        self.log = RulingLog(state)
+        self.advisories = Advisories(settings.home, settings.osv_feeds)
+        self.cooldown = Cooldown(parse_duration(settings.cooldown), settings.cooldown_exceptions)
+        self._teams, self.team_serial = Teams(state), 0
+        self.team = TeamRules()
+        self.rulings: list[Ruling] = []
+        self.blocks: list[Ruling] = []
+        self.by_name: dict[str, list[Ruling]] = {}
+        self.by_hash: dict[str, Ruling] = {}
+        self.locked: frozenset[str] = frozenset()
+        """The hashes in the lock files of the commands that are running."""
+        self.version = 0
+        self.feeds_tried = asyncio.Event()
+        if self.advisories.is_complete or not settings.osv_feeds:
+            self.feeds_tried.set()
+        self._position = self.log.position()
+        self._state: object = None
+        self.reload()
+
+    @property
+    def has_rules(self) -> bool:
+        """Whether bypassing the node could install something that it withholds."""
+        return bool(self.longest_cooldown) or self.has_blocks
+
+    @property
+    def has_blocks(self) -> bool:
+        """Whether rulings, feeds or a team may block a release."""
+        return bool(self._settings.osv_feeds or self._settings.team or self.blocks)
+
+    @property
+    def longest_cooldown(self) -> float:
+        """The seconds of the owner's cooldown, or of the team's if that is longer."""
+        return max(self.cooldown.seconds, self.team.cooldown)
+
+    def cooldown_of(self, name: str, index: str) -> float:
+        """Return the cooldown of a project from an index. Own exceptions do not lift the team's."""
+        of_team = Cooldown(self.team.cooldown, self.team.cooldown_exceptions)
+        return max(self.cooldown.of(name, index), of_team.of(name, index))
+
+    def malicious(self, name: str) -> list[Advisory]:
+        """Return the records about malware in a public project, from feeds and from the team."""
+        own = self.advisories.about(name, malicious=True)
+        return [*own, *self.team.malicious.get(name, ())]
+
+    def reload(self) -> None:
+        """Apply new rulings, feeds and `locked` hashes. Thread-safe."""
+        with self._reloading:
+            self.advisories.reload()
+            position = self.log.position()
+            serial = kept.serial if (kept := self._teams.kept()) else 0
+            state = (position, self.advisories.version, self.locked, serial)
+            if state == self._state:
+                return
+            if serial != self.team_serial:
+                self.team, self.team_serial = decode_rules(self._teams.rules() or b"{}"), serial
+            own = [r for r in self.log.latest() if key_hash(r.issuer) in self._issuers]
+            self._use([*own, *map(_from_team, self.team.rulings)])
+            for ruling in self.log.entries(self._position):
+                log.warning("%s", describe(ruling))
+            self._position, self._state = position, state
+            self.version += 1
+
+    async def wait_for_feeds(self) -> None:
+        """Wait until a new node has tried to load its feeds."""
+        if not self.feeds_tried.is_set():
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self.feeds_tried.wait(), self._settings.timeouts.first_feeds)
+
+    def close(self) -> None:
+        """Close the copies of the OSV feeds."""
+        self.advisories.close()
+
+    def _use(self, rulings: list[Ruling]) -> None:
+        by_name: dict[str, list[Ruling]] = {}
+        for ruling in rulings:
+            if ruling.subject.name and ruling.action is not Action.UNBLOCK:
+                by_name.setdefault(ruling.subject.name, []).append(ruling)
+        self.rulings, self.by_name = rulings, by_name
+        self.blocks = [ruling for ruling in rulings if ruling.action is Action.BLOCK]
+        self.by_hash = {each.subject.sha256: each for each in self.blocks if each.subject.sha256}
+
+
+def _from_team(ruling: Ruling) -> Ruling:
+    return msgspec.structs.replace(ruling, issuer=TEAM_ISSUER, why=short_line(ruling.why))
+
+
+def describe(ruling: Ruling) -> str:
+    """Return a ruling as a line of a log."""
+    until = f" until {moment(ruling.until)}" if ruling.until else ""
+    who = issuer_name(ruling) if ruling.issuer else ruling.by
+    why = f": {ruling.why}" if ruling.why else ""
+    return f"{ruling.action} {ruling.subject}{until} by {who}{why}"
+
+
+@dataclass(slots=True)
+class ClientActivity:
+    """What clients did since it was last saved: requests by project, downloads by (key, client)."""
+
+    requests: Counter[str] = field(default_factory=Counter)
+    downloads: dict[tuple[str, str], float] = field(default_factory=dict)
+    files: int = 0
+    """Requests for files and their metadata, repeated ones too: they show that an install runs."""
+
+
+class Guard:
+    """Decides about the files of a catalog. Methods that are not async are thread-safe.
+
+    `source_of` returns the source of a project in the routing table, `upstream` the URL of the
+    default one.
+    """
+
+    def __init__(
+        self,
+        policy: GuardPolicy,
+        catalog: Catalog,
+        source_of: Callable[[str], str],
+        upstream: Callable[[], str] = str,
+        now: Callable[[], float] = time.time,
+    ) -> None:
+        self.policy = policy
+        self.catalog = catalog
+        self.source_of = source_of
+        self.now = now
+        self._upstream = upstream
+        self._checked: dict[tuple[str, str], Notice | None] = {}
+        self._checked_at = (0, 0.0)
+        self._young: dict[str, tuple[object, dict[str, Notice]]] = {}
+        self.activity = ClientActivity()
+        self.warnings: deque[tuple[float, str, Notice]] = deque(maxlen=200)
+        """Time, client and notice of the last files that were served with a warning."""
+
+    def is_public(self, name: str) -> bool:
+        """Return whether a project comes from upstream."""
+        return self.source_of(name) == DEFAULT_SOURCE
+
+    def applies(self, ruling: Ruling, *, is_public: bool) -> bool:
+        """Return whether a ruling about a name is meant for the project that has it here."""
+        # Attackers upload private names to the public index. What is said about those uploads
+        # must not block the private packages.
+        return ruling.issuer in {"", TEAM_ISSUER} or is_public
+
+    def rules(self, name: str) -> ProjectRules:
+        """Return the rules of the policy for a project."""
+        policy, source = self.policy, self.source_of(name)
+        is_public, cooldown = source == DEFAULT_SOURCE, 0.0
+        if policy.longest_cooldown and source not in _NO_INDEX:
+            cooldown = policy.cooldown_of(name, self._upstream() if is_public else source)
+        rulings = [r for r in policy.by_name.get(name, ()) if self.applies(r, is_public=is_public)]
+        records = policy.malicious(name) if is_public else []
+        return ProjectRules(name, rulings, policy.by_hash, records, None, cooldown)
+
+    def block_rules(self, name: str) -> ProjectRules:
+        """Return the rules for a project, with upstream's quarantine."""
+        rules = self.rules(name)
+        # With a damaged catalog, stored files are still served.
+        with contextlib.suppress(DpipError):
+            record = self.catalog.page_record(name)
+            if record and record.source == self.source_of(name) and record.status == QUARANTINED:
+                project = self.catalog.project(name)
+                return replace(rules, quarantine=(project and project.status_reason) or "")
+        return rules
+
+    def decide(self, rules: ProjectRules, files: Sequence[ListedFile]) -> list[Notice]:
+        """Return the decisions about files of a page."""
+        now = self.now()
+        if rules.cooldown and not all(file.upload_time for file in files):
+            rules = replace(rules, arrivals=self.catalog.arrivals(rules.name))
+        return rules.decide(files, now)
+
+    def of_unknown_age(self, name: str) -> list[str]:
+        """Return the names of the files on the stored page that a cooldown cannot judge."""
+        if not self.rules(name).cooldown:
+            return []
+        files = [f.filename for f in listed_files(self.catalog.project(name)) if f.uploaded is None]
+        arrivals = self.catalog.arrivals(name) if files else {}
+        return [filename for filename in files if filename not in arrivals]
+
+    def decisions(self, name: str) -> list[Notice]:
+        """Return the decisions about the stored page of a project."""
+        rules = self.block_rules(name)
+        if whole := rules.block():
+            return [whole]
+        return self.decide(rules, listed_files(self.catalog.project(name))) if rules else []
+
+    def notices(self, name: str) -> list[Notice]:
+        """Return all decisions and alarms about a project."""
+        return [*self.decisions(name), *self.alarms(name)]
+
+    def alarms(self, name: str) -> list[Notice]:
+        """Return the alarms that the stored page of a project gives rise to."""
+        if self.source_of(name) in _NO_INDEX:
+            return []
+        gone = [
+            each for each in self.catalog.tombstones(name) if has_vanished(each.reason, each.detail)
+        ]
+        found = [alarms.vanished(name, each.filename) for each in gone if self._is_from_index(name)]
+        if self.of_unknown_age(name):
+            found.append(alarms.age_unknown(name))
+        return found
+
+    async def check(self, key: str, filename: str) -> Notice | None:
+        """Raise PackageBlocked if a file must not be served; else return its warning, if any."""
+        await self.policy.wait_for_feeds()
+        moment_ = (self.policy.version, time.monotonic() // CHECK_AGE)
+        if moment_ != self._checked_at:
+            self._checked, self._checked_at = {}, moment_
+        if (key, filename) not in self._checked or self.depends_on_download(key):
+            self._checked[key, filename] = self.about_file(key, filename)
+        notice = self._checked[key, filename]
+        if notice is not None and notice.kind is NoticeKind.BLOCKED:
+            raise PackageBlocked(notice.message, hint=notice.hint)
+        return notice
+
+    def depends_on_download(self, key: str) -> bool:
+        """Return whether a file may turn out to be blocked, because its index gives no SHA-256."""
+        return bool(self.policy.by_hash) and key.startswith("url-")
+
+    def about_file(self, key: str, filename: str) -> Notice | None:
+        """Return why a file is blocked, or that it has vanished; under all names that it has."""
+        names: dict[tuple[str, str], tuple[str | None, str]] = {}
+        sha256 = key
+        with contextlib.suppress(DpipError):
+            for file in self.catalog.files_with_hash(key):
+                names[file.project, file.filename] = self.catalog.tombstone(file)
+                sha256 = file.sha256 or sha256
+        if not names:
+            project = project_from_filename(filename) or ""
+            # Clients choose the file name, and must not learn from it which names are private.
+            names[project if self.is_public(project) else "", filename] = (None, "")
+        with contextlib.suppress(DpipError):
+            # It may have come from another index, under another name than the client uses.
+            if stored := self.catalog.archive(sha256):
+                project = project_from_filename(stored.filename) or ""
+                names.setdefault((project, stored.filename), (None, ""))
+        warning = None
+        for (project, listed), (reason, detail) in names.items():
+            rules = self.block_rules(project)
+            if reason == Reason.QUARANTINED and rules.quarantine is None:
+                # Malware is put in quarantine first, and deleted later.
+                rules = replace(rules, quarantine=detail)
+            if rules and (found := rules.block(version_of(project, listed), listed, sha256)):
+                return found
+            if has_vanished(reason, detail) and self._is_from_index(project):
+                warning = alarms.vanished(project, listed)
+        return warning
+
+    def _is_from_index(self, name: str) -> bool:
+        """Return whether the stored page of a project is from upstream or its routed index.
+
+        A route replaces the page, but its files have not vanished because of that.
+        """
+        record, source = self.catalog.page_record(name), self.source_of(name)
+        stored_from = source if record is None else record.source
+        return source not in _NO_INDEX and stored_from in {source, DEFAULT_SOURCE}
+
+    async def cooldown_of(self, filename: str) -> Notice | None:
+        """Return the notice of a file that is in cooldown, or whose age is unknown."""
+        name = project_from_filename(filename)
+        if not self.policy.longest_cooldown or name is None:
+            return None
+        state = (self.policy.version, self.catalog.revision(name), self.now() // 60)
+        known = self._young.get(name)
+        if known is None or known[0] != state:
+            found = await asyncio.to_thread(self.decisions, name)
+            unknown = await asyncio.to_thread(self.of_unknown_age, name)
+            if len(self._young) >= MAX_REMEMBERED:
+                self._young.clear()
+            young = {each.filename: each for each in found if each.kind is NoticeKind.COOLDOWN}
+            young |= {each: alarms.age_unknown(name, each) for each in unknown}
+            known = self._young[name] = state, young
+        notice = known[1].get(filename)
+        return notice if notice and (notice.until or inf) > self.now() else None
+
+    def known_files(self, name: str) -> list[tuple[str, str, str]]:
+        """Return (key, SHA-256 or key, file name) of all files that a project has or had."""
+        known = ((f.key, f.sha256 or f.key, f.filename) for f in self.catalog.known_files(name))
+        return sorted(known, key=lambda row: row[2])
+
+    def listings(self, sha256: str) -> list[tuple[str, str]]:
+        """Return (project, file name) wherever a page lists or listed the file with a hash."""
+        return [(file.project, file.filename) for file in self.catalog.files_with_hash(sha256)]

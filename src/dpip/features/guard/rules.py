@@ -1,0 +1,326 @@
+"""What decides about a file. Pure: the time and all facts are arguments.
+
+The first of these that applies decides:
+
+1. Blocked: by the owner, a trusted node, a malicious-package record, or upstream's quarantine. The
+   file is not listed and not served.
+2. Allowed by the owner, for a limited time. This lifts the cooldown, never a block.
+3. In cooldown. The file is not listed, so no resolver chooses it, but it is served by its hash.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import re
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from math import inf
+from typing import TYPE_CHECKING
+
+import msgspec
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
+from packaging.utils import canonicalize_version
+from packaging.version import InvalidVersion, Version
+
+from dpip.base.errors import DpipError, UsageError
+from dpip.simple.model import is_valid_name, version_in
+from dpip.simple.names import normalize
+from dpip.simple.render import file_keys
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from dpip.features.guard.osv import Advisory
+    from dpip.simple.model import Project
+
+DAY = 86400.0
+MAX_REASON = 300
+TEAM_ISSUER = "team"
+"""The issuer of the rulings among the rules of a team."""
+_SHA256 = re.compile(r"(?:sha256[:=])?([0-9a-f]{64})")
+_VERSION = re.compile(r"[0-9a-z][0-9a-z.!+_-]{0,99}")
+_RANGE = re.compile(r"([\w.-]+) *([<>~!=]=?[0-9a-z.!+*<>~=, ]{1,200})")
+
+
+class PackageBlocked(DpipError):
+    """The file is blocked as malicious (HTTP 403; 410 at the IPFS gateway)."""
+
+    slug = "blocked"
+    http_status = 403
+
+
+class ContentBlocked(PackageBlocked):
+    """The same, with the status that IPFS gateways have for content that they refuse to serve."""
+
+    http_status = 410
+
+
+class NoticeKind(enum.StrEnum):
+    """BLOCKED, ALLOWED and COOLDOWN decide about a file. The others only inform: alarms."""
+
+    BLOCKED = "blocked"
+    ALLOWED = "allowed"
+    COOLDOWN = "cooldown"
+    MALWARE_SERVED = "malware-served"
+    AGE_UNKNOWN = "age-unknown"
+    VANISHED = "vanished"
+
+
+class Notice(msgspec.Struct, frozen=True):
+    """A decision or an alarm. Without `filename` it is about the whole project."""
+
+    kind: NoticeKind
+    project: str
+    version: str
+    filename: str
+    message: str
+    hint: str = ""
+    until: float | None = None
+
+
+class Subject(msgspec.Struct, frozen=True):
+    """What a command is about: a project, some of its releases, or a file by its hash.
+
+    `version` is one version, or a range such as `>=1.1,<1.3`.
+    """
+
+    name: str = ""
+    version: str = ""
+    sha256: str = ""
+
+    @classmethod
+    def parse(cls, text: str) -> Subject:
+        """Read `NAME`, `NAME==VERSION`, a name with a range, or a SHA-256. Raises UsageError."""
+        text = text.strip().lower()
+        if found := _SHA256.fullmatch(text):
+            return cls(sha256=found[1])
+        name, equals, version = map(str.strip, text.partition("=="))
+        if is_valid_name(name) and (not equals or _VERSION.fullmatch(version)):
+            return cls(normalize(name), version)
+        if (found := _RANGE.fullmatch(text)) and is_valid_name(found[1]) and "===" not in text:
+            with contextlib.suppress(InvalidSpecifier):
+                specifiers = str(SpecifierSet(found[2]))
+                # `a==1,` would be a second spelling of one version.
+                if re.search("[<>~*,]|!=", specifiers):
+                    return cls(normalize(found[1]), specifiers)
+        raise UsageError(f"{text[:200]!r} is not NAME, NAME==VERSION, a range or a SHA-256")
+
+    @property
+    def is_range(self) -> bool:
+        """Whether `version` is a range."""
+        return self.version.startswith(tuple("<>~!="))
+
+    def __str__(self) -> str:
+        if self.is_range:
+            return self.name + self.version
+        return self.sha256 or (f"{self.name}=={self.version}" if self.version else self.name)
+
+    @property
+    def key(self) -> str:
+        """A text that is equal for all spellings of the version."""
+        return str(Subject(self.name, _canonical(self.version), self.sha256))
+
+    def covers(self, version: str) -> bool:
+        """Return whether a version is meant. As in PEP 440, `==1.0` includes 1.0.0 and 1.0+cpu."""
+        if not self.version:
+            return True
+        if self.is_range:
+            return version == self.version or _is_in(version, self.version)
+        found = _canonical(version)
+        return _canonical(self.version) in {found, found.partition("+")[0]}
+
+
+class Action(enum.StrEnum):
+    """The command that made a ruling."""
+
+    BLOCK = "block"
+    UNBLOCK = "unblock"
+    ALLOW = "allow"
+
+
+class Ruling(msgspec.Struct, frozen=True):
+    """A decision of a person. `issuer` is the RID of their node, empty for this home.
+
+    Times are seconds since the epoch.
+    """
+
+    action: Action
+    subject: Subject
+    why: str
+    by: str
+    at: float
+    until: float | None = None
+    issuer: str = ""
+
+
+class ListedFile(msgspec.Struct, frozen=True, gc=False):
+    """What rules read of a file on a page. `key` is its SHA-256, if that is known."""
+
+    filename: str
+    key: str
+    upload_time: str | None = None
+
+    @property
+    def uploaded(self) -> float | None:
+        """The upload time in seconds since the epoch; None if it is missing or invalid."""
+        try:
+            found = datetime.fromisoformat(self.upload_time or "")
+        except ValueError:
+            return None
+        return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
+
+
+def listed_files(project: Project | None) -> list[ListedFile]:
+    """Return the files on a page, if there is one."""
+    files = project.files if project else ()
+    pairs = zip(files, file_keys(files), strict=True)
+    return [ListedFile(file.filename, key, file.upload_time) for file, key in pairs]
+
+
+@dataclass(frozen=True, slots=True)
+class Cooldown:
+    """How old a file must be, in seconds. Exceptions are patterns of names, and index URLs."""
+
+    seconds: float = 0.0
+    exceptions: Sequence[str] = ()
+
+    def of(self, name: str, index: str) -> float:
+        """Return the cooldown of a project that comes from an index."""
+        for text in self.exceptions:
+            if "://" in text:
+                if _location(text) == _location(index):
+                    return 0.0
+            elif fnmatchcase(name, normalize(text)):
+                return 0.0
+        return self.seconds
+
+    def exceptions_without_logins(self) -> tuple[str, ...]:
+        """Return the exceptions in a form that others may see."""
+        return tuple(re.sub(r"://.*@", "://", text) for text in self.exceptions)
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectRules:
+    """All that bears on the files of one project.
+
+    `hashes` are the blocks by SHA-256. `quarantine` is upstream's reason, which may be empty.
+    `arrivals` has the time at which a file appeared here, unless it was on the first stored page.
+    """
+
+    name: str
+    rulings: Sequence[Ruling] = ()
+    hashes: Mapping[str, Ruling] = field(default_factory=dict)
+    malicious: Sequence[Advisory] = ()
+    quarantine: str | None = None
+    cooldown: float = 0.0
+    arrivals: Mapping[str, float] = field(default_factory=dict)
+
+    def __bool__(self) -> bool:
+        return bool(self.cooldown or self.hashes or self.names_project)
+
+    @property
+    def names_project(self) -> bool:
+        """Whether a rule is about this very project."""
+        return bool(self.rulings or self.malicious) or self.quarantine is not None
+
+    def decide(self, files: Iterable[ListedFile], now: float) -> list[Notice]:
+        """Return a notice for each file that is blocked, allowed or in cooldown."""
+        # Most files are years old, which shows without parsing their times.
+        old = moment(now - self.cooldown - DAY)[:10]
+        by_name, hashes, notices = self.names_project, self.hashes, []
+        for file in files:
+            notice = None
+            if by_name or (hashes and file.key in hashes):
+                notice = self.block(version_of(self.name, file.filename), file.filename, file.key)
+            if notice is None and self.cooldown and not "1" < (file.upload_time or "") < old:
+                notice = self._cooldown(file, now)
+            if notice is not None:
+                notices.append(notice)
+        return notices
+
+    def block(self, version: str = "", filename: str = "", sha256: str = "") -> Notice | None:
+        """Return why a file or a release is blocked; without arguments, the whole project."""
+        reason = self._reason(version, sha256)
+        if reason is None:
+            return None
+        subject = str(Subject(self.name, version)) or sha256
+        message = f"{subject} is blocked {short_line(reason)}"
+        hint = (
+            f"use another {'version' if version else 'package'}; see `dpip rules explain {subject}`"
+        )
+        return Notice(NoticeKind.BLOCKED, self.name, version, filename, message, hint)
+
+    def _reason(self, version: str, sha256: str) -> str | None:
+        for ruling in (self.hashes.get(sha256), *self.rulings):
+            if ruling and ruling.action is Action.BLOCK and ruling.subject.covers(version):
+                return f"by {issuer_name(ruling)}: {ruling.why}"
+        for advisory in self.malicious:
+            if advisory.affects(self.name, version):
+                return f"by {advisory.id}: {advisory.summary or 'malicious package'}"
+        if self.quarantine is not None:
+            return f"by upstream's quarantine: {self.quarantine or 'no reason given'}"
+        return None
+
+    def _cooldown(self, file: ListedFile, now: float) -> Notice | None:
+        end = (file.uploaded or self.arrivals.get(file.filename, -inf)) + self.cooldown
+        if end <= now:
+            return None
+        version = version_of(self.name, file.filename)
+        subject, about = Subject(self.name, version), (self.name, version, file.filename)
+        for ruling in self.rulings:
+            until = ruling.until or 0.0
+            if ruling.action is Action.ALLOW and until > now and ruling.subject.covers(version):
+                message = f"{subject} is allowed until {moment(until)}: {ruling.why}"
+                return Notice(NoticeKind.ALLOWED, *about, message, until=until)
+        message = f"{subject} is in cooldown until {moment(end)}"
+        hint = f"to use it now: `dpip rules allow {subject} --for 3d --why TEXT`"
+        return Notice(NoticeKind.COOLDOWN, *about, message, hint, end)
+
+
+def version_of(project: str, filename: str) -> str:
+    """Return the version in a file name, as installers read it; empty if there is none."""
+    if filename.endswith(".whl"):
+        return (version_in(filename) or "").replace("_", "-")
+    # pip also installs `name-1.0-1.tar.gz` and `name-1.0.tbz`, so blocks have to find them.
+    name = "[-_.]+".join(map(re.escape, project.split("-")))
+    pattern = rf"{name}-(.+?)(?:\.tar(?:\.\w+)?|\.zip|\.t[gbxl]z|-py\d.*\.egg)"
+    found = re.fullmatch(pattern, filename, re.IGNORECASE)
+    return found[1] if found else version_in(filename) or ""
+
+
+def issuer_name(ruling: Ruling) -> str:
+    """Return who made a ruling, for all clients to see."""
+    if ruling.issuer == TEAM_ISSUER:
+        return "the team's node"
+    name, _, key = ruling.issuer.removeprefix("orn:koi-net.node:").rpartition("+")
+    return f"the trusted node {name} ({key[:8]})" if ruling.issuer else "the owner of this node"
+
+
+def moment(seconds: float) -> str:
+    """Format a time since the epoch."""
+    return f"{datetime.fromtimestamp(min(max(seconds, 0), 2**35), UTC):%Y-%m-%d %H:%M} UTC"
+
+
+def short_line(text: str) -> str:
+    """Return text from outside as one short line that is safe on a terminal."""
+    return "".join(c if c.isprintable() else " " for c in text[: 2 * MAX_REASON]).strip()
+
+
+@lru_cache(maxsize=4096)
+def _canonical(version: str) -> str:
+    return canonicalize_version(version)
+
+
+@lru_cache(maxsize=4096)
+def _is_in(version: str, specifiers: str) -> bool:
+    try:
+        return SpecifierSet(specifiers).contains(Version(version), prereleases=True)
+    except (InvalidVersion, InvalidSpecifier):
+        return False
+
+
+def _location(url: str) -> str:
+    return url.partition("://")[2].rpartition("@")[2].rstrip("/").lower()

@@ -1,0 +1,273 @@
+"""The guard in a running node: its background tasks, and its answers to commands."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+import time
+from collections import Counter
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from prometheus_client.core import GaugeMetricFamily
+
+from dpip.base.cache_directory import state
+from dpip.base.errors import DpipError
+from dpip.base.system.processes import start_time
+from dpip.features.guard.advisories import NoOsvData
+from dpip.features.guard.alarms import ALARMS
+from dpip.features.guard.feeds import local_place
+from dpip.features.guard.news import VerdictNews
+from dpip.features.guard.policy import ClientActivity
+from dpip.features.guard.rules import NoticeKind, Subject
+from dpip.features.guard.serving import BlockedContent
+from dpip.features.guard.watch import Holding, Watch
+from dpip.features.team.members import SAVE_INTERVAL, Members
+from dpip.simple.page import Freshness, PageRequest
+from dpip.simple.routing import TEAM
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from prometheus_client import Metric
+
+    from dpip.features.guard.catalogs import Guards
+    from dpip.features.guard.rules import Notice
+    from dpip.node.index import Index
+    from dpip.node.pages import Pages
+    from dpip.node.supervisor import Supervisor
+    from dpip.settings import Settings
+    from dpip.store.stores import Stores
+    from koinode import NodeInterface
+
+WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
+"""The kinds of notices that say why a file is not served."""
+INTERVAL = 2.0
+MAX_DELAY = 10
+"""Seconds by which alarms wait for a pause between requests."""
+RECHECK_AGE = 300.0
+"""Minimum age in seconds of a page that is requested again because one of its files was served."""
+LOCK_AGE = 3600.0
+"""Seconds after which the lock files of a command no longer count."""
+
+
+class Guarding:
+    """The guard of a node's own index. `node` returns the KOI node once it runs."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        stored: Stores,
+        index: Index,
+        guards: Guards,
+        pages: Pages,
+        *,
+        node: Callable[[], NodeInterface | None],
+        stop: asyncio.Event,
+    ) -> None:
+        self._pages = pages
+        self._settings = settings
+        self._index = index
+        self._node = node
+        self._reviewing, self._publishing = asyncio.Lock(), asyncio.Lock()
+        self._locked: dict[tuple[int, str | None], tuple[float, frozenset[str]]] = {}
+        """By process ID and start time of a command: since when it has locked which hashes."""
+        self._downloaded: set[str] = set()
+        self.guards, self.guard, self.policy = guards, guards.main, guards.main.policy
+        self.content = BlockedContent(self.guard, stored.contents, index.private_files.is_private)
+        self.news = VerdictNews(self.policy, self.is_private)
+        self.watch = Watch(self.guards, settings)
+        self.members = Members(stored.catalog, stop)
+
+    def is_private(self, subject: Subject) -> bool:
+        """Return whether a subject is a private project or file. Blocks."""
+        if subject.sha256:
+            return self._index.private_files.is_private(subject.sha256)
+        name = subject.name
+        return self._index.is_private(name) or self.guards.is_only_on_extra_index(name)
+
+    def start(self, supervisor: Supervisor) -> None:
+        """Start the background tasks."""
+        supervisor.start("guard: rules", self._maintain, every=INTERVAL)
+        supervisor.start("guard: alarms", self._watch, every=INTERVAL)
+        supervisor.start("guard: members", self.members.save, every=SAVE_INTERVAL)
+        if self._settings.osv_feeds:
+            supervisor.start("guard: OSV feeds", self._follow_feeds, longest_pause=60.0)
+
+    def close(self) -> None:
+        """Save the last activity and close the databases."""
+        activity = self.guard.activity
+        if activity.requests or activity.downloads:
+            with contextlib.suppress(DpipError):
+                self.watch.history.add(activity.requests, activity.downloads)
+        self.watch.history.close()
+        self.policy.close()
+
+    async def set_locked_hashes(self, pid: int, hashes: list[str]) -> None:
+        """Exempt the files in the lock files of a command from the cooldown while it runs."""
+        self._locked[pid, start_time(pid)] = time.monotonic(), frozenset(hashes)
+        await self._update_locked()
+
+    async def reload(self) -> None:
+        """Apply changed rulings and feeds, and publish new blocks."""
+        await asyncio.to_thread(self.policy.reload)
+        await self._publish()
+
+    async def _maintain(self) -> None:
+        """Forget commands that were killed, and publish blocks once the network is joined."""
+        await self._update_locked()
+        await self._publish()
+
+    async def _update_locked(self) -> None:
+        for (pid, started), (since, hashes) in list(self._locked.items()):
+            is_running = started is not None and start_time(pid) == started
+            if not (hashes and is_running and time.monotonic() < since + LOCK_AGE):
+                del self._locked[pid, started]
+        before = self.policy.locked
+        self.policy.locked = frozenset().union(*(each for _, each in self._locked.values()))
+        if before or self.policy.locked:
+            await asyncio.to_thread(self.policy.reload)
+
+    async def _publish(self) -> None:
+        async with self._publishing:
+            if self.policy.rulings and (node := self._node()) is not None:
+                await asyncio.to_thread(self.news.publish, node)
+
+    async def review(self) -> None:
+        """Bring the history and the alarms up to date."""
+        async with self._reviewing:
+            await self._pages.writes.finish_all()
+            activity = self.guard.activity
+            if activity.requests or activity.downloads or self.watch.is_behind:
+                self.guard.activity = ClientActivity()
+                self._downloaded |= await asyncio.to_thread(self.watch.review, activity)
+
+    async def holdings(self, subject: Subject) -> list[Holding]:
+        """Return the copies that this node knows of."""
+        await self.review()
+        return await asyncio.to_thread(self.watch.who_has, subject)
+
+    async def holdings_for_team(self, subject: Subject) -> list[Holding]:
+        """Return the copies that the team may know of: not those of this home's own names."""
+        is_of_team = subject.name and self.guard.source_of(subject.name) == TEAM
+        if not is_of_team and await asyncio.to_thread(self.is_private, subject):
+            return []
+        return await self.holdings(subject)
+
+    async def who_has(self, subject: Subject) -> dict[str, Any]:
+        """Return the copies here and at the members of this node's team, and who was silent."""
+        of_members = await self.members.who_has(str(subject))
+        answers = {f"member {name}": answer for name, answer in of_members.items()}
+        silent = {who: answer for who, answer in answers.items() if isinstance(answer, str)}
+        answers = {"": await self.holdings(subject), **dict(sorted(answers.items()))}
+        copies = [
+            {**msgspec.structs.asdict(holding), "url": who}
+            for who, answer in answers.items()
+            if not isinstance(answer, str)
+            for holding in answer
+        ]
+        return {"copies": copies, "answered": len(answers) - len(silent), "unanswered": silent}
+
+    async def status(self) -> dict[str, Any]:
+        """Return the cooldown in seconds, the number of blocks, and the alarms."""
+        with contextlib.suppress(DpipError):
+            await self.review()
+        alarms, policy = await asyncio.to_thread(self.watch.alarms), self.policy
+        return {"cooldown": policy.longest_cooldown, "blocks": len(policy.blocks), "alarms": alarms}
+
+    async def explain(self, subject: Subject) -> dict[str, Any]:
+        """Return the decisions, alarms and advisories about a subject, after asking its index."""
+        name = subject.name
+        await self.policy.wait_for_feeds()
+        with contextlib.suppress(DpipError):
+            if name and not await asyncio.to_thread(self.guards.is_only_on_extra_index, name):
+                await self._ask_source(PageRequest(name, Freshness.CONFIRMED))
+        with contextlib.suppress(DpipError):
+            await self.review()
+        return await asyncio.to_thread(self.watch.explain, subject)
+
+    def withheld(self, names: Iterable[str]) -> Notice | None:
+        """Return why releases are withheld, for the first of these projects that has any."""
+        for name in names:
+            for guard in self.guards.all(name):
+                found = {n.version: n for n in guard.decisions(name) if n.kind in WITHHELD}
+                if found:
+                    newest, *others = reversed(found.values())
+                    message = "; ".join(notice.message for notice in (*others[:2], newest))
+                    return msgspec.structs.replace(newest, message=message)
+        return None
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield the metrics. They have no project names, because everybody can read them."""
+        text = "Blocks by the owner and by trusted nodes."
+        yield GaugeMetricFamily("dpip_guard_blocks", text, len(self.policy.blocks))
+        text = "Alarms of the last 30 days; see `dpip status`."
+        alarms = GaugeMetricFamily("dpip_guard_alarms", text, labels=["kind"])
+        with contextlib.suppress(DpipError):
+            counts = Counter(alarm.kind for alarm in self.watch.alarms())
+            for kind in ALARMS:
+                alarms.add_metric([kind.value], counts[kind])
+        yield alarms
+
+    async def _watch(self) -> None:
+        # An install that is running gets the processor first.
+        seen = 0
+        for _ in range(MAX_DELAY):
+            activity = self.guard.activity
+            before, seen = seen, activity.requests.total() + activity.files
+            if seen == before:
+                break
+            await asyncio.sleep(1)
+        await self.review()
+        # Installs from a lock file request no pages, so a quarantine would go unnoticed.
+        while self._downloaded:
+            record = self.guard.catalog.page_record(name := self._downloaded.pop())
+            # A node that was killed may have a file without its page.
+            if record is None or 0 < record.confirmed_at < time.time() - RECHECK_AGE:
+                with contextlib.suppress(DpipError):
+                    await self._ask_source(PageRequest(name))
+
+    async def _ask_source(self, request: PageRequest) -> None:
+        """Bring a stored page up to date. No client has asked for it, so no filter counts it."""
+        await self._pages.of_source(self.guard.source_of(request.name)).get(request)
+
+    async def _follow_feeds(self) -> None:
+        """Load the feeds as often as pages expire, and when a local one changes."""
+        settings = self._settings
+        places = [local_place(settings.home, feed) for feed in settings.osv_feeds]
+        loaded, due = None, 0.0
+        while True:
+            states = [state(str(place)) for place in places if place]
+            if states != loaded or time.monotonic() > due:
+                try:
+                    await self._load_feeds()
+                finally:
+                    self.policy.feeds_tried.set()
+                loaded, due = states, time.monotonic() + max(settings.page_max_age, INTERVAL)
+            await asyncio.sleep(INTERVAL / 2)
+
+    async def _load_feeds(self) -> None:
+        """Run `dpip rules osv update`: in this process, a large feed would slow down requests."""
+        settings, pipes = self._settings, asyncio.subprocess
+        environ = {
+            **os.environ,
+            "DPIP_HOME": str(settings.home),
+            "DPIP_OSV_FEEDS": ",".join(settings.osv_feeds),
+            "DPIP_OFFLINE": str(settings.offline),
+        }
+        command = (sys.executable, "-P", "-m", "dpip", "rules", "osv", "update")
+        child = await asyncio.create_subprocess_exec(
+            *command, stdin=pipes.DEVNULL, stdout=pipes.DEVNULL, stderr=pipes.PIPE, env=environ
+        )
+        try:
+            _, errors = await child.communicate()
+        finally:
+            if child.returncode is None:
+                child.kill()
+                await child.wait()
+        await self.reload()
+        if child.returncode:
+            message = errors.decode(errors="replace").partition("\nhint: ")[0]
+            raise NoOsvData(message.removeprefix("error: ")[-500:])

@@ -1,0 +1,264 @@
+"""Applies the guard to the files and blocks that leave a node. `pages.py` has the pages.
+
+Stored data never changes. Rules are applied on the way out, so they take effect at once, work
+offline, and can be undone. These wrappers sit inside access control: only clients that may know a
+package learn why it is blocked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from starlette.responses import StreamingResponse
+
+from dpip.base.errors import DpipError
+from dpip.features.guard.policy import CHECK_AGE, MAX_REMEMBERED
+from dpip.features.guard.rules import ContentBlocked, NoticeKind, version_of
+from dpip.ipfs.cid import CID, DAG_PB, RAW
+from dpip.ipfs.errors import InvalidBlock, InvalidCid, NotFound
+from dpip.ipfs.gateway.request import requested_path
+from dpip.ipfs.unixfs.dag import children, get
+from dpip.simple.server.requests import client_address
+from dpip.simple.server.responses import begun, checked_throughout, holding_back_last
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from starlette.requests import Request
+    from starlette.responses import Response
+
+    from dpip.features.guard.policy import Guard
+    from dpip.features.guard.rules import Notice
+    from dpip.ipfs.blockstore import Block, Blockstore
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.simple.server.file_responses import FileHandler, RequestedFile
+    from dpip.simple.server.responses import Handler
+
+
+log = logging.getLogger(__name__)
+
+
+class GuardedFiles:
+    """Refuses blocked files, and hands requests for the others to `serve`."""
+
+    def __init__(self, serve: FileHandler, guard: Guard) -> None:
+        self._serve = serve
+        self._guard = guard
+
+    async def answer(self, request: Request, file: RequestedFile) -> Response:
+        """Return a file, and record who got it. Raises PackageBlocked."""
+        guard, key, filename = self._guard, file.key, file.archive_name
+        version = guard.policy.version
+        guard.activity.files += 1
+        warning = await guard.check(key, filename) or await guard.cooldown_of(filename)
+
+        async def check_new_rules() -> None:
+            # A block also ends the downloads that have begun.
+            if guard.policy.version != version:
+                await guard.check(key, filename)
+
+        serve = self._serve_unhashed if guard.depends_on_download(key) else self._serve
+        response = await checked_throughout(serve(request, file), check_new_rules)
+        if response.status_code in {200, 206} and not file.is_metadata:
+            if request.method == "GET":
+                self._record(client_address(request), key, warning)
+            if warning is not None:
+                text = warning.message.encode("ascii", "replace").decode()
+                response.headers.append("warning", f'299 dpip "{text}"')
+        return response
+
+    async def _serve_unhashed(self, request: Request, file: RequestedFile) -> Response:
+        """Serve a file, but check it before its last bytes, when its hash is known."""
+        check = partial(self._guard.check, file.key, file.archive_name)
+        try:
+            response = await self._serve(request, replace(file, needs_hash=True))
+        except DpipError:
+            await check()
+            raise
+        if isinstance(response, StreamingResponse):
+            # A small file is one chunk, so its block is still answered with a status and a reason.
+            chunks = holding_back_last(response.body_iterator, check)
+            response.body_iterator = await begun(request, chunks)
+        else:
+            await check()
+        return response
+
+    def _record(self, client: str, key: str, warning: Notice | None) -> None:
+        guard = self._guard
+        if len(guard.activity.downloads) < MAX_REMEMBERED:
+            guard.activity.downloads.setdefault((key, client), guard.now())
+        if warning is not None:
+            guard.warnings.append((time.monotonic(), client, warning))
+            log.warning("served by its hash to %s: %s", client, warning.message)
+
+
+class BlockedContent:
+    """The blocks of blocked archives: their roots and recipes, and all that these link to.
+
+    A bad release shares most chunks with good ones. So a chunk is served again once a served block
+    links to it, which is how clients reach the chunks of a good release. Roots never are.
+
+    `is_private` returns whether a file is private; the reason for its block is then not given.
+    """
+
+    def __init__(self, guard: Guard, archives: Archives, is_private: Callable[[str], bool]) -> None:
+        self._guard = guard
+        self._archives = archives
+        self._is_private = is_private
+        self._scanning = asyncio.Lock()
+        self._checked_at: object = None
+        self._state: object = None
+        self._feeds: tuple[str, ...] = ()
+        self._change = 0
+        self._malicious: set[str] = set()
+        self._blocked: object = None
+        self._roots: dict[bytes, str] = {}
+        self._parts: dict[bytes, str] = {}
+        self._caches: list[Callable[[], None]] = []
+
+    def reason(self, cid: CID) -> str | None:
+        """Return why a block is not served, which may be empty; None if it is served."""
+        return self._roots.get(cid.multihash, self._parts.get(cid.multihash))
+
+    def note_links(self, cid: CID, data: bytes) -> None:
+        """Release the chunks that a served block links to."""
+        if self._parts and cid.codec == DAG_PB:
+            with contextlib.suppress(InvalidBlock):
+                for child in children(cid, data):
+                    self._parts.pop(child.multihash, None)
+
+    def wrap(self, serve: Handler, forget: Callable[[], None]) -> Handler:
+        """Guard a handler that reads a GuardedBlockstore. `forget` clears its caches."""
+        self._caches.append(forget)
+
+        async def guarded(request: Request) -> Response:
+            await self._refresh()
+            if self._roots and (path := requested_path(request)).startswith("/ipfs/"):
+                with contextlib.suppress(InvalidCid):
+                    if reason := self.reason(CID.parse(path.split("/")[2])):
+                        raise ContentBlocked(reason)
+            return await serve(request)
+
+        return guarded
+
+    async def _refresh(self) -> None:
+        await self._guard.policy.wait_for_feeds()
+        now = (self._guard.policy.version, time.monotonic() // CHECK_AGE)
+        if now == self._checked_at:
+            return
+        async with self._scanning:
+            if now != self._checked_at and await asyncio.to_thread(self._scan):
+                for forget in self._caches:
+                    forget()
+            self._checked_at = now
+
+    def _scan(self) -> bool:
+        """Find the blocks of blocked archives; return whether they have changed."""
+        guard = self._guard
+        state = (guard.policy.version, guard.catalog.last_change(), self._archives.newest())
+        if state == self._state:
+            return False
+        files = [(sha256, sha256, "") for sha256 in guard.policy.by_hash]
+        files += self._suspects()
+        blocked = {}
+        for key, sha256, filename in files:
+            notice = guard.about_file(key, filename)
+            if notice and notice.kind is NoticeKind.BLOCKED and not sha256.startswith("url-"):
+                reason = "" if self._is_private(sha256) else notice.message
+                blocked[sha256] = reason, self._roots_of(sha256)
+        is_changed = blocked != self._blocked
+        if is_changed:
+            pairs = [(root, reason) for reason, roots in blocked.values() for root in roots]
+            self._roots = {root.multihash: reason for root, reason in pairs}
+            self._parts = {part: reason for root, reason in pairs for part in self._below(root)}
+        self._state, self._blocked = state, blocked
+        return is_changed
+
+    def _suspects(self) -> Iterator[tuple[str, str, str]]:
+        """Yield the files that may be blocked by name, as `Guard.known_files` does."""
+        catalog, policy = self._guard.catalog, self._guard.policy
+        of_team = policy.team.malicious
+        feeds = (*policy.advisories.version, *([str(policy.team_serial)] if of_team else ()))
+        if self._feeds != feeds:
+            self._feeds, self._change, self._malicious = feeds, 0, set()
+        while self._feeds and (changed := catalog.changed_since(self._change, 5000)):
+            self._malicious |= policy.advisories.malicious_among([name for _, name in changed])
+            self._malicious |= {name for _, name in changed if name in of_team}
+            self._change = changed[-1][0]
+        quarantined = catalog.quarantined()
+        for name in {*policy.by_name, *self._malicious, *quarantined}:
+            rules = self._guard.rules(name)
+            rows = self._guard.known_files(name)
+            for url in catalog.indexes(name):
+                others = catalog.for_index(url).known_files(name)
+                rows += [
+                    (file.sha256, file.sha256, file.filename) for file in others if file.sha256
+                ]
+            for row in rows:
+                if name in quarantined or rules.block(version_of(name, row[2])):
+                    yield row
+
+    def _roots_of(self, sha256: str) -> list[CID]:
+        # A small file is a single raw block.
+        roots = [CID.parse(f"f01551220{sha256}")]
+        if archive := self._archives.find(sha256):
+            roots += filter(None, (archive.root, archive.profile, archive.recipe))
+        elif (record := self._guard.catalog.archive(sha256)) and record.cid:
+            roots.append(CID.parse(record.cid))
+        return roots
+
+    def _below(self, root: CID) -> set[bytes]:
+        found, nodes = set(), [root]
+        while nodes:
+            if (cid := nodes.pop()).codec != RAW:
+                with contextlib.suppress(NotFound):
+                    links = children(cid, get(self._archives.store, cid))
+                    nodes += [link for link in links if link.multihash not in found]
+                    found |= {link.multihash for link in links}
+        return found
+
+
+class GuardedBlockstore:
+    """A Blockstore without the blocks of blocked archives."""
+
+    def __init__(self, blocks: Blockstore, blocked: BlockedContent) -> None:
+        self._blocks = blocks
+        self._blocked = blocked
+
+    def get(self, cid: CID) -> bytes:
+        """Return the block's bytes, or raise NotFound."""
+        self._check(cid)
+        data = self._blocks.get(cid)
+        self._blocked.note_links(cid, data)
+        return data
+
+    def has(self, cid: CID) -> bool:
+        """Return whether the store has the block and it is not blocked."""
+        return self._blocked.reason(cid) is None and self._blocks.has(cid)
+
+    def size(self, cid: CID) -> int:
+        """Return the block's length in bytes, or raise NotFound."""
+        self._check(cid)
+        return self._blocks.size(cid)
+
+    def put(self, blocks: Iterable[Block]) -> None:
+        """Store the blocks."""
+        self._blocks.put(blocks)
+
+    def delete(self, cids: Iterable[CID]) -> None:
+        """Delete the blocks."""
+        self._blocks.delete(cids)
+
+    def multihashes(self) -> Iterator[bytes]:
+        """Iterate over the multihashes of all stored blocks."""
+        return self._blocks.multihashes()
+
+    def _check(self, cid: CID) -> None:
+        if (reason := self._blocked.reason(cid)) is not None:
+            raise NotFound(reason or f"no block {cid}")

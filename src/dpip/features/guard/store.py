@@ -1,0 +1,170 @@
+"""What the guard stores: rulings in `state.db`, and its history in a database of its own.
+
+The rulings are a log that only grows: the latest entry about a subject counts. The history has what
+the node observed. It changes all the time and may be lost, but it cannot be fetched again either,
+so it is not discarded with `cache.db`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+import threading
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.features.guard.alarms import ALARMS
+from dpip.features.guard.rules import Action, Notice, Ruling
+from dpip.home import Home, prepare
+from dpip.ipfs.database import DatabaseFormat
+from dpip.store.sqlite import handle_sqlite_error, open_database
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from pathlib import Path
+
+    from dpip.store.state import State
+
+_HISTORY = """
+CREATE TABLE IF NOT EXISTS requests (name TEXT PRIMARY KEY, count INTEGER NOT NULL) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS requests_by_count ON requests (count);
+CREATE TABLE IF NOT EXISTS downloads (
+  key TEXT NOT NULL, client TEXT NOT NULL, since REAL NOT NULL, UNIQUE (key, client)
+);
+CREATE TABLE IF NOT EXISTS alarms (
+  project TEXT NOT NULL, topic TEXT NOT NULL, since REAL NOT NULL, body BLOB NOT NULL,
+  PRIMARY KEY (project, topic)
+);
+CREATE INDEX IF NOT EXISTS alarms_by_time ON alarms (since);
+"""
+_FORMAT = DatabaseFormat(1, lambda: _HISTORY, ("requests", "downloads", "alarms"))
+MAX_DOWNLOADS = 1_000_000
+MAX_ALARMS = 1000
+
+
+class RulingLog:
+    """All rulings of the owner and of trusted nodes. Methods raise the errors of `State`."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+
+    def add(self, ruling: Ruling) -> None:
+        """Store a ruling durably. The owner's newest one wins, even if the clock was set back."""
+        kind = "allow" if ruling.action is Action.ALLOW else "block"
+        # In older homes the third word is True for a peer's ruling about its own private project.
+        topic = f"{ruling.issuer.rpartition('+')[2]} {kind} False {ruling.subject.key}"
+        with self._state.transaction() as connection:
+            query = "SELECT ifnull(max(at), 0) FROM rulings WHERE topic=?"
+            (last,) = connection.execute(query, (topic,)).fetchone()
+            if not ruling.issuer and ruling.at <= last:
+                ruling = msgspec.structs.replace(ruling, at=last + 0.001)
+            row = (topic, ruling.at, msgspec.json.encode(ruling))
+            connection.execute("INSERT OR IGNORE INTO rulings VALUES (?,?,?)", row)
+
+    def position(self) -> int:
+        """Return a number that grows with each entry."""
+        return sum(row[0] or 0 for row in self._state.read("SELECT max(rowid) FROM rulings"))
+
+    def entries(self, after: int = 0) -> list[Ruling]:
+        """Return the entries after a position, oldest first."""
+        return self._rulings("SELECT body FROM rulings WHERE rowid>? ORDER BY rowid", after)
+
+    def latest(self) -> list[Ruling]:
+        """Return the latest ruling of each issuer about each subject, except private ones."""
+        query = "SELECT body, max(at) FROM rulings WHERE topic NOT GLOB ? GROUP BY topic"
+        return self._rulings(query, "* block True *")
+
+    def _rulings(self, query: str, *values: Any) -> list[Ruling]:
+        rows = self._state.read(query, *values)
+        return [msgspec.json.decode(row[0], type=Ruling) for row in rows]
+
+
+class GuardHistory:
+    """How often pages were requested, which clients downloaded a file, and the alarms.
+
+    Thread-safe. The file is created by the first write.
+    """
+
+    def __init__(self, home: Path) -> None:
+        self._home, self._path = home, Home(home).download_history
+        self._connection: sqlite3.Connection | None = None
+        self._lock = threading.Lock()
+
+    def close(self) -> None:
+        """Close the database."""
+        with self._lock:
+            if self._connection is not None:
+                self._connection.close()
+
+    def add(self, requests: Mapping[str, int], downloads: Mapping[tuple[str, str], float]) -> None:
+        """Add requests by project, and the times of downloads by (file key, client)."""
+        with self._transaction() as connection:
+            connection.executemany(
+                "INSERT INTO requests VALUES (?,?)"
+                " ON CONFLICT (name) DO UPDATE SET count=count+excluded.count",
+                requests.items(),
+            )
+            rows = [(*pair, since) for pair, since in downloads.items()]
+            connection.executemany("INSERT OR IGNORE INTO downloads VALUES (?,?,?)", rows)
+            connection.execute(
+                "DELETE FROM downloads WHERE rowid <= (SELECT max(rowid) FROM downloads) - ?",
+                (MAX_DOWNLOADS,),
+            )
+
+    def most_requested(self, limit: int) -> dict[str, int]:
+        """Return the most requested projects with their counts."""
+        return dict(self._read("SELECT * FROM requests ORDER BY count DESC LIMIT ?", limit))
+
+    def was_requested(self, name: str) -> bool:
+        """Return whether a client has ever asked for a project."""
+        return bool(self._read("SELECT 1 FROM requests WHERE name=?", name))
+
+    def downloads(self, keys: Iterable[str]) -> list[tuple[str, str, float]]:
+        """Return (file key, client, time) of each client's first download of these files."""
+        query = "SELECT * FROM downloads WHERE key IN (SELECT value FROM json_each(?))"
+        return self._read(query, msgspec.json.encode(list(keys)).decode())
+
+    def set_alarms(self, project: str, alarms: Sequence[Notice], now: float) -> list[Notice]:
+        """Replace the alarms of a project, one of a kind for each release; return the new ones."""
+        wanted = {f"{alarm.kind} {alarm.version}": alarm for alarm in alarms}
+        known = {row[0] for row in self._read("SELECT topic FROM alarms WHERE project=?", project)}
+        new = {topic: alarm for topic, alarm in wanted.items() if topic not in known}
+        if known != wanted.keys():
+            with self._transaction() as connection:
+                gone = [(project, topic) for topic in known - wanted.keys()]
+                connection.executemany("DELETE FROM alarms WHERE project=? AND topic=?", gone)
+                rows = [(project, topic, now, msgspec.json.encode(new[topic])) for topic in new]
+                connection.executemany("REPLACE INTO alarms VALUES (?,?,?,?)", rows)
+        return list(new.values())
+
+    def alarms(self, since: float) -> list[Notice]:
+        """Return the alarms that were raised after a time, newest first."""
+        # A topic starts with the kind. Another release of dpip may have stored other kinds.
+        query = """
+        SELECT body FROM alarms
+        WHERE since>?
+          AND substr(topic, 1, instr(topic, ' ') - 1) IN (SELECT value FROM json_each(?))
+        ORDER BY since DESC LIMIT ?
+        """
+        rows = self._read(query, since, msgspec.json.encode(ALARMS).decode(), MAX_ALARMS)
+        return [msgspec.json.decode(body, type=Notice) for (body,) in rows]
+
+    def _read(self, query: str, *values: Any) -> list[Any]:
+        if self._connection is None and not self._path.exists():
+            return []
+        with self._transaction("DEFERRED") as connection:
+            return connection.execute(query, values).fetchall()
+
+    @contextlib.contextmanager
+    def _transaction(self, mode: str = "IMMEDIATE") -> Iterator[sqlite3.Connection]:
+        with self._lock:
+            if self._connection is None:
+                prepare(self._home)
+                self._connection, _ = open_database(self._path, _FORMAT, synchronous="NORMAL")
+            try:
+                with self._connection as connection:
+                    connection.execute(f"BEGIN {mode}")
+                    yield connection
+            except sqlite3.Error as error:
+                raise handle_sqlite_error(error, self._path) from None

@@ -1,0 +1,24 @@
+"""The rules of a team: all that its node withholds or owns, as one value. Pure."""
+
+import msgspec
+
+from dpip.features.guard.osv import Advisory
+from dpip.features.guard.rules import Ruling
+
+
+class TeamRules(msgspec.Struct, frozen=True):
+    """`routes` has the sources TEAM and DEFAULT_SOURCE only: the URLs of indexes may be secret.
+
+    `cooldown` is in seconds. `malicious` has the OSV records about malware, by project.
+    """
+
+    name: str = ""
+    routes: dict[str, str] = {}
+    rulings: list[Ruling] = []
+    cooldown: float = 0.0
+    cooldown_exceptions: tuple[str, ...] = ()
+    malicious: dict[str, list[Advisory]] = {}
+
+
+encode_rules = msgspec.json.Encoder(order="deterministic").encode
+decode_rules = msgspec.json.Decoder(TeamRules).decode

@@ -1,0 +1,219 @@
+"""Keeps the guard's history, raises alarms, and writes the reports of `who-has` and `explain`.
+
+All methods block, so call them in a thread. No request for a package waits for them.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+from dataclasses import replace
+from itertools import product
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.features.guard.alarms import age_unknown, malware_served
+from dpip.features.guard.environments import installations, installed
+from dpip.features.guard.rules import DAY, NoticeKind, Subject, listed_files, short_line, version_of
+from dpip.features.guard.store import MAX_DOWNLOADS, GuardHistory
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+    from pathlib import Path
+
+    from dpip.features.guard.catalogs import Guards
+    from dpip.features.guard.policy import ClientActivity, Guard
+    from dpip.features.guard.rules import Notice
+    from dpip.settings import Settings
+
+log = logging.getLogger(__name__)
+ALARM_AGE = 30 * DAY
+"""How long an alarm is shown in the status."""
+MAX_REVIEWED = 20_000
+"""How many projects are remembered as reviewed since the node started."""
+
+
+class Holding(msgspec.Struct, frozen=True):
+    """A copy of a release.
+
+    `kind` is "stored" (`where` is a file name), "installed" (a folder) or "downloaded" (the address
+    of a client).
+    """
+
+    node: str
+    machine: str
+    release: str
+    kind: str
+    where: str
+    since: float
+
+
+class Watch:
+    """Observes the projects that the clients of a node use."""
+
+    def __init__(self, guards: Guards, settings: Settings) -> None:
+        self._guards = guards
+        self._guard = guard = guards.main
+        self._settings = settings
+        self._change = guard.catalog.last_change()
+        self._reviewed: set[str] = set()
+        self._feeds: object = None
+        self.history = GuardHistory(settings.home)
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the catalog, or what is known of malware, has changed since the last review."""
+        return self._guard.catalog.last_change() != self._change or self._feeds != self._feeds_now()
+
+    def _feeds_now(self) -> object:
+        return self._guard.policy.advisories.version, self._guard.policy.team_serial
+
+    def review(self, activity: ClientActivity) -> set[str]:
+        """Save the activity and update the alarms; return the projects of downloaded files."""
+        catalog = self._guard.catalog
+        used = {name for key, _ in activity.downloads for name, _ in catalog.listings(key)}
+        requests = dict.fromkeys(used, 0) | dict(activity.requests)
+        if requests or activity.downloads:
+            self.history.add(requests, activity.downloads)
+        due = requests.keys() - self._reviewed
+        while changed := catalog.changed_since(self._change):
+            due.update(name for _, name in changed if self.history.was_requested(name))
+            self._change = changed[-1][0]
+        if (feeds := self._feeds_now()) != self._feeds:
+            due |= self._with_malware()
+            self._feeds = feeds
+        for name in due:
+            found = [*self._malware_served(name), *self._guard.alarms(name)]
+            for alarm in self.history.set_alarms(name, found, self._guard.now()):
+                log.warning("alarm: %s", alarm.message)
+        self._reviewed = due if len(self._reviewed) > MAX_REVIEWED else self._reviewed | due
+        return used
+
+    def alarms(self) -> list[Notice]:
+        """Return the current alarms, newest first."""
+        return self.history.alarms(self._guard.now() - ALARM_AGE)
+
+    def who_has(self, subject: Subject) -> list[Holding]:
+        """Return the copies in this home, in its environments, and at its clients."""
+        found = [copy for guard in self._guards.all() for copy in self._copies(guard, subject)]
+        return list(dict.fromkeys(found))
+
+    def _copies(self, guard: Guard, subject: Subject) -> list[Holding]:
+        name, files = _files(guard, subject)
+        versions = {key: version_of(name, filename) for key, _, filename in files}
+        found = [
+            (versions[key], "stored", filename, archive.stored_at)
+            for key, sha256, filename in files
+            if (archive := guard.catalog.archive(sha256))
+        ]
+        # Installed packages do not record the hash of their archive.
+        wanted = (
+            [Subject(name, each) for each in versions.values()] if subject.sha256 else [subject]
+        )
+        found += [
+            (version, "installed", folder, since)
+            for folder, version, since in installations(self._settings.home, name)
+            if any(each.covers(version) for each in wanted)
+        ]
+        downloads = self.history.downloads(versions)
+        found += [(versions[key], "downloaded", client, since) for key, client, since in downloads]
+        here = (self._settings.name, socket.gethostname())
+        return [
+            Holding(*here, str(Subject(name, version)), kind, where, since)
+            for version, kind, where, since in found
+        ]
+
+    def blocked_in(self, environment: Path) -> list[Notice]:
+        """Return the blocked releases in an environment.
+
+        A notice with a file name is about that file only, which may not be the installed one.
+        """
+        return self.blocked_among((name, version) for name, version, _ in installed(environment))
+
+    def blocked_among(self, releases: Iterable[Sequence[str]]) -> list[Notice]:
+        """Return the blocks of releases, each a name and a version, as `blocked_in` does."""
+        guard, hashes = self._guard, {}
+        for sha256, each in product(guard.policy.by_hash, self._guards.all()):
+            for name, filename in each.listings(sha256):
+                hashes[name, version_of(name, filename)] = filename, sha256
+        found = []
+        for name, version in releases:
+            rules, file = guard.block_rules(name), hashes.get((name, version), ("", ""))
+            if notice := rules.block(version) or rules.block(version, *file):
+                found.append(notice)
+        return found
+
+    def explain(self, subject: Subject) -> dict[str, Any]:
+        """Return what decides about each file of a subject, with alarms and vulnerabilities."""
+        report, *others = (self._explain(guard, subject) for guard in self._guards.all())
+        for other, part in product(others, ("files", "alarms")):
+            report[part] += [row for row in other[part] if row not in report[part]]
+        return report
+
+    def _explain(self, guard: Guard, subject: Subject) -> dict[str, Any]:
+        name, known = _files(guard, subject)
+        rules, listed = guard.block_rules(name), listed_files(guard.catalog.project(name))
+        decided = {notice.filename: notice for notice in guard.decide(rules, listed)}
+        on_page = {file.key for file in listed}
+        usual = "no rule applies"
+        if guard.policy.longest_cooldown:
+            usual = (
+                "it is older than the cooldown" if rules.cooldown else "exempt from the cooldown"
+            )
+        files, unknown = [], set(guard.of_unknown_age(name))
+        for key, sha256, filename in known:
+            reason = age_unknown(name).message if filename in unknown else usual
+            row = {"decision": "served", "reason": reason, "hint": ""}
+            if notice := guard.about_file(key, filename) or decided.get(filename):
+                row = {"decision": notice.kind, "reason": notice.message, "hint": notice.hint}
+            elif key not in on_page:
+                row |= {"decision": "unlisted", "reason": "the page no longer lists it"}
+            files.append({"filename": filename, "sha256": sha256, **row})
+        names = {"", *(row["filename"] for row in files)}
+        records = guard.policy.advisories.about(name) if guard.is_public(name) else []
+        block = rules.block(subject.version, "", subject.sha256)
+        return {
+            "subject": str(subject),
+            "blocked": block and block.message,
+            "files": list({(row["filename"], row["sha256"]): row for row in files}.values()),
+            "alarms": [alarm for alarm in guard.alarms(name) if alarm.filename in names],
+            "advisories": [
+                {"id": short_line(record.id), "summary": short_line(record.summary or "")}
+                for record in records
+                if not subject.version or subject.is_range or record.affects(name, subject.version)
+            ],
+        }
+
+    def _with_malware(self) -> set[str]:
+        """Return the requested projects that are, or were, known to have malware."""
+        policy = self._guard.policy
+        found = {each.project for each in self.alarms() if each.kind is NoticeKind.MALWARE_SERVED}
+        if policy.advisories.version or policy.team.malicious:
+            names = self.history.most_requested(MAX_DOWNLOADS)
+            found |= policy.advisories.malicious_among(list(names))
+            found |= names.keys() & policy.team.malicious.keys()
+        return found
+
+    def _malware_served(self, name: str) -> Iterator[Notice]:
+        """Yield an alarm for each malicious release that a client or an environment has."""
+        # Whoever blocks a release by hand knows of it.
+        rules = replace(self._guard.block_rules(name), rulings=(), hashes={})
+        holders: dict[Notice, list[str]] = {}
+        for copy in self._copies(self._guard, Subject(name)) if rules.names_project else ():
+            if copy.kind != "stored" and (block := rules.block(copy.release.partition("==")[2])):
+                preposition = "by" if copy.kind == "downloaded" else "in"
+                holders.setdefault(block, []).append(f"{copy.kind} {preposition} {copy.where}")
+        for block, places in holders.items():
+            yield malware_served(block, list(dict.fromkeys(places)))
+
+
+def _files(guard: Guard, subject: Subject) -> tuple[str, list[tuple[str, str, str]]]:
+    """Return the project of a subject, and its files as `Guard.known_files` does."""
+    if sha256 := subject.sha256:
+        for name, filename in guard.listings(sha256):
+            known = [row for row in guard.known_files(name) if row[1] == sha256]
+            return name, known or [(sha256, sha256, filename)]
+        return "", []
+    name, files = subject.name, guard.known_files(subject.name)
+    return name, [row for row in files if subject.covers(version_of(name, row[2]))]

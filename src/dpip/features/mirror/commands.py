@@ -1,0 +1,333 @@
+"""`dpip mirror`: mirror an index, or a part of it.
+
+    dpip mirror init --allow flask --with-dependencies --latest 2 --python 3.11 --python 3.12
+    dpip mirror sync [--follow]
+    dpip mirror status
+
+The selected projects and files are configured in `mirror.toml` in the home. The next sync applies
+changes of it also to what is stored. The node of the home downloads and serves the mirror.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import time
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip import settings
+from dpip.base.errors import UsageError
+from dpip.base.http.pip_config import upstream_of
+from dpip.base.http.urls import index_root
+from dpip.base.units import counted, format_size
+from dpip.cli.arguments import add_home, add_json, seconds, size
+from dpip.cli.commands.config import apply, change
+from dpip.cli.output import Progress, print_result
+from dpip.cli.streams import print_summary
+from dpip.features.mirror import mirror
+from dpip.features.mirror.published_index import head_status
+from dpip.features.mirror.sync import queue
+from dpip.features.mirror.sync.sync import SyncLimits
+from dpip.features.mirror.sync_node import node_for_sync
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Iterator
+
+    from dpip.features.mirror.sync.queue import Coverage
+    from dpip.features.mirror.sync.sync import SyncRound
+    from dpip.settings import Settings
+
+SHOWN = 20
+"""Maximum number of failing projects and missing files that are listed."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the commands."""
+    actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
+    _init_arguments(
+        actions.add_parser("init", help="Configure a mirror: which projects and files it contains")
+    )
+    sync = actions.add_parser("sync", help="Download what is new")
+    sync.add_argument(
+        "--index-url",
+        metavar="URL",
+        help="Upstream index, like DPIP_INDEX_URL (default: the configured one)",
+    )
+    sync.add_argument(
+        "--workers",
+        type=int,
+        default=6,
+        metavar="N",
+        help="Number of parallel downloads (default: 6)",
+    )
+    sync.add_argument(
+        "--recheck",
+        type=seconds,
+        default=0.0,
+        metavar="DURATION",
+        help="Minimum time between checks of a project",
+    )
+    sync.add_argument(
+        "--follow",
+        type=seconds,
+        nargs="?",
+        const=600.0,
+        metavar="DURATION",
+        help="Keep running, and sync again after this time (default: 10m)",
+    )
+    status = actions.add_parser("status", help="Show whether the mirror is complete and up to date")
+    add_home(*actions.choices.values())
+    add_json(sync, status)
+
+
+def _init_arguments(init: argparse.ArgumentParser) -> None:
+    init.add_argument("--index-url", metavar="URL", help="Upstream index to mirror")
+    init.add_argument(
+        "--publish", metavar="KEY", help="Publish the mirror under this key after each sync"
+    )
+    for flag, metavar, what in (
+        ("--allow", "NAME", "Include this project, or all that match a shell pattern"),
+        ("--deny", "NAME", "Exclude this project, or all that match a shell pattern"),
+        ("--regex", "REGEX", "Include projects whose whole name matches"),
+        ("--python", "VERSION", "Include files that this Python can install, such as 3.12"),
+        ("--platform", "NAME", "Include wheels for linux, macos, windows, or a tag pattern"),
+        ("--status", "STATUS", "Include projects with this status, such as active"),
+    ):
+        init.add_argument(
+            flag, action="append", default=[], metavar=metavar, help=f"{what}; repeatable"
+        )
+    init.add_argument(
+        "-r",
+        "--requirements",
+        action="append",
+        default=[],
+        metavar="FILE",
+        help="Include the projects in this requirements file, lock file or pyproject.toml",
+    )
+    init.add_argument(
+        "--with-dependencies",
+        action="store_true",
+        help="Also include all dependencies; the default with --requirements",
+    )
+    init.add_argument("--no-deps", action="store_true", help="Exclude dependencies")
+    init.add_argument(
+        "--metadata",
+        action="append",
+        default=[],
+        metavar="FIELD=PATTERN",
+        help='Include releases by metadata, such as "license=MIT*"; FIELD=!PATTERN excludes them',
+    )
+    init.add_argument(
+        "--latest", type=int, metavar="N", help="Include only the newest N releases of a project"
+    )
+    init.add_argument("--no-prereleases", action="store_true", help="Exclude pre-releases")
+    init.add_argument("--no-sdists", action="store_true", help="Exclude source distributions")
+    init.add_argument(
+        "--max-size", type=size, metavar="SIZE", help="Exclude larger files, such as 500MB"
+    )
+    init.add_argument(
+        "--uploaded-after", metavar="TIME", help="Exclude older files (ISO 8601, UTC)"
+    )
+    init.add_argument(
+        "--uploaded-before", metavar="TIME", help="Exclude newer files (ISO 8601, UTC)"
+    )
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run one command; the exit code is 1 if the mirror is incomplete."""
+    flags = {"home": args.home, "index_url": getattr(args, "index_url", None)}
+    config = settings.load(flags)
+    if args.action == "init":
+        return _init(config, args)
+    if args.action == "status":
+        return _status(config, as_json=args.json)
+    return _sync(config, args)
+
+
+def _init(config: Settings, args: argparse.Namespace) -> int:
+    table: dict[str, Any] = {
+        "allow": args.allow,
+        "deny": args.deny,
+        "regex": args.regex,
+        "requirements": [_absolute(path) for path in args.requirements],
+        "with-dependencies": bool(args.with_dependencies or args.requirements) and not args.no_deps,
+        "latest": args.latest,
+        "pythons": args.python,
+        "platforms": args.platform,
+        "status": args.status,
+        "max-size": args.max_size,
+        "uploaded-after": args.uploaded_after,
+        "uploaded-before": args.uploaded_before,
+        "metadata": _by_field(args.metadata),
+        "publish": args.publish,
+    }
+    # A zero stays, so that it is refused.
+    given = {key: value for key, value in table.items() if value or type(value) is int}
+    if args.no_prereleases:
+        given["prereleases"] = False
+    if args.no_sdists:
+        given["sdists"] = False
+    path = mirror.write(config.home, given)
+    if args.index_url:
+        apply(config.home, "index_url", change(config.home, "index_url", args.index_url))
+    inputs = mirror.read(config.home).inputs
+    for line in inputs.warnings:
+        sys.stderr.write(f"warning: {line}, so it is not mirrored\n")
+    for url in dict.fromkeys(inputs.other_indexes):
+        if index_root(url) != index_root(upstream_of(config).index_url):
+            sys.stderr.write(
+                f"warning: the requirements name the index {url}, but a mirror takes all packages"
+                " from its upstream; choose that with --index-url\n"
+            )
+    if not (args.allow or args.regex or args.requirements):
+        sys.stderr.write(
+            "warning: this mirrors every project, which is many terabytes for the public index;"
+            " choose projects with --allow or --requirements\n"
+        )
+    sys.stdout.write(f"{path}\n")
+    print_summary("Wrote the rules of the mirror; `dpip mirror sync` fills it")
+    return 0
+
+
+def _by_field(given: list[str]) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    for text in given:
+        field, equals, pattern = text.partition("=")
+        if not equals:
+            raise UsageError(
+                f"invalid value for --metadata: {text!r}",
+                hint="use FIELD=PATTERN, such as license=MIT*",
+            )
+        found.setdefault(field, []).append(pattern)
+    return found
+
+
+def _absolute(path: str) -> str:
+    return str(Path(path).absolute())
+
+
+def _sync(config: Settings, args: argparse.Namespace) -> int:
+    limits = SyncLimits(workers=max(1, args.workers), recheck=args.recheck)
+    mirror.read(config.home)
+    with mirror.sync_lock(config.home), _index_for_node(args.index_url):
+        while True:
+            code = _one_round(config, limits, args)
+            if args.follow is None:
+                return code
+            _sleep(args.follow)
+
+
+@contextlib.contextmanager
+def _index_for_node(url: str | None) -> Iterator[None]:
+    """Set DPIP_INDEX_URL for a block: a node that starts by itself gets variables, not options."""
+    if not url:
+        yield
+        return
+    before = os.environ.get("DPIP_INDEX_URL")
+    os.environ["DPIP_INDEX_URL"] = url
+    try:
+        yield
+    finally:
+        del os.environ["DPIP_INDEX_URL"]
+        if before is not None:
+            os.environ["DPIP_INDEX_URL"] = before
+
+
+def _sleep(period: float) -> None:
+    sys.stdout.flush()
+    time.sleep(period)
+
+
+def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -> int:
+
+    progress = Progress("syncing")
+
+    def show(state: SyncRound) -> None:
+        progress.show(state.planned, state.done)
+
+    with node_for_sync(config) as node, progress:
+        done, covered = mirror.sync(config, node, limits=limits, progress=show)
+    for problem in done.problems:
+        sys.stderr.write(f"warning: {problem}\n")
+    unknown = mirror.unknown_projects(config.home)
+    for name in unknown:
+        sys.stderr.write(f"warning: the index has no project {name!r}; check its spelling\n")
+    answer = {"round": asdict(done), "unknown_projects": unknown, **_answer(covered)}
+    files = f"{counted(done.files, 'file')} ({format_size(done.bytes)})"
+    downloaded = files if done.files else "nothing"
+    updated = f"Updated {counted(done.done, 'project')}, downloaded {downloaded}"
+    lines = [updated if done.done or done.files else "Nothing has changed", *_lines(covered)]
+    if done.from_peers:
+        lines[0] += f"; {done.from_peers} from peers, {format_size(done.bytes_saved)} saved"
+    _add_head(config, answer, lines)
+    _say(answer, lines, as_json=args.json)
+    return 0 if covered.complete and not done.problems else 1
+
+
+def _status(config: Settings, *, as_json: bool) -> int:
+    mirror.read(config.home)
+    with Databases(config.home) as databases:
+        catalog = databases.catalog
+        covered = queue.coverage(catalog)
+        failing = queue.failing(catalog, SHOWN)
+        missing = queue.missing(catalog, SHOWN)
+    answer = _answer(covered) | {
+        "failing_projects": [
+            {"name": one.name, "failures": one.failures, "problem": one.problem} for one in failing
+        ],
+        "missing_files": [asdict(one) for one in missing],
+    }
+    lines = [*_lines(covered)]
+    _add_head(config, answer, lines)
+    lines += [f"failing: {one.name}: {one.problem} ({one.failures} times)" for one in failing]
+    lines += [f"missing: {one.filename}" for one in missing]
+    _say(answer, lines, as_json=as_json)
+    return 0 if covered.complete else 1
+
+
+def _add_head(config: Settings, answer: dict[str, Any], lines: list[str]) -> None:
+    """Add the name and the age of the published index, if the mirror publishes itself."""
+    if not (key := mirror.read(config.home).selection.publish):
+        return
+
+    head = answer["published"] = head_status(config, key)
+    if head is None:
+        lines.append("not published yet")
+    else:
+        hours, minutes = divmod(head["age"] // 60, 60)
+        age = f"{hours} h {minutes} min" if hours else f"{minutes} min"
+        lines.append(f"published as {head['name']}, {age} ago")
+
+
+def _answer(covered: Coverage) -> dict[str, Any]:
+    return asdict(covered) | {
+        "complete": covered.complete,
+        "missing": covered.files - covered.stored,
+        "missing_size": covered.size - covered.stored_size,
+    }
+
+
+def _lines(covered: Coverage) -> list[str]:
+    missing = covered.files - covered.stored
+    gone = ", ".join(f"{count} {reason}" for reason, count in covered.gone.items())
+    health = "complete" if covered.complete else "incomplete"
+    projects = counted(covered.projects, "project")
+    if covered.late or covered.failing:
+        projects += f" ({covered.late:,} late, {covered.failing:,} failing)"
+    files = f"{covered.stored:,} of {counted(covered.files, 'file')} stored"
+    files += f" ({format_size(covered.stored_size)})"
+    if missing:
+        files += (
+            f", {missing:,} missing (at least {format_size(covered.size - covered.stored_size)})"
+        )
+    lines = [f"{health}: {projects}", files]
+    return [*lines, f"gone: {gone}"] if gone else lines
+
+
+def _say(answer: dict[str, Any], lines: list[str], *, as_json: bool) -> None:
+    print_result(answer, *lines, as_json=as_json, is_prose=True)

@@ -1,0 +1,154 @@
+"""Dependencies of a mirror's projects, found by resolving them.
+
+The projects of a mirror need not be compatible with each other, so each one is resolved on its own,
+for every Python and platform. If the mirror keeps the newest N releases, each of them is resolved.
+Where there is no wheel, the requirements of the build are dependencies too.
+"""
+
+from __future__ import annotations
+
+import time
+from itertools import product
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.cache_directory import FILE_NAME
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.http.pip_config import upstream_of
+from dpip.home import Home
+from dpip.resolver.fetch.cache import ResolveCache
+from dpip.resolver.formats import requirements_txt
+from dpip.resolver.formats.requirements_txt import Inputs
+from dpip.resolver.markers.environment import ALIASES, target
+from dpip.resolver.project.reader import to_request
+from dpip.resolver.resolve import IndexConfig, Resolver
+from dpip.resolver.search.facts import Requirement
+from dpip.resolver.search.request import ResolveRequest, UserRequirement
+from dpip.resolver.search.result import Impossible
+from dpip.resolver.without_builds import archive_build_requires
+from dpip.store.routing_table import routes_at
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence, Set
+
+    from dpip.features.mirror.rules.scope import ClosureResult, FindClosure
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.result import Pin
+    from dpip.settings import Settings
+
+
+def closure_finder(settings: Settings, installs: Sequence[Inputs] = ()) -> FindClosure:
+    """Return a function that resolves on the upstream of a home, with a cache in the home.
+
+    Projects with other sources are never requested from upstream, not even by a build.
+    `installs` are the requirements that are installed together.
+    """
+
+    def find(
+        roots: Sequence[str], pythons: Sequence[str], platforms: Sequence[str], releases: int
+    ) -> ClosureResult:
+        upstream = upstream_of(settings)
+        directory = Home(settings.home).resolver_cache
+        directory.mkdir(parents=True, exist_ok=True)
+        routes = routes_at(settings.home)
+        places = IndexConfig((upstream.index_url,), connection=upstream.connection, routes=routes)
+        engine = Resolver(places, ResolveCache(directory / FILE_NAME), directory, time.time())
+        try:
+            return _find(engine, roots, installs, list(_targets(pythons, platforms)), releases)
+        finally:
+            engine.close()
+
+    return find
+
+
+def _find(
+    engine: Resolver,
+    roots: Sequence[str],
+    installs: Sequence[Inputs],
+    targets: Sequence[tuple[str, Target]],
+    releases: int,
+) -> ClosureResult:
+    chosen: dict[str, set[str]] = {}
+    problems: list[str] = []
+    built: set[tuple[str, str]] = set()
+
+    def add(pins: Iterable[Pin], name: str, environment: Target) -> None:
+        for pin in (pin for pin in pins if not pin.url):
+            filename = pin.file.filename
+            chosen.setdefault(pin.name, set()).add(filename)
+            if pin.file.kind != "wheel" and (filename, name) not in built:
+                built.add((filename, name))
+                if (needed := _build_pins(engine, pin, environment)) is None:
+                    problems.append(f"no solution for the build of {filename} on {name}")
+                add(needed or (), name, environment)
+
+    # Together and under their constraints, they may need older releases than each one alone.
+    for inputs, (name, environment) in product(installs, targets):
+        outcome = engine.solve(to_request(inputs, environment), with_hints=False)
+        add(() if isinstance(outcome, Impossible) else outcome.pins, name, environment)
+    # Upstream may have a stranger's package under the name of a local project.
+    excluded = {name for inputs in installs for name in inputs.excluded}
+    for root in roots:
+        given = requirements_txt.parse_requirement(
+            root, working_directory=str(Path.cwd()), origin="mirror"
+        )
+        for name, environment in targets:
+            if not environment.matches(given.requirement.marker):
+                continue
+            found = 0
+            for pins in _answers(engine, given, environment, releases, excluded):
+                found += 1
+                add(pins, name, environment)
+            if not found:
+                problems.append(f"no solution for {root} on {name}")
+    return {name: frozenset(files) for name, files in chosen.items()}, problems
+
+
+def _build_pins(engine: Resolver, pin: Pin, environment: Target) -> tuple[Pin, ...] | None:
+    """Return what an installer needs to build a source archive; None if it cannot be built."""
+    path, _ = engine.downloads.get(pin.file.url, pin.file.filename, pin.file.sha256)
+    try:
+        requires = archive_build_requires(path, pin.file.filename)
+    except DpipError:
+        return None
+    outcome = engine.solve(ResolveRequest(requires, environment), with_hints=False)
+    return None if isinstance(outcome, Impossible) else outcome.pins
+
+
+def _answers(
+    engine: Resolver, root: UserRequirement, environment: Target, releases: int, excluded: Set[str]
+) -> Iterator[tuple[Pin, ...]]:
+    """Yield the dependencies of a project's newest releases."""
+    wanted = root
+    for _ in range(releases):
+        alone = Inputs([wanted], excluded=sorted(excluded - {root.requirement.name}))
+        outcome = engine.solve(to_request(alone, environment))
+        if isinstance(outcome, Impossible):
+            return
+        yield outcome.pins
+        [version] = [pin.version for pin in outcome.pins if pin.name == root.requirement.name]
+        wanted = UserRequirement(_below(wanted.requirement, version), "mirror")
+
+
+def _below(requirement: Requirement, version: str) -> Requirement:
+    bounds = [each for each in requirement.specifier.split(",") if each]
+    return Requirement(requirement.name, ",".join([*bounds, f"<{version}"]), requirement.extras)
+
+
+def _targets(pythons: Sequence[str], platforms: Sequence[str]) -> Iterator[tuple[str, Target]]:
+    """Yield every environment with its name; by default, the current one."""
+    for python in pythons or (None,):
+        for platform in platforms or (None,):
+            name = " on ".join(filter(None, [f"Python {python}" if python else "", platform or ""]))
+            yield name or "this Python", _target(python, platform)
+
+
+def _target(python: str | None, platform: str | None) -> Target:
+    if platform is None or platform in ALIASES:
+        return target(python, platform)
+    if set(platform) & set("*?["):
+        raise UsageError(
+            f"mirror: with-dependencies cannot resolve for the pattern {platform!r}",
+            hint="use linux, macos, windows, or a wheel tag",
+        )
+    return target(python, None, [platform])

@@ -1,0 +1,262 @@
+"""The mirror of a home: its configuration in `mirror.toml`, and its sync with upstream.
+
+See `dpip.features.mirror.rules.config` for the configuration. Without it, a home is only a cache.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import tomllib
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from filelock import FileLock, Timeout
+
+from dpip.base import toml_files
+from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning, UsageError
+from dpip.base.output import OutputFile
+from dpip.features.mirror.dependency_closure import closure_finder
+from dpip.features.mirror.published_index import publish_mirror
+from dpip.features.mirror.required import MirrorInputs, read_inputs
+from dpip.features.mirror.rules.config import parse_config
+from dpip.features.mirror.rules.scope import (
+    MirrorScope,
+    decode_closure,
+    encode_closure,
+    fingerprint,
+)
+from dpip.features.mirror.sync.queue import SyncQueue, coverage
+from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
+from dpip.features.published.kubo import KuboUnavailable
+from dpip.home import Home, prepare
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
+
+    from dpip.client.ipc.admin import Admin
+    from dpip.features.mirror.rules.config import MirrorConfig as Selection
+    from dpip.features.mirror.rules.filters import Required
+    from dpip.features.mirror.rules.scope import FindClosure
+    from dpip.features.mirror.sync.queue import Coverage
+    from dpip.settings import Settings
+
+BEFORE = ".toml.before"
+"""Suffix of the previous configuration after `dpip mirror init`."""
+CLOSURE = "closure"
+"""Key of the last resolved dependencies in the catalog."""
+
+
+class NoMirror(DpipError):
+    """The home has no mirror configuration."""
+
+    slug = "no-mirror"
+    exit_code = 2
+    default_hint = "create one with `dpip mirror init`"
+
+
+@dataclass(frozen=True, slots=True)
+class ConfiguredMirror:
+    """A mirror's configuration, with the contents of its requirements files."""
+
+    selection: Selection
+    table: dict[str, Any]
+    inputs: MirrorInputs
+
+
+def read(home: Path) -> ConfiguredMirror:
+    """Return the configuration of a home. Raises NoMirror, and UsageError naming the key."""
+    path = Home(home).mirror_config
+    try:
+        whole = tomllib.loads(path.read_text("utf-8"))
+    except FileNotFoundError:
+        raise NoMirror(f"no mirror configured in {home}") from None
+    except (OSError, ValueError) as error:
+        raise UsageError(f"cannot read {path}: {error}") from None
+    table = whole.get("mirror")
+    if not isinstance(table, dict) or len(whole) != 1:
+        raise UsageError(f"{path}: it must have one table, [mirror]")
+    return _configured(home, table)
+
+
+def _configured(home: Path, table: dict[str, Any]) -> ConfiguredMirror:
+    inputs = MirrorInputs()
+
+    def required(names: list[str]) -> list[Required]:
+        nonlocal inputs
+        inputs = read_inputs(home / name for name in names)
+        return inputs.required
+
+    selection = parse_config(table, required)
+    return ConfiguredMirror(selection, table, inputs)
+
+
+def write(home: Path, table: dict[str, Any]) -> Path:
+    """Check and write the configuration of a home; return its path.
+
+    A different previous one is kept as a backup. Raises UsageError for an invalid table, and
+    HomeNotWritable.
+    """
+    _configured(home, table)
+    path = Home(home).mirror_config
+    text = _edited(path, table)
+    prepare(home)
+    try:
+        before = path.read_bytes() if path.is_file() else text
+        if before != text:
+            with OutputFile(path.with_suffix(BEFORE)) as file:
+                file.write(before)
+        with OutputFile(path) as file:
+            file.write(text)
+    except OSError as error:
+        raise HomeNotWritable(f"cannot write {path}: {error.strerror or error}") from None
+    return path
+
+
+def _edited(path: Path, table: dict[str, Any]) -> bytes:
+    """Return the file with this configuration and its old comments; an invalid one is replaced."""
+    try:
+        document = toml_files.read(path)
+    except UsageError:
+        return toml_files.encode({"mirror": table})
+    if document.keys() != {"mirror"} or not isinstance(document["mirror"], dict):
+        document.clear()
+        document["mirror"] = {}
+    toml_files.replace_values(document["mirror"], table)
+    return toml_files.encode(document)
+
+
+def scope_of(configured: ConfiguredMirror, worklist: SyncQueue) -> MirrorScope:
+    """Return the scope of the mirror, with the last resolved dependencies."""
+    found = worklist.get_mark(CLOSURE) if configured.selection.with_dependencies else None
+    closure = decode_closure(found) if found else {}
+    table = {key: value for key, value in configured.table.items() if key != "publish"}
+    rules = fingerprint(table, list(configured.inputs.texts.values()), closure)
+    return MirrorScope(configured.selection, closure, rules)
+
+
+class LiveScope:
+    """The scope of a mirror, read again when its files or dependencies change."""
+
+    def __init__(self, home: Path, worklist: SyncQueue) -> None:
+        self._home = home
+        self._worklist = worklist
+        self._files: tuple[Path, ...] = (Home(home).mirror_config,)
+        self._seen: tuple[object, ...] | None = None
+        self._scope: MirrorScope | None = None
+
+    def __call__(self) -> MirrorScope:
+        """Return the current scope. Raises UsageError and NoMirror."""
+        seen = self._state()
+        if self._scope is None or seen != self._seen:
+            configured = read(self._home)
+            self._files = (Home(self._home).mirror_config, *configured.inputs.texts)
+            self._seen = self._state()
+            self._scope = scope_of(configured, self._worklist)
+        return self._scope
+
+    def _state(self) -> tuple[object, ...]:
+        """Return a value that changes with the scope."""
+        return (*map(_changed, self._files), self._worklist.get_mark(CLOSURE))
+
+
+def _changed(path: Path) -> tuple[int, int]:
+    """Return a value that changes with a file; zeros if it does not exist."""
+    try:
+        found = path.stat()
+    except OSError:
+        return 0, 0
+    return found.st_mtime_ns, found.st_size
+
+
+@contextlib.contextmanager
+def sync_lock(home: Path) -> Iterator[None]:
+    """Lock a home for one sync. Raises AlreadyRunning, HomeTooOld and HomeNotWritable."""
+    prepare(home)
+    lock = FileLock(Home(home).mirror_lock, timeout=0)
+    try:
+        lock.acquire()
+    except Timeout:
+        raise AlreadyRunning(
+            f"another sync is running on {home}", hint="wait until it has finished"
+        ) from None
+    except OSError as error:
+        raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+def _sync_in_node(
+    node: Admin, limits: SyncLimits, progress: Callable[[SyncRound], object]
+) -> SyncRound:
+    """Have a node sync once, and return what it has done."""
+    state = SyncRound()
+    # A node may be restarted at any time. That is no reason to end `dpip mirror sync --follow`.
+    with contextlib.suppress(NotRunning):
+        for report in node.stream(
+            "sync", workers=limits.workers, max_wait=limits.max_wait, recheck=limits.recheck
+        ):
+            progress(state := SyncRound(**report["round"]))
+            if report["done"]:
+                return state
+    state.problems.append("the node stopped during the sync; the next sync continues it")
+    return state
+
+
+def sync(
+    settings: Settings, node: Admin, *, limits: SyncLimits, progress: Callable[[SyncRound], object]
+) -> tuple[SyncRound, Coverage]:
+    """Sync once; return what was done, and how complete the mirror is.
+
+    The home's node downloads. Resolving and publishing are done here, so that they do not slow it
+    down.
+    """
+    configured = read(settings.home)
+    with Databases(settings.home) as databases:
+        queue = SyncQueue(databases.catalog)
+        problems = _store_closure(
+            configured, queue, closure_finder(settings, configured.inputs.installs)
+        )
+        done = _sync_in_node(node, limits, progress)
+        covered = coverage(databases.catalog)
+    done.problems += problems
+    if key := configured.selection.publish:
+        try:
+            publish_mirror(settings, key)
+        except KuboUnavailable as error:
+            done.problems.append(error.message)
+        except DpipError as error:
+            done.problems.append(f"cannot publish the mirror: {error.message}")
+    return done, covered
+
+
+def unknown_projects(home: Path) -> list[str]:
+    """Return the names in `allow` that upstream did not have at the last sync: often typos."""
+    names = sorted(read(home).selection.filters.names.allow)
+    with Databases(home) as databases:
+        catalog = databases.catalog
+        return [name for name in names if (page := catalog.page_record(name)) and page.absent]
+
+
+def _store_closure(
+    configured: ConfiguredMirror, worklist: SyncQueue, find_closure: FindClosure
+) -> list[str]:
+    """Resolve and store the dependencies of a mirror's projects; return error messages.
+
+    If resolving fails, the last resolved dependencies stay.
+    """
+    selection = configured.selection
+    if not selection.with_dependencies:
+        return []
+    latest = selection.filters.latest
+    try:
+        closure, problems = find_closure(
+            selection.roots, selection.pythons, selection.platforms, latest.count if latest else 1
+        )
+    except DpipError as error:
+        return [f"dependencies: {error.message}"]
+    worklist.set_mark(CLOSURE, encode_closure(closure)).result()
+    return problems

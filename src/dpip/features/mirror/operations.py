@@ -1,0 +1,110 @@
+"""The sync of a mirror, with the node's downloader and so its peers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.http.pip_config import connection_settings
+from dpip.features.mirror import mirror
+from dpip.features.mirror.rules.read_metadata import MetadataFilter
+from dpip.features.mirror.sync.queue import SyncQueue
+from dpip.features.mirror.sync.sync import Sync, SyncLimits
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from dpip.cache.files.downloads import Downloader
+    from dpip.cache.files.files import Files
+    from dpip.cache.files.traffic import Traffic
+    from dpip.node.index import Index
+    from dpip.node.pages import Pages
+    from dpip.settings import Settings
+    from dpip.store.stores import Stores
+
+REPORT_INTERVAL = 0.2
+
+
+class NodeSync:
+    """The operations of the admin API for `dpip mirror sync`."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        stored: Stores,
+        index: Index,
+        *,
+        pages: Pages,
+        downloader: Downloader,
+        files: Files,
+        traffic: Traffic,
+    ) -> None:
+        self._settings = settings
+        self._stored = stored
+        self._index = index
+        self._pages = pages
+        self._downloader = downloader
+        self._files = files
+        self._traffic = traffic
+
+    async def upstream(self) -> dict[str, Any]:
+        """Return the node's settings `offline` and `index_url`, and what it takes from pip."""
+        url = await self._index.upstream.url_with_login()
+        return {
+            "offline": self._settings.offline,
+            "index_url": self._settings.index_url,
+            "url": url,
+            "connection": await asyncio.to_thread(connection_settings),
+        }
+
+    async def sync(self, workers: int, max_wait: float, recheck: float) -> AsyncIterator[Any]:
+        """Sync once. Yields the `round` so far; the last report has `done`.
+
+        The command holds the lock of the sync, and has stored the dependencies of the projects.
+        """
+        traffic = self._traffic
+        if self._index.following.indexes:
+            # Otherwise the mirror would lag behind them until the node next looks for heads.
+            await self._index.following.refresh()
+        configured = await asyncio.to_thread(mirror.read, self._settings.home)
+        work = self._build(configured, SyncLimits(workers, max_wait, recheck))
+        files, saved = traffic.total["peer_files"], traffic.saved_by_deltas
+        running = asyncio.create_task(work.run())
+        try:
+            while not running.done():
+                yield {"round": work.round, "done": False}
+                await asyncio.wait([running], timeout=REPORT_INTERVAL)
+        finally:
+            running.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await running
+        # What clients got from peers meanwhile is counted too.
+        work.round.from_peers = min(work.round.files, traffic.total["peer_files"] - files)
+        work.round.bytes_saved = max(0, min(work.round.bytes, traffic.saved_by_deltas - saved))
+        yield {"round": work.round, "done": True}
+
+    def _build(self, configured: mirror.ConfiguredMirror, limits: SyncLimits) -> Sync:
+        catalog, upstream = self._stored.catalog, self._index.upstream
+        queue, pages = SyncQueue(catalog), self._pages.unfiltered()
+        scope = mirror.scope_of(configured, queue)
+        is_only_source = not self._index.following.indexes
+        return Sync(
+            upstream=pages,
+            # Upstream's changelog does not cover followed indexes.
+            changelog=upstream.changelog if scope.config.changelog and is_only_source else None,
+            index_url=lambda: upstream.root,
+            scope=scope,
+            rules=scope.fingerprint,
+            is_own=lambda name: not self._index.is_private(name),
+            catalog=catalog,
+            queue=queue,
+            archives=self._stored.contents.files,
+            downloader=self._downloader,
+            metadata_filter=MetadataFilter(catalog, self._files.metadata_of),
+            now=time.time,
+            limits=limits,
+            owner_only=self._stored.owner_files,
+            origin=upstream,
+        )

@@ -1,0 +1,215 @@
+"""Publish the index of a home, and compare anybody's published index with upstream."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.errors import DpipError
+from dpip.cache.configured import ConfiguredIndex
+from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.features.mirror.check.verify import Report
+from dpip.features.published import ipfs_content, kubo, refresh_heads
+from dpip.features.published.followed import open_followed_indexes
+from dpip.features.published.indexes import Subscription, publish_changes
+from dpip.features.published.subscribed import PublishedIndex
+from dpip.ipfs.errors import NotFound
+from dpip.ipfs.findings import FileFinding
+from dpip.simple.names import normalize
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.content_store import ipfs_errors, opened
+from dpip.store.databases import Databases
+from dpip.store.stores import saved_index_url
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from dpip.cache.protocols import PageFetcher
+    from dpip.features.published.indexes import Publication
+    from dpip.ipfs.names.keys import PrivateKey
+    from dpip.settings import Settings
+    from dpip.simple.model import File
+
+WORKERS = 6
+DISAGREE = "the hashes disagree"
+
+
+def publish(
+    settings: Settings,
+    key: PrivateKey,
+    *,
+    only_changed: bool = False,
+    lifetime: int | None = None,
+    progress: Callable[[int, int, str], object] = lambda *_: None,
+) -> Publication:
+    """Publish the stored packages. With `only_changed`, an unchanged index keeps its head.
+
+    `lifetime` is that of this and later heads, in nanoseconds. Raises KuboUnavailable.
+    """
+    with Databases(settings.home) as databases, opened(settings.home) as archives:
+        done = publish_changes(
+            home=settings.home,
+            catalog=databases.catalog,
+            archives=archives,
+            records=ipfs_content.records(settings),
+            key=key,
+            now=time.time_ns(),
+            only_changed=only_changed,
+            lifetime=lifetime,
+            progress=progress,
+            is_private=PrivateFiles.of(databases, archives).is_private,
+        )
+    kubo.update_daemon(settings, f"the index {key.name.encode('k')} is published in this home")
+    return done
+
+
+def publish_mirror(settings: Settings, key_name: str) -> None:
+    """Publish what a sync has changed. The key is created at the first time."""
+    keys = ipfs_content.keys(settings)
+    with ipfs_errors():
+        try:
+            key = keys.find(key_name)
+        except NotFound:
+            if key_name.startswith("k51"):
+                raise
+            key = keys.generate(key_name)
+    publish(settings, key, only_changed=True)
+
+
+def head_status(settings: Settings, key_name: str) -> dict[str, Any] | None:
+    """Return the name of a key and its head, with the age in seconds; None if it has no head."""
+    with ipfs_errors():
+        try:
+            name = ipfs_content.keys(settings).find(key_name).name
+            head = ipfs_content.records(settings).get(name)
+        except NotFound:
+            return None
+    # The sequence is the time of the publication.
+    age = max(0, time.time_ns() // 10**6 - head.sequence) // 1000
+    return {"name": name.encode("k"), "root": head.value, "sequence": head.sequence, "age": age}
+
+
+@dataclass(slots=True, kw_only=True)
+class IndexComparison(Report):
+    """A published index of `total` projects compared with upstream.
+
+    `missing` counts upstream's files of the same projects that the index lacks; `missing_files`
+    lists them unless it is None.
+    """
+
+    index: str
+    root: str
+    total: int
+    missing_files: list[str] | None = None
+    missing: int = 0
+
+    def add(self, listed: Sequence[File], upstream: Sequence[File]) -> None:
+        """Compare the files of a project."""
+        ours = dict.fromkeys((file.filename, file.sha256) for file in listed)
+        theirs = {file.filename: file.sha256 for file in upstream}
+        for name, sha256 in ours:
+            hashes = {"index": sha256, "upstream": theirs.get(name)}
+            if name not in theirs:
+                self.findings.append(FileFinding("extra", name, "not listed upstream", hashes))
+            elif theirs[name] is None:
+                self.problems.append(f"{name}: upstream gives no SHA-256")
+            elif theirs[name] != sha256:
+                self.findings.append(FileFinding("different", name, DISAGREE, hashes))
+        self._compare_metadata(listed, upstream)
+        yanked = {file.filename for file in upstream if file.yanked is not None}
+        for name in sorted(yanked & {file.filename for file in listed if file.yanked is None}):
+            self.findings.append(FileFinding("different", name, "only upstream has yanked it"))
+        names = {name for name, _ in ours}
+        self.projects += 1
+        self.files += len(names)
+        self.missing += len(theirs.keys() - names)
+        if self.missing_files is not None:
+            self.missing_files += sorted(theirs.keys() - names)
+
+    def _compare_metadata(self, listed: Sequence[File], upstream: Sequence[File]) -> None:
+        """Find forged metadata files, which would add dependencies to a genuine wheel."""
+        theirs = _metadata_hashes(upstream)
+        expected = {(name, sha256): metadata for name, sha256, metadata in theirs}
+        for name, sha256, metadata in _metadata_hashes(listed):
+            if (wanted := expected.get((name, sha256))) not in {None, metadata}:
+                hashes = {"index": metadata, "upstream": wanted}
+                self.findings.append(FileFinding("different", f"{name}.metadata", DISAGREE, hashes))
+
+
+def _metadata_hashes(files: Iterable[File]) -> set[tuple[str, str | None, str | None]]:
+    """Return name, SHA-256 and the metadata's SHA-256 of the files that have a metadata file."""
+    return {
+        (file.filename, file.sha256, file.core_metadata.get("sha256"))
+        for file in files
+        if file.core_metadata is not None
+    }
+
+
+async def compare(
+    settings: Settings,
+    text: str,
+    names: Sequence[str],
+    *,
+    complete: bool,
+    progress: Callable[[int, int], object],
+) -> IndexComparison:
+    """Compare some or all projects at the newest head of an index, without following it."""
+    async with contextlib.AsyncExitStack() as stack:
+        index = await _open_newest(settings, Subscription.parse(text), stack)
+        with Databases(settings.home) as databases:
+            routes, url = databases.routes(), saved_index_url(settings, databases.catalog)
+        upstream = ConfiguredIndex(replace(settings, index_url=url))
+        stack.push_async_callback(upstream.aclose)
+        names = names or await index.directories()
+        report = IndexComparison(index=index.label, root=str(index.root()), total=len(names))
+        report.missing_files = [] if complete else None
+        waiting = iter(names)
+
+        async def work() -> None:
+            for name in waiting:
+                if routes.source_of(normalize(name)) != DEFAULT_SOURCE:
+                    report.problems.append(f"{name}: private or routed, so upstream was not asked")
+                    continue
+                try:
+                    report.add(await index.listed_files(name), await _files(upstream, name))
+                except DpipError as error:
+                    report.problems.append(f"{name}: {error.message}")
+                progress(report.total, report.projects)
+
+        await asyncio.gather(*(work() for _ in range(WORKERS)))
+    report.findings.sort(key=lambda one: one.name)
+    return report
+
+
+async def _open_newest(
+    settings: Settings, wanted: Subscription, stack: contextlib.AsyncExitStack
+) -> PublishedIndex:
+    """Open an index at its newest head. It stays at that head, whatever is published later."""
+    if not wanted.gateways:
+        followed = [
+            one for one in map(Subscription.parse, settings.followed_indexes) if one.is_same(wanted)
+        ]
+        wanted = replace(wanted, gateways=followed[0].gateways if followed else ())
+    blocks = stack.enter_context(ipfs_content.opened(settings))
+    settings = replace(settings, followed_indexes=(str(refresh_heads.with_key(settings, wanted)),))
+    following = open_followed_indexes(settings, blocks)
+    stack.push_async_callback(following.aclose)
+    await following.refresh()
+    root = following.indexes[0].root()
+    index = PublishedIndex(
+        wanted.label, following.blocks, lambda: f"/ipfs/{root}", settings.timeouts
+    )
+    stack.push_async_callback(index.aclose)
+    return index
+
+
+async def _files(upstream: PageFetcher, name: str) -> Sequence[File]:
+    try:
+        page = (await upstream.fetch(name)).project
+    except ProjectNotFound:
+        return ()
+    return page.files if page else ()

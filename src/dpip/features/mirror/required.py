@@ -1,0 +1,98 @@
+"""What the requirements files, projects and lock files of a mirror ask it to keep."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.base.http.urls import without_credentials
+from dpip.features.mirror.rules.filters import Required
+from dpip.resolver.formats import read_locks
+from dpip.resolver.formats.lock_summary import is_lock
+from dpip.resolver.project.files import ProjectFiles
+from dpip.resolver.search.sources import sources_of
+from dpip.resolver.without_builds import read_everything
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from pathlib import Path
+
+    from dpip.resolver.formats.requirements_txt import Inputs
+
+
+@dataclass(slots=True)
+class MirrorInputs:
+    """The contents of the files in `requirements` of mirror.toml."""
+
+    required: list[Required] = field(default_factory=list)
+    installs: list[Inputs] = field(default_factory=list)
+    """Requirements that are installed together."""
+    texts: dict[Path, str] = field(default_factory=dict)
+    """All files that were read."""
+    warnings: list[str] = field(default_factory=list)
+    """What the mirror will lack."""
+    other_indexes: list[str] = field(default_factory=list)
+    """The indexes that the files name. A mirror has the packages of upstream all the same."""
+
+
+def read_inputs(paths: Iterable[Path]) -> MirrorInputs:
+    """Read files for all environments, with all extras and groups. Raises UsageError."""
+    found, files = MirrorInputs(), ProjectFiles()
+    for path in paths:
+        if is_lock(path.name):
+            _add_lock(path, files, found)
+            continue
+        for inputs, _ in read_everything(path, files, None):
+            if inputs.problems:
+                raise UsageError(f"mirror: {inputs.problems[0]}")
+            _add_requirements(inputs, found)
+    found.texts = files.texts
+    found.required = list(dict.fromkeys(found.required))
+    found.warnings = list(dict.fromkeys(found.warnings))
+    return found
+
+
+def _add_lock(path: Path, files: ProjectFiles, found: MirrorInputs) -> None:
+    lock = read_locks.read(path.name, files.text(path), None)
+    assert lock is not None
+    for package in (*lock.packages, *lock.others):
+        if package.url:
+            found.warnings.append(f"{path}: {package.name} is not from an index")
+        else:
+            # With its hashes, upstream's package of the same name and version is not mistaken
+            # for one from another index.
+            specifier = f"=={package.version}" if package.version else ""
+            hashes = frozenset(each.removeprefix("sha256:") for each in package.hashes)
+            found.required.append(Required(package.name, specifier, hashes))
+
+
+def _add_requirements(inputs: Inputs, found: MirrorInputs) -> None:
+    found.warnings += inputs.not_on_index
+    # Upstream may have a stranger's package under a name that the file expects from there.
+    for url in filter(None, (inputs.index_url, *inputs.extra_index_urls)):
+        found.other_indexes.append(without_credentials(url))
+    for given in inputs.requirements:
+        wanted = given.requirement
+        if wanted.name in inputs.excluded:
+            continue
+        sources = sources_of(wanted.name, inputs.sources)
+        if everywhere := [each for each in sources if not each.marker]:
+            found.warnings.append(f"{everywhere[0].origin}: {wanted.name} is from another index")
+            inputs.excluded.append(wanted.name)
+            continue
+        overrides = [each for each in inputs.overrides if each.requirement.name == wanted.name]
+        limits = [
+            each.requirement.specifier
+            for each in inputs.constraints
+            if each.requirement.name == wanted.name and not each.requirement.marker
+        ]
+        for each in overrides or [given]:
+            specifier = ",".join(filter(None, [each.requirement.specifier, *limits]))
+            extras = f"[{','.join(wanted.extras)}]" if wanted.extras else ""
+            marker = f" ; {wanted.marker}" if wanted.marker else ""
+            root = f"{wanted.name}{extras}{specifier}{marker}"
+            found.required.append(Required(wanted.name, specifier, root=root))
+    inputs.excluded += (each.name for each in inputs.sources if not each.marker)
+    inputs.sources = []
+    found.installs.append(inputs)

@@ -1,0 +1,228 @@
+"""Queue of projects to update, stored in the catalog; coverage statistics.
+
+An interrupted sync continues with the remaining projects.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from dpip.features.mirror.sync.due import FollowedProject
+from dpip.simple.model import ProjectEntry
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+    from concurrent.futures import Future
+
+    from dpip.features.mirror.sync.due import SyncItem
+    from dpip.store.catalog.catalog import Catalog
+
+
+CHUNK = 1000
+_ROW = "name, serial, checked_at, listed, due_at, failures, problem"
+
+
+class SyncQueue:
+    """The mirrored projects of a catalog. Writes are committed when their future ends."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+        self.get_mark, self.set_mark = catalog.get_mark, catalog.set_mark
+
+    def all(self) -> Iterator[FollowedProject]:
+        """Stream all mirrored projects, sorted by name."""
+        last = ""
+        while rows := self._read("WHERE name>? ORDER BY name LIMIT ?", last, CHUNK):
+            yield from rows
+            last = rows[-1].name
+
+    def due(self, now: float, limit: int) -> list[FollowedProject]:
+        """Return projects that are due, oldest first."""
+        return self._read("WHERE due_at<=? ORDER BY due_at LIMIT ?", now, limit)
+
+    def next_due(self) -> float | None:
+        """Return when the next project is due, in seconds since the epoch."""
+        rows = self._catalog.read("SELECT min(due_at) FROM followed WHERE due_at IS NOT NULL")
+        due: float | None = rows[0][0]
+        return due
+
+    def failing(self, limit: int) -> list[FollowedProject]:
+        """Return projects that failed and will be retried, most failures first."""
+        return self._read(
+            "WHERE due_at IS NOT NULL AND failures>0 ORDER BY failures DESC, name LIMIT ?", limit
+        )
+
+    def counts(self) -> dict[str, int]:
+        """Return the numbers of mirrored, due and failing projects."""
+        row = self._catalog.read(
+            "SELECT count(*), count(due_at), coalesce(sum(due_at IS NOT NULL AND failures>0), 0)"
+            " FROM followed"
+        )[0]
+        return {"followed": row[0], "due": row[1], "failing": row[2]}
+
+    def add(self, due: Sequence[SyncItem], now: float) -> Future[None]:
+        """Make projects due now, and reset their failures."""
+        rows = [(one.name, one.serial, one.listed, now) for one in due]
+
+        def write(connection: sqlite3.Connection) -> None:
+            connection.executemany(
+                "INSERT INTO followed (name, serial, checked_at, listed, due_at, failures, problem)"
+                " VALUES (?,?,0,?,?,0,'') ON CONFLICT (name) DO UPDATE SET"
+                " serial=coalesce(excluded.serial, serial), listed=excluded.listed,"
+                " due_at=excluded.due_at, failures=0",
+                rows,
+            )
+
+        return self._catalog.write(write)
+
+    def add_all(self, now: float) -> Future[None]:
+        """Make every project due, because the rules have changed."""
+        return self._execute("UPDATE followed SET due_at=?, failures=0", now)
+
+    def mark_done(self, name: str, now: float) -> Future[None]:
+        """Record that a project is complete."""
+        return self._execute(
+            "UPDATE followed SET due_at=NULL, failures=0, problem='', checked_at=? WHERE name=?",
+            now,
+            name,
+        )
+
+    def mark_failed(self, name: str, failures: int, due_at: float, problem: str) -> Future[None]:
+        """Record a failure and the time of the next attempt."""
+        return self._execute(
+            "UPDATE followed SET due_at=?, failures=?, problem=? WHERE name=?",
+            due_at,
+            failures,
+            problem,
+            name,
+        )
+
+    def remove(self, name: str) -> Future[None]:
+        """Stop mirroring a project."""
+        return self._execute("DELETE FROM followed WHERE name=?", name)
+
+    def _execute(self, statement: str, *values: object) -> Future[None]:
+        def write(connection: sqlite3.Connection) -> None:
+            connection.execute(statement, values)
+
+        return self._catalog.write(write)
+
+    def _read(self, condition: str, *values: object) -> list[FollowedProject]:
+        rows = self._catalog.read(f"SELECT {_ROW} FROM followed {condition}", *values)
+        return [FollowedProject(row[0], row[1], row[2], bool(row[3]), *row[4:]) for row in rows]
+
+
+class SortedProjectList:
+    """Sorts a project list on disk, because indexes send it in any order."""
+
+    def __init__(self) -> None:
+        # An empty name opens a temporary database on disk, deleted when it is closed.
+        self._rows = sqlite3.connect("")
+        self._rows.execute("CREATE TABLE listed (name TEXT PRIMARY KEY, serial INTEGER)")
+        self.count = 0
+        self.newest: int | None = None
+        """The highest serial of the list."""
+
+    async def load(self, entries: AsyncIterator[ProjectEntry]) -> None:
+        """Read the whole list."""
+        batch: list[tuple[str, int | None]] = []
+        async for entry in entries:
+            batch.append((entry.key, entry.last_serial))
+            if len(batch) == CHUNK:
+                self._put(batch)
+        self._put(batch)
+
+    def set_serials(self, serials: Mapping[str, int]) -> None:
+        """Add serials from another source, by name."""
+        rows = ((serial, name) for name, serial in serials.items())
+        self._rows.executemany("UPDATE listed SET serial=? WHERE name=?", rows)
+        self.newest = max(serials.values(), default=None)
+
+    def __iter__(self) -> Iterator[ProjectEntry]:
+        with closing(self._rows.execute("SELECT name, serial FROM listed ORDER BY name")) as rows:
+            for name, serial in rows:
+                yield ProjectEntry(name, serial)
+
+    def close(self) -> None:
+        """Delete the temporary database."""
+        self._rows.close()
+
+    def _put(self, batch: list[tuple[str, int | None]]) -> None:
+        self._rows.executemany("INSERT OR REPLACE INTO listed VALUES (?,?)", batch)
+        self.count += len(batch)
+        serials = [serial for _, serial in batch if serial is not None]
+        self.newest = max([*serials, self.newest or 0]) if serials else self.newest
+        batch.clear()
+
+
+# Coverage statistics scan whole database indexes, which takes seconds for millions of files: use
+# them in commands, not in requests.
+
+
+@dataclass(frozen=True, slots=True)
+class MissingFile:
+    """A listed file that is not stored; `size` is in bytes if upstream gives it."""
+
+    project: str
+    filename: str
+    sha256: str | None
+    size: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Coverage:
+    """Completeness of a mirror; sizes are in bytes, as far as they are known.
+
+    `late` projects are due, `failing` ones failed. `gone` counts tombstones by reason.
+    """
+
+    projects: int
+    late: int
+    failing: int
+    files: int
+    size: int
+    stored: int
+    stored_size: int
+    gone: dict[str, int]
+    serial: int | None
+
+    @property
+    def complete(self) -> bool:
+        """Whether nothing is late, failing or missing."""
+        return not self.late and not self.failing and self.stored == self.files
+
+
+def coverage(catalog: Catalog) -> Coverage:
+    """Count the mirrored projects, and the listed and stored files."""
+    worklist = SyncQueue(catalog)
+    counts = worklist.counts()
+    files, size, stored, stored_size = catalog.coverage()
+    gone = catalog.read(
+        "SELECT reason, count(*) FROM tombstones WHERE index_url='' GROUP BY reason ORDER BY reason"
+    )
+    serial = worklist.get_mark("serial")
+    return Coverage(
+        projects=counts["followed"],
+        late=counts["due"] - counts["failing"],
+        failing=counts["failing"],
+        files=files,
+        size=size,
+        stored=stored,
+        stored_size=stored_size,
+        gone=dict(gone),
+        serial=int(serial) if serial else None,
+    )
+
+
+def missing(catalog: Catalog, limit: int) -> list[MissingFile]:
+    """Return up to `limit` listed files that are not stored."""
+    files = catalog.missing_files(limit)
+    return [MissingFile(file.project, file.filename, file.sha256, file.size) for file in files]
+
+
+def failing(catalog: Catalog, limit: int) -> list[FollowedProject]:
+    """Return up to `limit` failing projects, most failures first."""
+    return SyncQueue(catalog).failing(limit)

@@ -1,0 +1,284 @@
+"""Sync a mirror with its upstream: plan, then update project by project.
+
+A project is done when its page and all its files are stored. If the sync is interrupted, the next
+one continues with the remaining projects and partial downloads. An upstream error only fails one
+project, which is retried later; only local errors (disk full, permissions) stop the sync.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.cache.pages.storing import store_page
+from dpip.features.mirror.rules.filtered_source import FilteredPages
+from dpip.features.mirror.sync.due import PageSummary, RetryDelays, is_absence_confirmed, judge_page
+from dpip.features.mirror.sync.plan import SyncPlanner
+from dpip.simple.repository import ProjectNotFound, UpstreamInvalid
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.records import ArchiveRecord, PageRecord
+from dpip.store.catalog.tombstones import QUARANTINED
+from dpip.store.soundness import hash_archive
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container
+
+    from dpip.cache.files.downloads import Downloader
+    from dpip.cache.protocols import FileFetcher, PageFetcher
+    from dpip.features.mirror.rules.read_metadata import MetadataFilter
+    from dpip.features.mirror.rules.scope import MirrorScope
+    from dpip.features.mirror.sync.due import FollowedProject
+    from dpip.features.mirror.sync.plan import FindChangelog
+    from dpip.features.mirror.sync.queue import SyncQueue
+    from dpip.ipfs.disk.archive_store import ArchiveStore
+    from dpip.simple.client.index_client import Fetched
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.file_records import FileRecord
+
+
+@dataclass(frozen=True, slots=True)
+class SyncLimits:
+    """Concurrency and waiting times. Times are in seconds.
+
+    `workers` is the number of parallel projects, and of parallel downloads. `max_wait` is how long
+    a sync waits for the retry of a failed project. `recheck` is the time between checks of a
+    project if upstream's project list has no serials.
+    """
+
+    workers: int = 6
+    max_wait: float = 8.0
+    recheck: float = 0.0
+    retry_delays: RetryDelays = dataclasses.field(default_factory=RetryDelays)
+
+
+@dataclass(slots=True)
+class SyncRound:
+    """Progress of a sync; `bytes` is the size of downloaded files.
+
+    `from_peers` counts files that came from peers, `bytes_saved` the traffic saved by that. `read`
+    is how changes were found: changelog, project list, or pages.
+    """
+
+    read: str = ""
+    planned: int = 0
+    done: int = 0
+    failed: int = 0
+    files: int = 0
+    bytes: int = 0
+    from_peers: int = 0
+    bytes_saved: int = 0
+    problems: list[str] = dataclasses.field(default_factory=list)
+    """Errors other than those of projects, such as unresolvable dependencies."""
+
+
+class Sync:
+    """Syncs with one upstream. `now` returns seconds since the epoch.
+
+    `rules` is the fingerprint of the scope. `is_own` returns whether a project may come from this
+    upstream (private ones may not). `metadata_filter` applies metadata rules. `changelog` finds
+    upstream's changelog, `index_url` returns its URL.
+
+    A stored file that is `owner_only` joins the mirror only if `origin` sends it again, because a
+    public page can list the hash of any file.
+    """
+
+    def __init__(
+        self,
+        *,
+        upstream: PageFetcher,
+        scope: MirrorScope,
+        rules: str,
+        is_own: Callable[[str], bool],
+        catalog: Catalog,
+        queue: SyncQueue,
+        archives: ArchiveStore,
+        downloader: Downloader,
+        metadata_filter: MetadataFilter,
+        now: Callable[[], float],
+        changelog: FindChangelog | None = None,
+        index_url: Callable[[], str] = str,
+        limits: SyncLimits | None = None,
+        owner_only: Container[str] = (),
+        origin: FileFetcher | None = None,
+    ) -> None:
+        self._owner_only = owner_only
+        self._origin = origin
+        self._upstream = FilteredPages(upstream, lambda: scope, catalog, metadata_filter)
+        self._catalog = catalog
+        self._index_url = index_url
+        self._queue = queue
+        self._archives = archives
+        self._downloader = downloader
+        self._now = now
+        self._limits = limits or SyncLimits()
+        self._files = asyncio.Semaphore(self._limits.workers)
+        self._planner = SyncPlanner(
+            upstream=upstream,
+            changelog=changelog,
+            scope=scope,
+            rules=rules,
+            is_own=is_own,
+            catalog=catalog,
+            queue=queue,
+            now=now,
+            recheck=self._limits.recheck,
+        )
+        self.round = SyncRound()
+
+    async def run(self) -> SyncRound:
+        """Plan, and update until nothing is due. Raises errors that stop the whole sync."""
+        await self.plan()
+        await self.work()
+        # They store attestations, for example, and the node may be stopped right after the sync.
+        await self._downloader.wait_for_follow_ups()
+        return self.round
+
+    async def plan(self) -> None:
+        """Queue projects that changed upstream, or because of new rules."""
+        self.round.read = await self._planner.run()
+        self.round.planned = self._queue.counts()["due"]
+
+    # Working
+
+    async def work(self) -> None:
+        """Update due projects until none is left, or all must wait for a retry."""
+        running: dict[str, asyncio.Task[None]] = {}
+        try:
+            while True:
+                self._start(running)
+                if running:
+                    await self._step(running)
+                elif not await self._wait():
+                    return
+        finally:
+            for task in running.values():
+                task.cancel()
+            await asyncio.gather(*running.values(), return_exceptions=True)
+
+    def _start(self, running: dict[str, asyncio.Task[None]]) -> None:
+        free = self._limits.workers - len(running)
+        if free <= 0:
+            return
+        for one in self._queue.due(self._now(), self._limits.workers):
+            if one.name not in running and free > 0:
+                running[one.name] = asyncio.create_task(self._project(one), name=one.name)
+                free -= 1
+
+    async def _step(self, running: dict[str, asyncio.Task[None]]) -> None:
+        done, _ = await asyncio.wait(running.values(), return_when=asyncio.FIRST_COMPLETED)
+        for task in done:
+            del running[task.get_name()]
+            task.result()
+
+    async def _wait(self) -> bool:
+        """Wait for the next retry; return False if it is too far away."""
+        next_due = self._queue.next_due()
+        if next_due is None or next_due - self._now() > self._limits.max_wait:
+            return False
+        await asyncio.sleep(max(0.0, next_due - self._now()))
+        return True
+
+    async def _project(self, one: FollowedProject) -> None:
+        try:
+            problem = await self._page(one) or await self._all_files(one.name)
+        except DpipError as error:
+            if error.side == "ours":
+                raise
+            problem = error.message
+        now = self._now()
+        if not problem:
+            self.round.done += 1
+            await asyncio.wrap_future(self._queue.mark_done(one.name, now))
+            return
+        self.round.failed += 1
+        failures = one.failures + 1
+        again = now + self._limits.retry_delays.after(failures)
+        await asyncio.wrap_future(self._queue.mark_failed(one.name, failures, again, problem))
+
+    async def _page(self, one: FollowedProject) -> str:
+        """Update a page; return why it must be requested again, or an empty string."""
+        record = self._catalog.page_record(one.name)
+        stored = record is not None and not record.absent and record.source == DEFAULT_SOURCE
+        stored = stored and record is not None and record.is_from(self._index_url())
+        known = record.validators if record and stored else None
+        before = None
+        if record is not None and stored:
+            before = PageSummary(record.serial, empty=not self._catalog.files(one.name))
+        try:
+            fetched = await self._upstream.fetch(one.name, known)
+        except ProjectNotFound:
+            if not is_absence_confirmed(listed=one.listed, stored=stored, failures=one.failures):
+                return "upstream lists the project, but its page is missing"
+            absent = PageRecord(one.name, self._now(), absent=True)
+            await asyncio.wrap_future(self._catalog.put_absence(absent))
+            return ""
+        return await self._record(one, record, before, fetched)
+
+    async def _record(
+        self,
+        one: FollowedProject,
+        record: PageRecord | None,
+        before: PageSummary | None,
+        fetched: Fetched,
+    ) -> str:
+        page, now = fetched.project, self._now()
+        if page is None:
+            if before is None or record is None:
+                raise UpstreamInvalid(f"upstream answers 304 for {one.name!r}, which is not stored")
+            await asyncio.wrap_future(self._catalog.confirm_page(record, now))
+            return judge_page(before, before, one.serial, one.failures).problem
+        blank = not page.files and not fetched.left_out and page.status != QUARANTINED
+        answer = PageSummary(page.last_serial, empty=blank)
+        judgement = judge_page(before, answer, one.serial, one.failures)
+        if judgement.accept:
+            await store_page(self._catalog, one.name, fetched, now=now)
+        return judgement.problem
+
+    async def _all_files(self, name: str) -> str:
+        """Store all files of a project; return an error message or an empty string."""
+        record = self._catalog.page_record(name)
+        if record is None or record.absent or record.status == QUARANTINED:
+            return ""
+        outcomes = await asyncio.gather(*map(self._file, self._catalog.files(name)))
+        problems = [problem for problem in outcomes if problem]
+        return problems[0] if problems else ""
+
+    async def _file(self, file: FileRecord) -> str:
+        is_owners = (file.sha256 or "") in self._owner_only
+        if is_owners and not file.url.startswith(("http://", "https://")):
+            # A followed index may take it from this home's own blocks, which proves nothing.
+            return f"{file.filename}: only the owner may read it"
+        if not is_owners and self._catalog.is_stored(file.sha256):
+            return ""
+        async with self._files:
+            if not is_owners and await self._recover(file):
+                return ""
+            try:
+                origin = self._origin if is_owners else None
+                download = self._downloader.fetch(file, origin=origin, shareable=not is_owners)
+                whole = await download.wait_finished()
+            except DpipError as error:
+                if error.side == "ours":
+                    raise
+                return f"{file.filename}: {error.message}"
+        self.round.files += 1
+        self.round.bytes += whole.size
+        return ""
+
+    async def _recover(self, file: FileRecord) -> bool:
+        """Record a file that an interrupted sync has only stored; return whether there was one."""
+        stored = self._archives.find(file.sha256 or "", file.filename)
+        if stored is None:
+            return False
+        try:
+            sha256, cid = await asyncio.to_thread(hash_archive, stored)
+        except OSError:
+            return False
+        if sha256 != file.sha256:
+            return False
+        record = ArchiveRecord(sha256, file.filename, stored.size, cid, "disk", self._now())
+        await asyncio.wrap_future(self._catalog.put_archive(record, file))
+        return True

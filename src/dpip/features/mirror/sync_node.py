@@ -1,0 +1,67 @@
+"""The node that downloads for `dpip mirror sync`. It must have the index that the command means."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.errors import UsageError
+from dpip.base.http.pip_config import is_of_one_command, is_upstream, lacks_connection
+from dpip.base.http.urls import without_credentials
+from dpip.client import control
+from dpip.client.ipc.admin import Admin
+from dpip.client.ipc.process import read_record
+from dpip.features.team.status import ensure_current
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.client.ipc.process import RunningNode
+    from dpip.settings import Settings
+
+
+@contextlib.contextmanager
+def node_for_sync(settings: Settings) -> Iterator[Admin]:
+    """Yield the node of a home, starting it if necessary.
+
+    A node that is started here is stopped afterwards, unless another command is using it: a mirror
+    is often synced by cron, or just before `dpip node run`. Raises UsageError if dpip or the node
+    is offline, SettingsDiffer, and the errors of `ensure_current`.
+    """
+    if settings.offline:
+        hint = "run `dpip config unset offline`, or set DPIP_OFFLINE=false for this command"
+        raise UsageError("a mirror cannot be synced offline", hint=hint)
+    home = settings.home
+    with control.using(home, stop_node=read_record(home) is None):
+        node = ensure_current(settings)
+        upstream = Admin(home, node).get("upstream")
+        if upstream["offline"]:
+            raise UsageError(
+                "a mirror cannot be synced while its node is offline",
+                hint="run `dpip node stop`, sync, and start the node again",
+            )
+        if not _has_same_index(settings, node, upstream):
+            if node.variables is None:
+                # The user has started it, so its settings are not ours to change.
+                raise control.SettingsDiffer(
+                    f"the node's upstream is {without_credentials(upstream['url'])}, but this"
+                    " command has another index, login or connection",
+                    hint="run `dpip node stop`, and sync again",
+                )
+            # A node that has started by itself ignores variables such as PIP_INDEX_URL.
+            node = control.restart_with_pips_index(settings)
+        yield Admin(home, node)
+
+
+def _has_same_index(settings: Settings, node: RunningNode, upstream: dict[str, Any]) -> bool:
+    """Return whether a node would mirror the index that this command means."""
+    if settings.index_url:
+        if upstream["index_url"] != settings.index_url:
+            return False
+        # PIP_PROXY, for example, does not reach a node that has started by itself.
+        return node.variables is None or not lacks_connection(upstream, upstream["url"])
+    if node.variables is None and not is_of_one_command(settings.url):
+        # The user has started the node with its upstream, and this command names no other.
+        return True
+    is_same = is_upstream(settings, node.url, upstream)
+    return is_same and not lacks_connection(upstream, upstream["url"])

@@ -1,0 +1,97 @@
+"""Writes packed executables: a zip archive with a launcher, a lock, and the included wheels.
+
+The same plan gives the same bytes. The lock, `lock.json`, is read only by the launcher beside it:
+
+    environments    in order of preference: Python versions, marker variables, hashes, program
+    files           name, tag, size and, unless it is included, URL of each wheel, by hash
+    supported       where the archive runs, in words
+    system_packages whether the program also sees the packages of the Python that starts it
+"""
+
+from __future__ import annotations
+
+import inspect
+import io
+import json
+import zipfile
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any
+
+from dpip.features.pack.errors import CannotPack
+from dpip.resolver.bootstrap import (
+    compatibility,
+    download,
+    install,
+    launcher,
+    places,
+    wheel_install,
+)
+
+if TYPE_CHECKING:
+    from dpip.features.pack.plan import PackPlan
+
+EPOCH = (1980, 1, 1, 0, 0, 0)
+PACKAGE = "_dpip_pack"
+MODULES = (launcher, places, install, compatibility, download, wheel_install)
+SHEBANG = b"#!/usr/bin/env python3\n"
+# Any Python can read this, also 2.7.
+_MAIN = """\
+import os, sys
+if sys.version_info < (3, 9):
+    sys.exit("error: this program needs " + {supported!a})
+from {package} import launcher
+sys.exit(launcher.main(os.path.dirname(__file__), {key!r}))
+"""
+
+
+def pack(plan: PackPlan, *, system_packages: bool = False) -> bytes:
+    """Return the archive for a plan. Raises CannotPack and OSError."""
+    members = {f"{PACKAGE}/__init__.py": b""}
+    for module in MODULES:
+        name = module.__name__.rpartition(".")[2]
+        members[f"{PACKAGE}/{name}.py"] = inspect.getsource(module).encode()
+    lock = _lock(plan) | {"system_packages": system_packages}
+    members[install.LOCK] = json.dumps(lock, indent=1, sort_keys=True).encode()
+    key = sha256(b"".join(members.values())).hexdigest()[:24]
+    supported = "; or ".join(lock["supported"])
+    members["__main__.py"] = _MAIN.format(supported=supported, package=PACKAGE, key=key).encode()
+
+    buffer = io.BytesIO()
+    buffer.write(SHEBANG)
+    with zipfile.ZipFile(buffer, "w") as archive:
+        for name, content in members.items():
+            archive.writestr(_member(name), content, zipfile.ZIP_DEFLATED)
+        wheels = {wheel.sha256: wheel for each in plan.environments for wheel in each.wheels}
+        for digest, wheel in wheels.items():
+            if wheel.path is not None:
+                content = wheel.path.read_bytes()
+                if sha256(content).hexdigest() != digest:
+                    raise CannotPack(f"{wheel.path} has changed while it was packed")
+                archive.writestr(_member(download.WHEELS + wheel.filename), content)
+    return buffer.getvalue()
+
+
+def _member(name: str) -> zipfile.ZipInfo:
+    member = zipfile.ZipInfo(name, EPOCH)
+    member.create_system = 3  # Unix, wherever it is packed
+    return member
+
+
+def _lock(plan: PackPlan) -> dict[str, Any]:
+    files = {
+        wheel.sha256: {"filename": wheel.filename, "tag": tag, "size": wheel.size}
+        | ({"url": wheel.url} if wheel.url else {})
+        for environment in plan.environments
+        for wheel, tag in zip(environment.wheels, environment.tags, strict=True)
+    }
+    environments = [
+        {
+            "first_python": environment.first_python,
+            "python_below": environment.python_below,
+            "variables": environment.variables,
+            "files": [wheel.sha256 for wheel in environment.wheels],
+            "program": environment.program._asdict(),
+        }
+        for environment in plan.environments
+    ]
+    return {"environments": environments, "files": files, "supported": plan.supported()}

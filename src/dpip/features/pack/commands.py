@@ -1,0 +1,111 @@
+"""`dpip pack`: create an executable file that installs its dependencies at the first start."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.base import output
+from dpip.base.errors import UsageError
+from dpip.base.units import format_size
+from dpip.cli.output import Progress
+from dpip.features.pack import archive
+from dpip.features.pack.errors import CannotPack
+from dpip.features.pack.plan import COMMON_PLATFORMS, LAST_MINOR, NamedPython, PackPlanner
+from dpip.features.pack.program import PackedProgram
+from dpip.features.pack.wheels import WheelReader
+from dpip.features.resolve import commands as resolve
+from dpip.features.resolve import inputs as resolve_input
+from dpip.features.resolve import steps as resolving
+from dpip.resolver.errors import CannotWrite
+from dpip.resolver.markers.environment import admits
+
+if TYPE_CHECKING:
+    import argparse
+
+    from dpip.features.pack.plan import PackPlan
+    from dpip.features.resolve.inputs import CommandInputs
+    from dpip.features.resolve.options import ResolveOptions
+    from dpip.resolver.search.request import ResolveRequest
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options."""
+    resolve.add_question(parser, several_targets=True)
+    add = parser.add_argument
+    add("-o", "--output", metavar="FILE", required=True, help="File to create, such as app.pyz")
+    add("-m", "--entry-point", metavar="MODULE[:FUNCTION]", help="Module or function to run")
+    add("--script", metavar="NAME", help="Script to run (default: that of the first REQ)")
+    add("--include", action="store_true", help="Include the wheels, so that no download is needed")
+
+
+def run(args: argparse.Namespace) -> int:
+    """Write the file. Raises CannotPack if the application would not start."""
+    _check_options(args)
+    pythons = [NamedPython.parse(text) for text in args.python_version]
+    program = PackedProgram(args.script or "")
+    if args.entry_point:
+        program = PackedProgram.from_reference(args.entry_point)
+    platforms = args.python_platform or (COMMON_PLATFORMS if args.universal else [None])
+    output.check(args.output)
+    options = resolve.options_of(args)
+    where = resolve_input.default_index(options)
+    words = resolve_input.read(_for_target(options, f"3.{LAST_MINOR}", None), where)
+    try:
+        with (
+            Progress("resolving", quiet=args.quiet, style=args.progress_bar) as progress,
+            resolving.open_resolver(words, options, progress.show) as engine,
+        ):
+            engine.facts.prefetch(words.names())
+            # The node alone has its private packages.
+            on_node = f"{words.node.url}/" if words.node else None
+            wheels = WheelReader(engine, include=args.include, local_url=on_node)
+            request = partial(_request, options, words)
+            planner = PackPlanner(engine, wheels, request, program, pythons)
+            plan = planner.plan(platforms, others_if_pure=platforms == [None] and not args.platform)
+            body = archive.pack(plan, system_packages=bool(words.inputs.excluded))
+    except OSError as error:
+        raise CannotWrite.because(error) from None
+    output.write(args.output, body, executable=True)
+    if not args.quiet:
+        _report(args, plan, len(body))
+    return 0
+
+
+def _check_options(args: argparse.Namespace) -> None:
+    if args.script and args.entry_point:
+        raise UsageError("--script and -m exclude each other")
+    if args.required_environment:
+        hint = "name each platform with --python-platform"
+        raise UsageError("--required-environment does not apply to dpip pack", hint=hint)
+    if sum(map(bool, (args.platform, args.python_platform, args.universal))) > 1:
+        raise UsageError("--platform, --python-platform and --universal exclude each other")
+    if args.abi and len(args.python_version) != 1:
+        raise UsageError("--abi needs one --python-version")
+
+
+def _for_target(options: ResolveOptions, python: str, platform: str | None) -> ResolveOptions:
+    """Return the options as `dpip resolve` would have them for one Python and platform."""
+    return replace(options, python_version=python, python_platform=platform, universal=False)
+
+
+def _request(
+    options: ResolveOptions, words: CommandInputs, python: str, platform: str | None
+) -> ResolveRequest:
+    for path, bounds in words.inputs.requires_python.items():
+        if not admits(python, bounds):
+            raise CannotPack(f"{path} needs Python {bounds}")
+    return resolve_input.request(words, _for_target(options, python, platform))
+
+
+def _report(args: argparse.Namespace, plan: PackPlan, size: int) -> None:
+    lines = [f"warning: {warning}" for warning in plan.warnings]
+    lines.append(f"{args.output}: {format_size(size)}")
+    included = {wheel.project for each in plan.environments for wheel in each.wheels if wheel.path}
+    if included and not args.include:
+        lines.append(f"  includes {', '.join(sorted(included))}")
+    lines += [f"  runs with {line}" for line in plan.supported()]
+    sys.stderr.write("".join(f"{line}\n" for line in lines))

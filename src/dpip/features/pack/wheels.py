@@ -1,0 +1,189 @@
+"""The wheels of an application: what is in them, and whether the archive has to include them.
+
+A wheel is only linked if the first start will be able to download it: it comes from an index, with
+a hash, and is sent to a client without a login. The last is found out by trying, with the client
+that the first start uses. Linked wheels are not downloaded; range requests read their lists of
+files.
+"""
+
+from __future__ import annotations
+
+import io
+import zipfile
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.error import HTTPError
+from urllib.parse import urlsplit
+
+from dpip.features.pack.errors import CannotPack
+from dpip.resolver.bootstrap import download, wheel_install
+from dpip.resolver.errors import BuildFailed
+from dpip.resolver.fetch.downloads import hash_of
+from dpip.resolver.fetcher import in_parallel
+from dpip.resolver.metadata.remote_zip import RemoteFile, RunRangeMemory
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+    from contextlib import AbstractContextManager
+
+    from dpip.resolver.resolve import Resolver
+    from dpip.resolver.search.facts import CandidateFile
+    from dpip.resolver.search.result import Pin
+
+PROBE_TIMEOUT = 15.0
+MAX_READ = 64 * 2**20
+"""Maximum number of bytes of one range request."""
+
+
+@dataclass(frozen=True, slots=True)
+class PackedWheel:
+    """A wheel that installs on Linux and macOS. Exactly one of `url` and `path` is set."""
+
+    project: str
+    filename: str
+    sha256: str
+    size: int
+    url: str
+    path: Path | None
+    members: dict[str, str]
+    """Name in the wheel by path after installation, in the layout `wheel_install.FLAT`."""
+    entry_points: dict[str, tuple[str, str, bool]]
+    against_windows: str
+    """Why it cannot be installed on Windows, or ""."""
+    open: Callable[[], AbstractContextManager[zipfile.ZipFile]]
+
+
+class WheelReader:
+    """Downloads, builds or looks into wheels, each once. With `include`, none is linked.
+
+    Nor is one whose URL begins with `local_url`: only this machine could download it.
+    """
+
+    def __init__(self, resolver: Resolver, *, include: bool, local_url: str | None = None) -> None:
+        self._resolver = resolver
+        self._local_url = local_url
+        self._include = include or resolver.config.offline
+        self._client = download.AnonymousClient()
+        self._ranges = RunRangeMemory()
+        self._is_public: dict[tuple[str, str], bool] = {}
+        self._unreachable: set[str] = set()
+        self._read: dict[CandidateFile, PackedWheel] = {}
+        self._failed: dict[CandidateFile, BuildFailed] = {}
+
+    def read(self, pins: Sequence[Pin]) -> list[PackedWheel]:
+        """Return the wheel of each pin. Raises CannotPack, and errors of downloads and builds."""
+        new = [pin for pin in pins if pin.file not in self._read]
+        in_parallel((partial(self._add, pin) for pin in new), download.MAX_TRANSFERS)
+        return [self._read[pin.file] for pin in pins]
+
+    def _add(self, pin: Pin) -> None:
+        file, path = pin.file, None
+        url = self._link(pin)
+        if url and file.sha256:
+            filename, digest = file.filename, file.sha256
+            cached = self._resolver.downloads.cached(digest, filename)
+        else:
+            cached = path = self._local_wheel(pin)
+            filename, digest = path.name, hash_of(path)
+        opened = partial(self._open, filename, cached or file)
+        with opened() as archive:
+            assert archive.fp is not None
+            size = archive.fp.seek(0, io.SEEK_END)
+            names = [member.orig_filename for member in archive.infolist()]
+            paths = wheel_install.destinations(names, wheel_install.FLAT, windows=False)
+            info = wheel_install.metadata_directory(names)
+            text = wheel_install.read_text(archive, f"{info}/entry_points.txt")
+            scripts = wheel_install.entry_points(text, windows=False)
+        members = {place: name for name, place in paths.items()}
+        self._read[file] = PackedWheel(
+            pin.name, filename, digest, size, url, path, members, scripts,
+            _against_windows(names, text), opened,
+        )  # fmt: skip
+
+    def _local_wheel(self, pin: Pin) -> Path:
+        """Download or build a wheel. A failed build is not repeated for each Python."""
+        if pin.file not in self._failed:
+            try:
+                return self._resolver.wheel(pin)
+            except BuildFailed as error:
+                self._failed[pin.file] = error
+        raise self._failed[pin.file]
+
+    def _link(self, pin: Pin) -> str:
+        """Return the URL from which anybody can download a pin's wheel, or ""."""
+        file = pin.file
+        if self._include or pin.url or file.kind != "wheel" or not (file.sha256 and file.index):
+            return ""
+        url = file.url
+        parts = urlsplit(url)
+        is_local = self._local_url is not None and url.startswith(self._local_url)
+        # A query is a signature that expires, or a token.
+        if parts.scheme not in {"http", "https"} or parts.query or parts.username or is_local:
+            return ""
+        key = parts.netloc, pin.name
+        if key not in self._is_public:
+            self._is_public[key] = self._can_download(url, parts.netloc)
+        return url if self._is_public[key] else ""
+
+    def _can_download(self, url: str, host: str) -> bool:
+        if host in self._unreachable:
+            return False
+        try:
+            with self._client.open(url, PROBE_TIMEOUT, {"Range": "bytes=0-1"}) as body:
+                # Some servers answer with their login page.
+                return body.read(2) == b"PK"
+        except HTTPError:
+            return False
+        except download.NETWORK_ERRORS:
+            self._unreachable.add(host)
+            return False
+
+    @contextmanager
+    def _open(self, filename: str, source: Path | CandidateFile) -> Iterator[zipfile.ZipFile]:
+        try:
+            if isinstance(source, Path):
+                with zipfile.ZipFile(source) as archive:
+                    yield archive
+                return
+            transport = self._resolver.transport
+            remote = RemoteFile(source.url, transport, size=source.size, memory=self._ranges)
+            with closing(remote), zipfile.ZipFile(_Seekable(remote)) as archive:
+                yield archive
+        except (wheel_install.BadWheel, *wheel_install.ZIP_ERRORS) as error:
+            raise CannotPack(f"{filename} cannot be installed: {error}") from None
+
+
+def _against_windows(names: list[str], entry_points: str) -> str:
+    try:
+        wheel_install.destinations(names, wheel_install.FLAT, windows=True)
+        wheel_install.entry_points(entry_points, windows=True)
+    except wheel_install.BadWheel as error:
+        return str(error)
+    return ""
+
+
+class _Seekable(io.RawIOBase):
+    """A remote file as `zipfile` needs it."""
+
+    def __init__(self, remote: RemoteFile) -> None:
+        self._remote = remote
+        self._position = 0
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        position = offset + (0, self._position, self._remote.size)[whence]
+        if position < 0:
+            raise OSError("a position before the start of the file")
+        self._position = position
+        return position
+
+    def read(self, size: int = -1) -> bytes:
+        count = min(MAX_READ if size < 0 else size, MAX_READ)
+        data = self._remote.read(self._position, count)
+        self._position += len(data)
+        return data

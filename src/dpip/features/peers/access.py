@@ -1,0 +1,120 @@
+"""What peers may have: unblocked content by hash, and nothing that is private."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.cache.files.archive_metadata import read_wheel_metadata
+from dpip.ipfs.errors import IpfsError
+from dpip.store.content_store import rebuild_archive
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from dpip.features.peers.transfer.server import KnowsKey
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.disk.archive_store import StoredArchive
+    from dpip.node.index import Index
+    from dpip.store.catalog.file_records import FileRecord
+    from dpip.store.stores import Stores
+
+
+class PeerAccess:
+    """The `SharingRules` and the `SharedArchives` of a node.
+
+    `check` raises for a blocked file, by key and name.
+    """
+
+    def __init__(
+        self,
+        stored: Stores,
+        index: Index,
+        check: Callable[[str, str], Awaitable[object]],
+    ) -> None:
+        self._stored = stored
+        self._index = index
+        self._check = check
+
+    def is_public(self, record: FileRecord) -> bool:
+        """Return whether peers may know of a file."""
+        index = self._index
+        return not (index.is_private(record.project) or index.private_files.is_private(record.key))
+
+    async def shares_page(self, project: str) -> bool:
+        """Return whether a peer may have upstream's page of a project."""
+        return not self._index.is_private(project) and not self._index.is_restricted()
+
+    async def shares_file(self, key: str, filename: str) -> bool:
+        """Return whether a peer may have a file."""
+        try:
+            record = self._stored.catalog.file(key, filename)
+            if record is None or record.key != record.sha256:
+                return False
+            if not self.is_public(record) or self._index.is_restricted():
+                return False
+            await self._check(key, filename)
+        except DpipError:
+            return False
+        return True
+
+    async def listed_files(self, project: str) -> tuple[dict[str, str], set[str]]:
+        """Return the names of the files of a project by their key, and the keys of stored ones."""
+        catalog = self._stored.catalog
+        files = await asyncio.to_thread(catalog.files, project)
+        names = {file.key: file.filename for file in files}
+        return names, await asyncio.to_thread(catalog.stored_keys, names)
+
+    async def find(self, prefix: str, knows: KnowsKey) -> tuple[str, int] | None:
+        """Return hash and size of a shared archive."""
+        for archive in self._stored.catalog.archives_with_prefix(prefix):
+            key = archive.sha256
+            if knows(key) and await self.shares_file(key, archive.filename):
+                return key, archive.size
+        return None
+
+    async def metadata(self, prefix: str, knows: KnowsKey) -> bytes | None:
+        """Return the metadata file of a wheel, if it has the hash that is on the page."""
+        if (record := await self._listed(prefix, knows)) is None:
+            return None
+        body = self._stored.catalog.metadata(record.key)
+        if body is None and (
+            wheel := self._stored.contents.files.find(record.key, record.filename)
+        ):
+            with contextlib.suppress(DpipError):
+                body = await asyncio.to_thread(read_wheel_metadata, record.filename, wheel)
+        # Otherwise the peer would take this node for a liar.
+        is_right = body is not None and hashlib.sha256(body).hexdigest() == record.metadata_sha256
+        return body if is_right else None
+
+    async def siblings(self, prefix: str, knows: KnowsKey) -> list[str]:
+        """Return the hashes of the public archives of the project that lists a file."""
+        for record in await asyncio.to_thread(self._stored.catalog.files_with_prefix, prefix):
+            if knows(record.key) and self.is_public(record):
+                names, stored = await self.listed_files(record.project)
+                return [key for key in stored if await self.shares_file(key, names[key])]
+        return []
+
+    async def _listed(self, prefix: str, knows: KnowsKey) -> FileRecord | None:
+        for record in await asyncio.to_thread(self._stored.catalog.files_with_prefix, prefix):
+            key = record.key
+            if knows(key) and await self.shares_file(key, record.filename):
+                return record
+        return None
+
+    async def open(self, sha256: str) -> StoredArchive | None:
+        """Return an archive that `find` has returned, rebuilt from chunks if necessary."""
+        contents, record = self._stored.contents, self._stored.catalog.archive(sha256)
+        found = contents.files.find(sha256, record.filename) if record else None
+        return found or await asyncio.to_thread(rebuild_archive, contents, sha256)
+
+    async def recipe(self, sha256: str) -> CID | None:
+        """Return the recipe of an archive that `find` has returned, if it has one."""
+        try:
+            archive = await asyncio.to_thread(self._stored.contents.find, sha256)
+        except IpfsError:
+            return None
+        return archive.recipe if archive else None

@@ -1,0 +1,200 @@
+"""`dpip peers`: the other nodes that this one knows, and what it learnt from them.
+
+What only reads also works while no node runs; the rest is done by the running node.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import sys
+import time
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+from dpip import settings
+from dpip.base.errors import NotRunning
+from dpip.base.units import counted, format_size
+from dpip.cli.arguments import add_home, add_json
+from dpip.cli.output import print_result
+from dpip.client import control
+from dpip.client.ipc.process import read_record
+from dpip.features.peers.news.trust import key_hash
+from dpip.features.peers.peer import PeerStatus
+from dpip.features.peers.status import KoiState, NoNetworkState
+from dpip.home import Home, check_format
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Callable
+
+    from dpip.settings import Settings
+
+POLL_INTERVAL = 0.2
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the commands."""
+    actions = parser.add_subparsers(dest="action", metavar="COMMAND")
+    actions.add_parser("list", help="List the known peers (default)")
+    add = actions.add_parser("add", help="Connect to a peer")
+    add.add_argument("argument", metavar="URL|RID@URL")
+    remove = actions.add_parser(
+        "remove", help="Disconnect from a peer and ignore it until it is added again"
+    )
+    remove.add_argument("argument", metavar="PEER", help="RID, the hash at its end, or URL")
+    actions.add_parser("status", help="Show this node's identity and what it stores")
+    events = actions.add_parser("events", help="Show the latest changes")
+    events.add_argument("--follow", action="store_true", help="Print new changes until Ctrl-C")
+    events.add_argument(
+        "-n", type=int, default=20, metavar="N", help="Number of changes to show (default: 20)"
+    )
+    rids = actions.add_parser("rids", help="List the RIDs of stored objects")
+    rids.add_argument("type", nargs="?", help="Only this type, such as orn:pypi.file")
+    get = actions.add_parser("get", help="Show an object")
+    get.add_argument("argument", metavar="RID")
+    forget = actions.add_parser("forget", help="Delete an object, and tell peers that it is gone")
+    forget.add_argument("argument", metavar="RID")
+    add_home(parser, *actions.choices.values())
+    add_json(parser, *actions.choices.values())
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run one command; returns the exit code."""
+    config = settings.load()
+    action = args.action or "list"
+    if action in _CHANGES:
+        operation, done = _CHANGES[action]
+        rid = control.admin(config.home).post(operation, argument=args.argument)
+        print_result({done: rid}, f"{done.capitalize()} {rid}", as_json=args.json)
+        return 0
+    _READING[action](config, _state(config), args)
+    return 0
+
+
+def _state(config: Settings) -> KoiState:
+    """Return the state of the home. A new node creates it only after it has begun to answer."""
+    check_format(config.home)  # reading the database would create files beside it
+    state = KoiState(Home(config.home).koi)
+    deadline = time.monotonic() + config.timeouts.node_settling
+    while read_record(config.home) is not None and time.monotonic() < deadline:
+        with contextlib.suppress(NoNetworkState):
+            if state.rid:
+                break
+        time.sleep(POLL_INTERVAL)
+    return state
+
+
+_CHANGES = {
+    "add": ("add_peer", "added"),
+    "remove": ("remove_peer", "removed"),
+    "forget": ("forget_object", "forgot"),
+}
+"""Command to (operation of the admin API, the key of its result in JSON)."""
+
+
+def _status(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
+    found = inspection.status()
+    node = read_record(config.home)
+    found["peers"] = len(_peers(config, inspection))
+    found["running"] = None if node is None else node.url
+    found["trusted_nodes"] = list(config.trusted_nodes)
+    print_result(
+        found,
+        found["rid"],
+        f"Node: {node.url}" if node else "Node: not running; this is its last known state",
+        f"Peers: {found['peers']}",
+        f"Trusted peers: {len(config.trusted_nodes)}",
+        f"Events waiting to be sent: {found['waiting']}",
+        "Stored objects:",
+        *(f"  {count:>9,}  {kind}" for kind, count in found["held"].items()),
+        as_json=args.json,
+    )
+
+
+def _list(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
+    rows = _peers(config, inspection)
+    print_result(
+        rows, *(list(map(_peer_line, rows)) or ["No peers"]), as_json=args.json, is_prose=True
+    )
+
+
+def _peers(config: Settings, inspection: KoiState) -> list[dict[str, Any]]:
+    """Return the nodes of the KOI network, and all others that the running node knows."""
+    try:
+        listed = control.health(control.running(config.home).url, config.home).get("peer_list", ())
+    except NotRunning:
+        listed = ()
+    by_rid = {one["rid"]: one for one in listed}
+    rows = [by_rid.get(row["rid"], asdict(PeerStatus())) | row for row in inspection.peers()]
+    no_news = dict.fromkeys(("rid", "type", "tells_us", "we_tell")) | {"waiting": 0}
+    rows += sorted((one | no_news for one in listed if not one["rid"]), key=lambda row: row["url"])
+    for row in rows:
+        key = key_hash(row["rid"] or "")
+        row["trusted"] = key in map(key_hash, config.trusted_nodes)
+    return rows
+
+
+def _peer_line(row: dict[str, Any]) -> str:
+    files = counted(row["files"], "file")
+    news = [
+        _subscription(row["tells_us"], row["we_tell"]),
+        f"{row['waiting']} events waiting" if row["waiting"] else "",
+        "trusted" if row["trusted"] else "",
+    ]
+    facts = [row["url"] or "no address", ", ".join(filter(None, news))] if row["rid"] else []
+    facts += [
+        f"also at {', '.join(row['other_urls'])}" if row["other_urls"] else "",
+        f"has sent {files}, {format_size(row['size'])}" if row["files"] or not row["rid"] else "",
+        row["problem"],
+    ]
+    return f"{row['rid'] or row['url']}\n  {'; '.join(filter(None, facts))}"
+
+
+def _subscription(incoming: str | None, outgoing: str | None) -> str:
+    """Describe the subscriptions between a peer and us from the status of each."""
+    if incoming == outgoing == "approved":
+        return "subscribed in both directions"
+    texts = []
+    for status, text in ((incoming, "we subscribe to it"), (outgoing, "it subscribes to us")):
+        if status is not None:
+            texts.append(text if status == "approved" else f"{text} ({status})")
+    return ", ".join(texts) or "not subscribed"
+
+
+def _events(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
+    del config
+    last = max(0, inspection.status()["last"] - args.n)
+    while True:
+        for row in inspection.events(last):
+            text = f"{row['number']:>8}  {row['at'] or '':25}  {row['what']:9}  {row['rid']}"
+            print_result(row, text, as_json=args.json)
+            sys.stdout.flush()
+            last = row["number"]
+        if not args.follow:
+            return
+        time.sleep(POLL_INTERVAL)
+
+
+def _rids(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
+    del config
+    if args.json:
+        print_result(list(inspection.rids(args.type)), as_json=True)
+        return
+    for rid in inspection.rids(args.type):
+        sys.stdout.write(f"{rid}\n")
+
+
+def _get(config: Settings, inspection: KoiState, args: argparse.Namespace) -> None:
+    del config
+    found = inspection.get(args.argument)
+    sys.stdout.write(json.dumps(found, indent=None if args.json else 2) + "\n")
+
+
+_READING: dict[str, Callable[[Settings, KoiState, argparse.Namespace], None]] = {
+    "list": _list,
+    "status": _status,
+    "events": _events,
+    "rids": _rids,
+    "get": _get,
+}

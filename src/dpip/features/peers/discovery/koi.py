@@ -1,0 +1,119 @@
+"""Find peers in the KOI network, in the graph of the running node."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from typing import TYPE_CHECKING
+
+from dpip.features.peers.news.rids import IpnsName
+from dpip.features.peers.peer import PeerLocation
+from koinode import KoiError
+from koinode.errors import ForbiddenAddress
+from koinode.network.address import AddressPolicy
+from koinode.network.dial import dialer
+from koinode.protocol.consts import PREFIX
+from koinode.protocol.node import NodeType
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from koinode import RID, Cache, KoiNetNode, NodeInterface
+    from koinode.network.address import Address
+
+CONTACT_TIMEOUT = 2.0
+"""Seconds for which the first search waits until a first contact has answered."""
+
+
+class PeerGraph:
+    """A `Discovery` of the full nodes in the graph of a KOI node, which `node` returns.
+
+    `networks` are the private networks in which peers may be called, and `dial` connects only to
+    allowed addresses. `is_trusted` returns whether the settings list a node.
+    """
+
+    def __init__(
+        self,
+        node: Callable[[], NodeInterface | None],
+        networks: Sequence[str] = (),
+        *,
+        is_trusted: Callable[[KoiNetNode], bool] = lambda _: False,
+        has_contact: bool = False,
+    ) -> None:
+        self._node = node
+        self._networks = tuple(networks)
+        self._is_trusted = is_trusted
+        self._expects_peers = has_contact
+        self.dial = dialer(self)
+
+    def own_url(self) -> str:
+        """Return the base URL by which peers know this node, or an empty string."""
+        node = self._node()
+        return (node.identity.profile.base_url or "").removesuffix(PREFIX) if node else ""
+
+    def locations(self) -> list[PeerLocation]:
+        """Return the nodes that have a server at an allowed address."""
+        if (node := self._node()) is None:
+            return []
+        addresses = self._addresses(node)
+        return [
+            PeerLocation(url, str(rid), rid.id if rid.names_key else "", self._is_trusted(rid))
+            for rid, profile in node.graph.profiles()
+            if rid != node.identity.rid
+            and (url := _callable_url(profile.node_type, profile.base_url, addresses))
+        ]
+
+    async def search(self) -> None:
+        """Wait for the first contact, once. After that the KOI node learns of others by itself."""
+        expects_peers, self._expects_peers = self._expects_peers, False
+        for _ in range(int(CONTACT_TIMEOUT / 0.05) if expects_peers else 0):
+            if self.locations():
+                return
+            await asyncio.sleep(0.05)
+
+    async def aclose(self) -> None:
+        """Do nothing: the KOI node has an owner of its own."""
+
+    def peers_for_heads(self, names: Sequence[str]) -> list[str]:
+        """Return base URLs of peers, those first that announced heads of these IPNS names."""
+        found = [url for name in names for url in self.ordered_peers(IpnsName(name))[:1]]
+        return list(dict.fromkeys([*found, *self.ordered_peers(None)]))
+
+    def ordered_peers(self, rid: RID | None) -> list[str]:
+        """Return base URLs of peers, the one that announced `rid` first, the others at random."""
+        node = self._node()
+        announcer = _announcer(node, rid) if node and rid else None
+        found = self.locations()
+        found.sort(key=lambda one: (one.rid != announcer, random.random()))
+        return [one.url for one in found]
+
+    def check_address(self, address: Address, host: str, port: int) -> None:
+        """Raise ForbiddenAddress for an address that this node may not call."""
+        node = self._node()
+        if node is None:
+            raise ForbiddenAddress(f"{host}: this node is not connected to a network")
+        self._addresses(node).check_address(address, host, port)
+
+    def _addresses(self, node: NodeInterface) -> AddressPolicy:
+        return AddressPolicy.for_node(
+            node.identity.profile.base_url,
+            allowed=self._networks,
+            named=() if node.network.contact is None else (node.network.contact.url,),
+        )
+
+
+def _callable_url(node_type: str, base_url: str | None, addresses: AddressPolicy) -> str:
+    """Return the URL of a node without the path of KOI-net; empty if it may not be called."""
+    if node_type != NodeType.FULL or not base_url:
+        return ""
+    try:
+        addresses.check_url(base_url)
+    except KoiError:
+        return ""
+    return base_url.removesuffix(PREFIX)
+
+
+def _announcer(node: NodeInterface, rid: RID) -> str | None:
+    cache: Cache = node.cache  # type: ignore[assignment]
+    record = cache.record(rid)
+    return None if record is None else record.source

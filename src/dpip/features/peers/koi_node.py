@@ -1,0 +1,344 @@
+"""The KOI-net node inside a dpip node."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, cast
+
+from starlette.responses import Response
+
+from dpip.base.errors import DpipError
+from dpip.base.system.files import make_private
+from dpip.features.peers.news.handlers import NewsHandlers
+from dpip.features.peers.news.importer import NewsImporter
+from dpip.features.peers.news.publisher import IDLE_INTERVAL, NewsPublisher
+from dpip.features.peers.news.quota import UnlistedNodeQuota
+from dpip.features.peers.news.rids import KINDS, IpnsName, PypiVerdict
+from dpip.features.peers.news.trust import TrustPolicy, TrustTerms, load_terms, save_terms
+from dpip.features.peers.operations import PeerCommands, contact_url
+from dpip.features.peers.recovery import recover_identity, recover_news, recover_state
+from koinode import Cache, KoiError, KoiNetEdge, KoiNetNode, NodeInterface
+from koinode.network.contact import Contact, introduce
+from koinode.processor.default_handlers import coordinator_handlers
+from koinode.protocol.consts import PREFIX
+from koinode.protocol.node import NodeProfile, NodeProvides, NodeType
+from koinode.server import app
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+    from pathlib import Path
+
+    from starlette.requests import Request
+    from starlette.types import Receive, Scope, Send
+
+    from dpip.base.timeouts import Timeouts
+    from dpip.cache.pages.cache import PageCache
+    from dpip.features.peers.news.database import PeerDatabase
+    from dpip.features.peers.news.index_heads import IndexHeads
+    from dpip.features.peers.news.trust import BlockedNodes, Trust
+    from dpip.store.catalog.catalog import Catalog
+    from koinode import KnowledgeHandler
+    from koinode.server import App
+    from koinode.signing import PrivateKey
+
+    Work = Callable[[], Awaitable[object]]
+
+log = logging.getLogger(__name__)
+HEAD_INTERVAL = 0.25
+"""Seconds between checks for new IPNS records of published and subscribed indexes."""
+
+
+class NodeStarting(DpipError):
+    """The node is not connected to its peers yet."""
+
+    slug = "node-starting"
+    default_hint = "try again in a moment"
+
+
+class PeersUnusable(DpipError):
+    """The node cannot take part in the network."""
+
+    slug = "peers-unusable"
+    default_hint = "move a damaged koi.sqlite3 away: peers send their news again"
+
+
+@dataclass(frozen=True, slots=True)
+class PeerConfig:
+    """Configuration of a node's part in the network. `home` contains its KOI state and key.
+
+    `always_publish` creates news even without peers, for later subscribers. `url` is the public
+    base URL, empty for the address on which the node listens. `networks` are private networks in
+    which peers may be called. `unsigned` accepts peers of KOI-net 1.0. `heads` are those of
+    published and subscribed indexes. `excluded_routes` are rows of the routing table that keep
+    names out of the network. For `is_secret_url` see `NewsPublisher`.
+    """
+
+    home: Path
+    name: str
+    trust: Trust
+    heads: IndexHeads
+    blocked: BlockedNodes
+    is_secret_url: Callable[[str, str], bool]
+    always_publish: bool = False
+    url: str = ""
+    contacts: Sequence[str] = ()
+    networks: Sequence[str] = ()
+    unsigned: bool = False
+    excluded_routes: frozenset[str] = frozenset()
+
+
+class KoiConnection:
+    """The KOI node once it has started. The parts that are built before it ask here."""
+
+    def __init__(self) -> None:
+        self.node: NodeInterface | None = None
+        self.cache: Cache | None = None
+        """The network's news stored by this node, while it is connected."""
+
+    def get_node(self) -> NodeInterface | None:
+        """Return the node, if it has started."""
+        return self.node
+
+
+class _KoiResponse(Response):
+    """Leaves a request to koinode, which is an ASGI application with its own status and headers."""
+
+    def __init__(self, application: App) -> None:
+        super().__init__()
+        self._application = application
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await self._application(scope, receive, send)
+
+
+class KoiNode:
+    """The KOI-net node: its answers to other nodes, and background tasks."""
+
+    def __init__(
+        self,
+        config: PeerConfig,
+        database: PeerDatabase,
+        connection: KoiConnection,
+        *,
+        catalog: Catalog,
+        pages: PageCache,
+        verdicts: KnowledgeHandler,
+        timeouts: Timeouts,
+    ) -> None:
+        self._timeouts = timeouts
+        self._verdicts = verdicts
+        self._config = config
+        self._contacted, self._joined = asyncio.Event(), asyncio.Event()
+        self._database = database
+        self._catalog = catalog
+        self._pages = pages
+        self._app: App | None = None
+        self._connection = connection
+        self._untrusted: Mapping[str, KoiNetNode] = {}
+
+    @property
+    def node(self) -> NodeInterface | None:
+        """The KOI node, once it has started."""
+        return self._connection.node
+
+    @property
+    def known_nodes(self) -> int:
+        """Number of other nodes that this one knows."""
+        if self.node is None:
+            return 0
+        return sum(rid != self.node.identity.rid for rid, _ in self.node.graph.profiles())
+
+    def delivery_problems(self) -> dict[str, str]:
+        """Return the other nodes by RID, each with why it gets no events, or an empty string."""
+        if self.node is None:
+            return {}
+        failing, own = self.node.network.unreachable, self.node.identity.rid
+        rids = (str(rid) for rid, _ in self.node.graph.profiles() if rid != own)
+        return {rid: "events cannot be delivered" if rid in failing else "" for rid in rids}
+
+    def untrusted_peer(self, name: str) -> str | None:
+        """Return the peer that has reported a project, if it is not trusted."""
+        peer = self._untrusted.get(name)
+        return None if peer is None else str(peer)
+
+    @property
+    def problems(self) -> dict[str, str]:
+        """Errors of the KOI node's background tasks by name; empty strings for tasks that work."""
+        if self.node is None or self._connection.cache is None:
+            return {}
+        return {f"peers: {name}": text for name, text in self.node.problems.items()}
+
+    async def answer(self, _request: Request) -> Response:
+        """Answer a request below `/koi-net`. Raises NodeStarting."""
+        if self._app is None:
+            raise NodeStarting("the node is starting")
+        self._contacted.set()
+        return _KoiResponse(self._app)
+
+    @contextlib.asynccontextmanager
+    async def join(self, url: str) -> AsyncIterator[Mapping[str, Work]]:
+        """Take part in the network while the context is open; `url` is the address of this node.
+
+        Yields the background tasks to run, by name. Raises PeersUnusable.
+        """
+        loop = asyncio.get_running_loop()
+        starting = asyncio.ensure_future(asyncio.to_thread(self._start, url, loop))
+        try:
+            node, importer, publisher = await asyncio.shield(starting)
+        except KoiError as error:
+            raise PeersUnusable(str(error)) from None
+        except asyncio.CancelledError:
+            # The thread cannot be cancelled, so stop the node when it has started.
+            with contextlib.suppress(KoiError, DpipError, OSError):
+                node, *_ = await starting
+                await asyncio.to_thread(_close, node)
+            raise
+        self._connection.node, self._connection.cache = node, cast("Cache", node.cache)
+        self._untrusted = importer.untrusted
+        self._app = app(node, lifespan=False)
+        self._joined.set()
+        try:
+            yield {
+                "peers: incoming news": importer.run,
+                "peers: outgoing news": lambda: publisher.run(
+                    self._should_publish, self._contacted
+                ),
+                "peers: index heads": lambda: self._publish_heads(node),
+            }
+        finally:
+            self._joined.clear()
+            self._connection.cache = None
+            await asyncio.shield(asyncio.to_thread(self._stop))
+
+    async def commands(self) -> PeerCommands:
+        """Return the owner's commands once the node has joined. Raises NodeStarting."""
+        return PeerCommands(await self._started(), self._config.blocked, self._timeouts)
+
+    async def key(self) -> PrivateKey:
+        """Return the key of the node once it has joined. Raises NodeStarting."""
+        return (await self._started()).identity.key
+
+    async def _started(self) -> NodeInterface:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._joined.wait(), self._timeouts.koi_start)
+        if self.node is None or not self._joined.is_set():
+            raise NodeStarting("the node is not in the network", hint="see `dpip status`")
+        return self.node
+
+    def close(self) -> None:
+        """Close the peer database, after `join` has ended."""
+        self._database.close()
+
+    def _should_publish(self) -> bool:
+        """Return whether news must be created, because there are or will be peers."""
+        return self._config.always_publish or self.known_nodes > 0
+
+    async def _publish_heads(self, node: NodeInterface) -> None:
+        """Publish new heads that other processes published or found, for ever."""
+        while True:
+            if news := await asyncio.to_thread(self._config.heads.new_heads, node.cache):
+                node.processor.accept(news)
+            await asyncio.sleep(HEAD_INTERVAL if self._should_publish() else 2 * IDLE_INTERVAL)
+
+    def _start(
+        self, url: str, loop: asyncio.AbstractEventLoop
+    ) -> tuple[NodeInterface, NewsImporter, NewsPublisher]:
+        """Start the KOI node; close everything again if that fails."""
+        with contextlib.suppress(OSError):
+            # It holds the node's key, and the home may be open to other users.
+            self._config.home.mkdir(parents=True, exist_ok=True)
+            make_private(self._config.home)
+        recover_state(self._config.home)
+        cache = Cache(self._config.home)
+        importer = NewsImporter(
+            catalog=self._catalog,
+            database=self._database,
+            cache=cache,
+            pages=self._pages,
+            trust=self._config.trust,
+            loop=loop,
+        )
+        with contextlib.ExitStack() as undo:
+            undo.callback(cache.store.abandon)
+            recover_news(self._database, cache, self._catalog.epoch)
+            node = self._build(url, importer, cache)
+            undo.pop_all()
+            undo.callback(_close, node)
+            self._apply_terms(node)
+            node.start()
+            undo.pop_all()
+        for contact in self._config.contacts[1:]:
+            introduction = introduce(
+                Contact.parse(contact_url(contact)), node.network.caller, node.network.runner
+            )
+            node.network.runner.spawn(introduction)
+        publisher = NewsPublisher(
+            self._catalog,
+            self._database,
+            node.processor,
+            cache,
+            is_secret=self._config.is_secret_url,
+        )
+        return node, importer, publisher
+
+    def _build(self, url: str, importer: NewsImporter, cache: Cache) -> NodeInterface:
+        config = self._config
+        recover_identity(config.home, cache)
+        handlers = NewsHandlers(
+            config.trust, config.heads, on_news=importer.add_news, on_hint=importer.recheck
+        )
+        node = NodeInterface(
+            name=config.name,
+            profile=node_profile((config.url or url).rstrip("/") + PREFIX),
+            identity_file_path=config.home / "identity.json",
+            cache=cache,
+            use_kobj_processor_thread=True,
+            first_contact=contact_url(config.contacts[0]) if config.contacts else None,
+            handlers=[*coordinator_handlers, *handlers.handlers, self._verdicts],
+            rid_types_of_interest=(KoiNetNode, KoiNetEdge, *KINDS),
+            policy=TrustPolicy(config.trust, UnlistedNodeQuota(cache.store)),
+            allowed_networks=tuple(config.networks),
+            allow_unsigned=config.unsigned,
+        )
+        node.inbox.is_stranger = lambda sender: not config.trust.trusts(sender)
+        node.network.undated = frozenset({IpnsName, PypiVerdict})
+        node.network.response_handler.audience = config.trust
+        return node
+
+    def _apply_terms(self, node: NodeInterface) -> None:
+        """Exchange all news again if this node trusts, or shows, more than in its last run."""
+        config = self._config
+        terms, before = (
+            TrustTerms(config.trust.nodes, config.excluded_routes),
+            load_terms(self._database),
+        )
+        if terms.widens(before):
+            node.network.cursors.clear()
+        journal = node.network.response_handler.journal
+        if terms.shows_more(before) and journal is not None:
+            journal.invalidate_cursors()
+        save_terms(self._database, terms)
+
+    def _stop(self) -> None:
+        if self._app is not None:
+            self._app.close()
+        if self.node is not None:
+            _close(self.node)
+
+
+def _close(node: NodeInterface) -> None:
+    with contextlib.suppress(KoiError):
+        node.close()
+
+
+def node_profile(base_url: str) -> NodeProfile:
+    """Return the KOI-net profile of a dpip node."""
+    kinds = [KoiNetNode, KoiNetEdge, *KINDS]
+    return NodeProfile(
+        base_url=base_url,
+        node_type=NodeType.FULL,
+        provides=NodeProvides(event=kinds, state=kinds),
+    )

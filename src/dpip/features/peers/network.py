@@ -1,0 +1,131 @@
+"""This node among its peers: the ways to find them, their table, and the client that calls them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING, NoReturn
+
+from dpip.features.peers.client import PeerClient
+from dpip.features.peers.discovery.addresses import PeerAddresses
+from dpip.features.peers.discovery.dns import DnsDiscovery
+from dpip.features.peers.discovery.multicast import MulticastDiscovery
+from dpip.features.peers.peer import LocalNode, PeerStatus
+from dpip.features.peers.table import PeerTable
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from dpip.base.timeouts import Timeouts
+    from dpip.features.peers.discovery.koi import PeerGraph
+    from dpip.features.peers.peer import Discovery
+    from dpip.settings import Settings
+
+LAN_HASTE = 3
+"""How many times sooner a peer on a LAN is given up. A silent laptop is probably closed, a silent
+server busy."""
+REFRESH_INTERVAL = 0.25
+SEARCH_INTERVAL = 15.0
+
+
+class PeerNetwork:
+    """The peers of a node."""
+
+    def __init__(self, koi: PeerGraph, timeouts: Timeouts) -> None:
+        self.local = LocalNode(koi.own_url)
+        self.addresses = PeerAddresses()
+        self.timeouts = timeouts
+        """The time-outs for the kind of network that is searched."""
+        self.client = PeerClient(self.local, koi, timeout=timeouts.peer_response)
+        self.table = PeerTable(self.client, self.addresses.is_allowed)
+        self._koi = koi
+        self._discoveries: list[Discovery] = [koi]
+        self._has_searched = asyncio.Event()
+        self._has_searched.set()
+        self._refreshed_at = 0.0
+
+    def expect_search(self) -> None:
+        """Let downloads wait until `search` has found the first peers."""
+        self._has_searched.clear()
+
+    async def search(self, settings: Settings, port: int = 0) -> NoReturn:
+        """Keep the table up to date until cancelled. `port` is the peer port, if one is open."""
+        self.local.port, self.local.secret = port, settings.cluster_secret
+        timeouts = self.timeouts = _timeouts_for(settings)
+        self.client.timeout = timeouts.peer_response
+        self.addresses.configure(settings)
+        if settings.lan:
+            self._discoveries.append(MulticastDiscovery(self.local, self.addresses, self.table))
+        if settings.cluster:
+            cluster = DnsDiscovery(settings.cluster, settings.peer_port, self.addresses)
+            self._discoveries.append(cluster)
+        try:
+            pause = 1.0
+            wait = (
+                timeouts.peer_search if settings.lan or settings.cluster else timeouts.peer_greeting
+            )
+            while True:
+                await asyncio.gather(*(discovery.search() for discovery in self._discoveries))
+                self.refresh()
+                await self.table.wait_greeted(wait)
+                self._has_searched.set()
+                await asyncio.sleep(pause)
+                pause = min(2 * pause, SEARCH_INTERVAL)
+        finally:
+            discoveries, self._discoveries, self.local.port = self._discoveries, [self._koi], 0
+            self.addresses.configure(None)
+            self.table.forget_addresses()
+            for discovery in discoveries:
+                await discovery.aclose()
+
+    def refresh(self) -> None:
+        """Bring what was found so far into the table."""
+        self._refreshed_at = time.monotonic()
+        self.table.update({one for way in self._discoveries for one in way.locations()})
+
+    async def wait_ready(self) -> None:
+        """Wait until the peers that were just found had time to answer."""
+        if not self._has_searched.is_set():
+            # Not `asyncio.wait_for`, which can lose a cancellation in Python 3.11.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self.timeouts.peer_search):
+                    await self._has_searched.wait()
+            self._has_searched.set()
+        if time.monotonic() - self._refreshed_at > REFRESH_INTERVAL:
+            self.refresh()
+            await self.table.wait_greeted(self.timeouts.peer_greeting, only_new=True)
+
+    async def wait_for_all(self) -> None:
+        """Give every known node another chance to answer, because there is no other source."""
+        self.refresh()
+        self.table.greet_silent()
+        await self.table.wait_greeted(self.client.timeout)
+
+    def report(self, koi_nodes: Mapping[str, str]) -> list[PeerStatus]:
+        """Return the list of peers. `koi_nodes`, problems by RID, adds those without a server."""
+        self.refresh()
+        lines = self.table.report()
+        lines += [PeerStatus(rid=rid) for rid in koi_nodes.keys() - {one.rid for one in lines}]
+        for line in lines:
+            line.problem = line.problem or koi_nodes.get(line.rid, "")
+        return lines
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        await self.client.aclose()
+        await self.table.aclose()
+
+
+def _timeouts_for(settings: Settings) -> Timeouts:
+    """Return the node's time-outs, with shorter ones for peers if these are laptops on a LAN."""
+    timeouts = settings.timeouts
+    if settings.cluster or not settings.lan:
+        return timeouts
+    return replace(
+        timeouts,
+        peer_response=timeouts.peer_response / LAN_HASTE,
+        peer_progress=timeouts.peer_progress / LAN_HASTE,
+        peer_document=timeouts.peer_document / LAN_HASTE,
+    )

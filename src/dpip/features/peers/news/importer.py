@@ -1,0 +1,171 @@
+"""Import trusted news into the catalog, and request pages again that may be outdated.
+
+The handlers of the KOI node run on its own thread and only mark a project. The import runs in the
+event loop and reads the news from the KOI cache, so it can be repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from typing import TYPE_CHECKING
+
+from dpip.features.peers.news import records
+from dpip.features.peers.news.publisher import page_cid
+from dpip.features.peers.news.records import is_newer, page_of
+from dpip.simple.client.index_client import Fetched
+from dpip.simple.model import keep_yanked
+from dpip.simple.repository import UpstreamUnavailable
+from dpip.simple.response import Validators
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.senders import PEER_SENDER
+
+if TYPE_CHECKING:
+    from dpip.cache.pages.cache import PageCache
+    from dpip.features.peers.news.database import PeerDatabase
+    from dpip.features.peers.news.records import ProjectClaim
+    from dpip.features.peers.news.trust import Trust
+    from dpip.simple.model import Project
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.records import PageRecord
+    from koinode import Cache, KoiNetNode
+
+log = logging.getLogger(__name__)
+RECHECK_INTERVAL = 2.0
+"""Minimum seconds between two requests for a page because of hints."""
+MAX_RECHECKS = 10_000
+
+
+class NewsImporter:
+    """Imports news of projects from the default source, as far as `trust` allows."""
+
+    def __init__(
+        self,
+        *,
+        catalog: Catalog,
+        database: PeerDatabase,
+        cache: Cache,
+        pages: PageCache,
+        trust: Trust,
+        loop: asyncio.AbstractEventLoop | None = None,
+    ) -> None:
+        self._catalog = catalog
+        self._database = database
+        self._cache = cache
+        self._pages = pages
+        self._trust = trust
+        self._loop = loop or asyncio.get_running_loop()
+        self._work = asyncio.Event()
+        self._rechecks: dict[str, str | None] = {}
+        self._recent: dict[str, float] = {}
+        self.untrusted: dict[str, KoiNetNode] = {}
+        """The last projects that untrusted peers have reported, each with its last peer."""
+
+    def add_news(self, name: str, sender: KoiNetNode | None) -> None:
+        """Mark a project as having news, durably. Thread-safe."""
+        if sender is not None:
+            self._database.set_sender(name, sender.id)
+        self._database.add_pending(name)
+        self._loop.call_soon_threadsafe(self._work.set)
+
+    def recheck(self, name: str, page: str | None, sender: KoiNetNode | None = None) -> None:
+        """Report that an untrusted peer has another page, or none. Thread-safe."""
+        self._loop.call_soon_threadsafe(self._add_recheck, name, page, sender)
+
+    def _add_recheck(self, name: str, page: str | None, sender: KoiNetNode | None) -> None:
+        self.untrusted.pop(name, None)
+        if page is not None and sender is not None:
+            self.untrusted[name] = sender
+            if len(self.untrusted) > MAX_RECHECKS:
+                del self.untrusted[next(iter(self.untrusted))]
+        if len(self._rechecks) < MAX_RECHECKS:
+            self._rechecks[name] = page
+            self._work.set()
+
+    async def run(self) -> None:
+        """Import news until cancelled."""
+        self._work.set()
+        while True:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(
+                    self._work.wait(), RECHECK_INTERVAL if self._rechecks else None
+                )
+            await self.step()
+
+    async def step(self) -> None:
+        """Import all pending news, and expire pages that may be outdated."""
+        self._work.clear()
+        await self._import_all()
+        await self._expire_all()
+
+    async def _import_all(self) -> None:
+        while pending := self._database.pending():
+            for name, stamp in pending:
+                try:
+                    await self._import(name)
+                except UpstreamUnavailable as error:
+                    log.warning("cannot import news of %s: %s", name, error.message)
+                self._database.remove_pending(name, stamp)
+
+    async def _import(self, name: str) -> None:
+        record = self._catalog.page_record(name)
+        if self._trust.is_private(name) or (record is not None and record.source != DEFAULT_SOURCE):
+            return
+        found = records.project(self._cache, name)
+        if found is None:
+            until = records.forgotten_at(self._cache, name)
+            if until is not None and record is not None and not record.absent:
+                await self._pages.mark_absent(name, until)
+            return
+        claim, at = found
+        if record is not None and not is_newer(claim, at, record):
+            if record.has_serial(claim.serial):
+                await self._import_yanks(claim, record)
+            return
+        project = page_of(claim, records.files(self._cache, name))
+        if project is not None:
+            await self._store(project, at.timestamp())
+
+    async def _import_yanks(self, claim: ProjectClaim, record: PageRecord) -> None:
+        """Yank the files that are yanked in older news with the serial of the stored page.
+
+        The page may have been confirmed by a cache that does not know of the yank yet.
+        """
+        news = page_of(claim, records.files(self._cache, record.name))
+        stored = self._catalog.project(record.name)
+        if news is None or stored is None:
+            return
+        project = keep_yanked(stored, news)
+        if project != stored:
+            await self._store(project, record.confirmed_at)
+
+    async def _store(self, project: Project, at: float) -> None:
+        name, peer = project.name, self._database.sender(project.name)
+        # The KOI cache still has the news of a peer that is no longer trusted.
+        if not self._trust.believes(peer):
+            return
+        fetched = Fetched(project, Validators(sender=PEER_SENDER + peer))
+        await self._pages.store_news(name, fetched, at)
+        log.info("imported %s from a peer: %d files", name, len(project.files))
+
+    async def _expire_all(self) -> None:
+        now = self._loop.time()
+        self._recent = {n: t for n, t in self._recent.items() if t > now - RECHECK_INTERVAL}
+        for name, claimed in list(self._rechecks.items()):
+            if name in self._recent:
+                continue
+            del self._rechecks[name]
+            if await asyncio.to_thread(self._differs, name, claimed):
+                self._recent[name] = now
+                self._pages.expire(name)
+
+    def _differs(self, name: str, claimed: str | None) -> bool:
+        """Return whether the stored page differs from the reported one."""
+        record = self._catalog.page_record(name)
+        if self._trust.is_private(name) or record is None or record.source != DEFAULT_SOURCE:
+            return False
+        if record.absent:
+            return claimed is not None
+        page = self._catalog.page(name)
+        return page is not None and page_cid(page.json) != claimed

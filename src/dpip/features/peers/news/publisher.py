@@ -1,0 +1,184 @@
+"""Publish changes of the catalog to the network.
+
+The publisher follows the catalog's numbered changes, so it continues where it was interrupted.
+Pages imported from a peer are not published again.
+
+A page may have thousands of files, and each is an object on the network. So a node without peers
+publishes nothing. When the first peer appears, new changes are published first, and the backlog in
+small batches in between, in at most half of the time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from msgspec import structs
+
+from dpip.base.http.urls import without_credentials
+from dpip.features.peers.news import records
+from dpip.features.peers.news.records import is_newer, news_of, removal_news
+from dpip.features.peers.news.rids import PypiProject
+from dpip.ipfs.unixfs.importer import FileHasher
+from dpip.simple.json_codec import decode_project
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.senders import PEER_SENDER
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.features.peers.news.database import PeerDatabase
+    from dpip.simple.model import Project
+    from dpip.simple.render import RenderedPage
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.records import PageRecord
+    from koinode import Cache, KnowledgeObject
+    from koinode.processor.interface import ProcessorInterface
+
+POLL_INTERVAL = 0.1
+"""Seconds between checks for changes; a check is one indexed query."""
+IDLE_INTERVAL = 1.0
+"""The same while there is no peer to send news to: each wake-up costs processor time."""
+BATCH = 200
+BACKLOG_BATCH = 10
+"""Projects per batch of the backlog."""
+
+
+class NewsPublisher:
+    """Publishes the changes of a catalog, except those of private and routed projects.
+
+    `is_secret` takes the URL of a file and the `origin` of its page, and withholds the project.
+    """
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        database: PeerDatabase,
+        processor: ProcessorInterface,
+        cache: Cache,
+        *,
+        is_secret: Callable[[str, str], bool],
+    ) -> None:
+        self._is_secret = is_secret
+        self._catalog = catalog
+        self._database = database
+        self._processor = processor
+        self._cache = cache
+        self._start: int | None = None
+        """The catalog's latest change when publishing started."""
+        self._ahead = 0
+        """The last published change after `_start`."""
+
+    async def run(self, should_publish: Callable[[], bool], contacted: asyncio.Event) -> None:
+        """Publish changes until cancelled, starting when `should_publish` returns True.
+
+        A node that has published before continues at once. `contacted` is set by the first request
+        of another node, which may ask for news right after joining.
+        """
+        epoch = self._catalog.epoch
+        is_publishing = await asyncio.to_thread(self._database.cursor, epoch) > 0
+        while True:
+            began = time.monotonic()
+            is_publishing = is_publishing or should_publish()
+            if not is_publishing and not contacted.is_set():
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(IDLE_INTERVAL):
+                        await contacted.wait()
+            elif not is_publishing or not await asyncio.to_thread(self.step):
+                await asyncio.sleep(POLL_INTERVAL)
+            else:
+                await asyncio.sleep(time.monotonic() - began if self.has_backlog else 0)
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether there are unpublished changes from before the start."""
+        start = self._start
+        return start is not None and self._database.cursor(self._catalog.epoch) < start
+
+    def step(self) -> int:
+        """Publish the next changes; return the number of changed projects."""
+        if self._start is None:
+            self._start = self._ahead = self._catalog.last_change()
+        epoch = self._catalog.epoch
+        cursor = before = self._database.cursor(epoch)
+        new = self._publish(max(self._ahead, cursor), BATCH)
+        self._ahead = new[-1] if new else self._ahead
+        old: list[int] = []
+        if cursor < self._start:
+            old = self._publish(cursor, BACKLOG_BATCH)
+            cursor = old[-1] if old else self._start
+        if cursor >= self._start:
+            cursor = max(cursor, self._ahead)
+        if cursor != before:
+            self._database.set_cursor(epoch, cursor)
+        return len(new) + len(old)
+
+    def _publish(self, since: int, limit: int) -> list[int]:
+        """Publish the changes after a number; return the numbers of the published ones."""
+        changes = self._catalog.changed_since(since, limit)
+        for _, name in changes:
+            self._processor.accept(self.news(name))
+        return [number for number, _ in changes]
+
+    def news(self, name: str) -> list[KnowledgeObject]:
+        """Return the news of a project from its current page."""
+        record = self._catalog.page_record(name)
+        if record is None or record.source != DEFAULT_SOURCE:
+            return []
+        page = None if record.absent else self._catalog.page(name)
+        if page is None:
+            known = records.file_rids(self._cache, name)
+            was_published = any(map(self._cache.read, (PypiProject(name), *known)))
+            return removal_news(name, known) if was_published else []
+        if record.sender.startswith(PEER_SENDER) or self._is_known(record, page):
+            return []
+        self._database.set_sender(name, "")
+        return self._page_news(record, page)
+
+    def _is_known(self, record: PageRecord, page: RenderedPage) -> bool:
+        """Return whether a peer has published the same page, or the network has a newer one."""
+        if (newest := records.project(self._cache, record.name)) is None:
+            return False
+        # The same news with a later time would undo a deletion that another node has seen.
+        is_repeated = self._database.sender(record.name) and newest[0].page == page_cid(page.json)
+        return bool(is_repeated) or is_newer(*newest, record)
+
+    def _page_news(self, record: PageRecord, page: RenderedPage) -> list[KnowledgeObject]:
+        project = with_origins(decode_project(page.json), self._catalog)
+        if any(self._is_secret(file.url, record.origin) for file in project.files):
+            # Peers download from these URLs and write them into lock files, so no others will do.
+            return []
+        cids = {}
+        for file in project.files:
+            archive = self._catalog.archive(file.sha256 or "")
+            if archive is not None and archive.cid is not None:
+                cids[archive.sha256] = archive.cid
+        return news_of(
+            project,
+            page=page_cid(page.json),
+            cids=cids,
+            known=records.file_rids(self._cache, record.name),
+            at=datetime.fromtimestamp(record.confirmed_at, UTC),
+        )
+
+
+def with_origins(project: Project, catalog: Catalog) -> Project:
+    """Return a page with the file URLs of its source, without credentials."""
+    origins = {file.filename: file.url for file in catalog.files(project.name)}
+    files = (
+        structs.replace(file, url=without_credentials(origins[file.filename]))
+        for file in project.files
+        if file.filename in origins
+    )
+    return replace(project, files=tuple(files))
+
+
+def page_cid(body: bytes) -> str:
+    """Return the CID of a project page's JSON as a UnixFS file."""
+    hasher = FileHasher()
+    hasher.update(body)
+    return str(hasher.finish().cid)

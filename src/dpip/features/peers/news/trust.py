@@ -1,0 +1,199 @@
+"""Trust rules for news from peers. Pure.
+
+Only the upstream index, and the nodes and index keys that the operator has listed, are trusted to
+describe a project. News of other nodes changes nothing; at most it causes a new request to
+upstream. News about names that are private to this node is ignored.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.features.peers.news.rids import IpnsName, PypiFile, PypiProject, PypiVerdict, project_of
+from koinode import EventType, KoiNetNode
+from koinode.processor.knowledge_object import KnowledgeObject, KnowledgeSource
+from koinode.processor.policy import Facts, SourcePolicy
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container, Iterable
+
+    from dpip.features.peers.news.database import PeerDatabase
+    from dpip.features.peers.news.quota import UnlistedNodeQuota
+    from dpip.store.state import State
+    from koinode import RID
+
+
+class Verdict(enum.Enum):
+    """How to treat news from a peer."""
+
+    CLAIM = "accept it"
+    HINT = "ask upstream again"
+    IGNORE = "ignore it"
+
+
+@dataclass(frozen=True, slots=True)
+class Trust:
+    """Whose news counts, and which news is passed on.
+
+    `nodes` are the key hashes of the trusted nodes. `is_private` returns whether a normalized name
+    is private to this node, `is_followed` whether an IPNS name is published or subscribed here.
+    `blocked` nodes are ignored. While `is_restricted`, peers get no news of any project.
+    """
+
+    nodes: frozenset[str] = frozenset()
+    is_private: Callable[[str], bool] = field(default=lambda _: False)
+    is_followed: Callable[[str], bool] = field(default=lambda _: False)
+    blocked: Container[KoiNetNode] = frozenset()
+    is_restricted: Callable[[], bool] = field(default=lambda: False)
+
+    @classmethod
+    def from_settings(
+        cls,
+        nodes: Iterable[str],
+        *,
+        is_private: Callable[[str], bool] = lambda _: True,
+        is_followed: Callable[[str], bool] = lambda _: False,
+        blocked: Container[KoiNetNode] = frozenset(),
+        is_restricted: Callable[[], bool] = lambda: False,
+    ) -> Trust:
+        """Return the trust rules for nodes given by RID or key hash."""
+        return cls(frozenset(map(key_hash, nodes)), is_private, is_followed, blocked, is_restricted)
+
+    def judge(self, rid: RID, sender: KoiNetNode | None) -> Verdict:
+        """Return how to treat news of `rid` from the node that signed it."""
+        if isinstance(rid, IpnsName):
+            # Records are signed, but only trusted nodes may send those of unknown indexes.
+            wanted = self.is_followed(rid.reference) or self.trusts(sender)
+            return Verdict.CLAIM if wanted else Verdict.IGNORE
+        if isinstance(rid, PypiVerdict):
+            if rid.is_private:
+                return Verdict.IGNORE
+            # Any peer may pass it on: `features/guard/news.py` checks the signature of its issuer.
+            issuer = KoiNetNode("issuer", rid.issuer) if rid.issuer in self.nodes else None
+            return Verdict.IGNORE if issuer is None or issuer in self.blocked else Verdict.CLAIM
+        name = project_of(rid)
+        if name is None:
+            return Verdict.IGNORE
+        if self.is_private(name):
+            return Verdict.IGNORE
+        return Verdict.CLAIM if self.trusts(sender) else Verdict.HINT
+
+    def trusts(self, sender: KoiNetNode | None) -> bool:
+        """Return whether a node is trusted; unsigned messages never are."""
+        return sender is not None and sender.names_key and sender.id in self.nodes
+
+    def believes(self, key_hash: str) -> bool:
+        """Return whether what the node with a key hash has said before still counts."""
+        return key_hash in self.nodes and KoiNetNode("peer", key_hash) not in self.blocked
+
+    def is_hidden(self, rid: str) -> bool:
+        """Return whether the news with a RID, as text, is kept from peers."""
+        if not rid.startswith((f"{PypiProject.text}:", f"{PypiFile.text}:")):
+            return rid.startswith(f"{PypiVerdict.text}:") and "/private/" in rid
+        return self.is_restricted() or self.is_private(rid.split(":", 2)[2].partition("/")[0])
+
+    def hidden_from(self, asker: KoiNetNode | None) -> Callable[[str], bool]:
+        """Return `is_hidden`, which is the same for all nodes. For koinode's responses."""
+        del asker
+        return self.is_hidden
+
+
+def key_hash(text: str) -> str:
+    """Return the key hash at the end of a node's RID."""
+    return text.strip().rpartition("+")[2].lower()
+
+
+@dataclass(frozen=True, slots=True)
+class TrustPolicy:
+    """The KOI-net policy of a dpip node: trusted nodes may change objects of other nodes.
+
+    `quota` limits what nodes that are not listed may store; None is unlimited.
+    """
+
+    trust: Trust
+    quota: UnlistedNodeQuota | None = None
+    others: SourcePolicy = field(default_factory=SourcePolicy)
+
+    def admits(self, kobj: KnowledgeObject, facts: Facts) -> bool:
+        """Return whether the node processes an object at all."""
+        if kobj.source == KnowledgeSource.Internal:
+            return True
+        if kobj.sender in self.trust.blocked or kobj.rid in self.trust.blocked:
+            return False
+        if isinstance(kobj.rid, IpnsName | PypiVerdict):
+            wanted = self.trust.judge(kobj.rid, kobj.sender) is Verdict.CLAIM
+            return wanted and kobj.event_type != EventType.FORGET
+        if not isinstance(kobj.rid, PypiProject | PypiFile):
+            if not self.others.admits(kobj, facts):
+                return False
+            if self.quota is None or self.trust.trusts(kobj.sender):
+                return True
+            return self.quota.may_store(kobj, facts)
+        if kobj.sender is None or self.trust.judge(kobj.rid, kobj.sender) is not Verdict.CLAIM:
+            return False
+        return SourcePolicy(frozenset({kobj.sender})).admits(kobj, facts)
+
+
+class BlockedNodes:
+    """Nodes that the owner has removed. Thread-safe."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._nodes = frozenset(state.blocked_nodes())
+
+    def __contains__(self, node: object) -> bool:
+        """Return whether a node is blocked, by its key."""
+        return getattr(node, "id", None) in self._nodes
+
+    def add(self, node: KoiNetNode) -> None:
+        """Block a node durably."""
+        self._state.block_node(node.id)
+        self._nodes |= {node.id}
+
+    def remove(self, node: KoiNetNode) -> None:
+        """Unblock a node."""
+        self._state.unblock_node(node.id)
+        self._nodes -= {node.id}
+
+
+# Untrusted news is not stored, and a provider's journal does not send it twice. So after nodes were
+# added to the trusted ones, the cursors are cleared, and all news is requested again once.
+
+
+KEY = "terms"
+
+
+@dataclass(frozen=True, slots=True)
+class TrustTerms:
+    """The trust settings of a run, to detect changes at the next start.
+
+    `trusted` are key hashes; `withheld` are rows of the routing table as text.
+    """
+
+    trusted: frozenset[str]
+    withheld: frozenset[str]
+
+    def widens(self, before: TrustTerms) -> bool:
+        """Return whether news may be trusted now that was not before."""
+        return not (self.trusted <= before.trusted and before.withheld <= self.withheld)
+
+    def shows_more(self, before: TrustTerms) -> bool:
+        """Return whether news may be visible now that was hidden before."""
+        return not before.withheld <= self.withheld
+
+
+def load_terms(database: PeerDatabase) -> TrustTerms:
+    """Return the terms of the last run, or empty ones."""
+    text = database.get_value(KEY)
+    if not text:
+        return TrustTerms(frozenset(), frozenset())
+    return msgspec.json.decode(text, type=TrustTerms)
+
+
+def save_terms(database: PeerDatabase, terms: TrustTerms) -> None:
+    """Store the terms of this run."""
+    database.set_value(KEY, msgspec.json.encode(terms, order="sorted").decode())

@@ -1,0 +1,100 @@
+"""What `dpip peers add`, `remove` and `forget` do in a running node."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from koinode import RID, EventType, KoiError, KoiNetNode
+from koinode.errors import UnreachablePeer
+from koinode.network.contact import Contact
+from koinode.protocol.consts import PREFIX
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.base.timeouts import Timeouts
+    from dpip.features.peers.news.trust import BlockedNodes
+    from koinode import NodeInterface
+
+POLL_INTERVAL = 0.25
+
+
+class PeerCommandFailed(DpipError):
+    """The node could not add or remove a peer, or forget an object."""
+
+    slug = "peer-command-failed"
+
+
+@contextmanager
+def _koi_errors() -> Iterator[None]:
+    try:
+        yield
+    except (KoiError, LookupError, ValueError) as error:
+        raise PeerCommandFailed(str(error)) from None
+
+
+class PeerCommands:
+    """Each command blocks, returns the RID that it was about, and raises PeerCommandFailed."""
+
+    def __init__(self, node: NodeInterface, blocked: BlockedNodes, timeouts: Timeouts) -> None:
+        self._node = node
+        self._blocked = blocked
+        self._timeouts = timeouts
+
+    @_koi_errors()
+    def add(self, text: str) -> str:
+        """Connect to a peer at URL or RID@URL."""
+        contact = Contact.parse(contact_url(text))
+        runner, network = self._node.network.runner, self._node.network
+
+        async def introduce() -> KoiNetNode | None:
+            peer = await network.caller.peer(contact.rid, contact.url)
+            if peer.rid is not None:
+                self._blocked.remove(peer.rid)
+            await network.caller.introduce(peer, again=True)
+            for _ in range(int(self._timeouts.peer_introduction / POLL_INTERVAL)):
+                found = peer.rid or network.caller.node_at(contact.url)
+                if found is not None and network.graph.get_node_profile(found) is not None:
+                    return found
+                await runner.sleep(POLL_INTERVAL)
+            return None
+
+        found = runner.call(introduce())
+        if found is None:
+            raise UnreachablePeer(f"{contact.url} has not responded to the introduction")
+        return str(found)
+
+    @_koi_errors()
+    def remove(self, text: str) -> str:
+        """Disconnect from a peer, and ignore it until it is added again."""
+        node = self._find(text)
+        self._blocked.add(node)
+        for edge in self._node.graph.edges_of(node):
+            self._node.processor.handle(rid=edge, event_type=EventType.FORGET)
+        self._node.processor.handle(rid=node, event_type=EventType.FORGET)
+        return str(node)
+
+    def _find(self, text: str) -> KoiNetNode:
+        """Return a node by its RID, the key hash at its end, or its URL."""
+        for rid, profile in self._node.graph.profiles():
+            url = (profile.base_url or "").removesuffix(PREFIX).rstrip("/")
+            if rid != self._node.identity.rid and text.rstrip("/") in {str(rid), rid.id, url}:
+                return rid
+        raise LookupError(f"unknown node: {text[:200]!r}")
+
+    @_koi_errors()
+    def forget(self, text: str) -> str:
+        """Delete an object here and from all peers."""
+        rid = RID.from_string(text)
+        if rid == self._node.identity.rid or not self._node.cache.exists(rid):
+            raise LookupError(f"unknown object: {text[:200]!r}")
+        self._node.processor.handle(rid=rid, event_type=EventType.FORGET)
+        return str(rid)
+
+
+def contact_url(contact: str) -> str:
+    """Return a contact (URL or RID@URL) with the path prefix of KOI-net, which may be omitted."""
+    contact = contact.rstrip("/")
+    return contact if contact.endswith(PREFIX) else contact + PREFIX

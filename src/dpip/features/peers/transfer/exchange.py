@@ -1,0 +1,368 @@
+"""What this node gets from peers, and keeps ready for them.
+
+Files are passed on while they arrive, and later from the store. Pages and metadata files, here
+called documents, are passed on whole, from a folder with the latest ones as upstream sent them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import shutil
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Protocol
+
+from dpip.base.errors import DiskFull, HomeNotWritable
+from dpip.cache.files.sources import BlobReader
+from dpip.cache.files.traffic import MissReason
+from dpip.features.peers.client import ContentKey
+from dpip.features.peers.peer import PeerFailed
+from dpip.features.peers.protocol import PREFIX_LENGTH, ContentKind, Stage
+from dpip.features.peers.transfer.follow import SLOW_PENALTY, Follower, Wanted
+from dpip.features.peers.transfer.server import SharedContent
+from dpip.features.peers.transfer.verification import (
+    DigestVerifier,
+    SignatureVerifier,
+    page_verifier,
+)
+from dpip.home import disk_errors
+from dpip.ipfs.disk.archive_store import is_sha256
+from dpip.store.catalog.senders import cluster_sender
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+    from pathlib import Path
+
+    from dpip.cache.files.sources import FileRequest, Sink
+    from dpip.cache.files.traffic import Traffic
+    from dpip.features.peers.network import PeerNetwork
+    from dpip.features.peers.peer import Peer
+    from dpip.features.peers.transfer.deltas import Recipes
+    from dpip.features.peers.transfer.verification import DocumentVerifier
+    from dpip.ipfs.unixfs.files import Extent
+    from dpip.simple.client.index_client import PageVersion
+    from dpip.store.catalog.file_records import FileRecord
+
+    IsShared = Callable[[], Awaitable[bool]]
+
+MAX_DOCUMENT_SIZE = 2**25
+MAX_DOCUMENTS = 4000
+MAX_FOLDER_SIZE = 2**27
+MAX_CLAIMS = 2**16
+FALSE_CLAIM_PENALTY = 120.0
+
+
+class SharingRules(Protocol):
+    """Decides what peers are asked for, and what they may have."""
+
+    def is_public(self, record: FileRecord) -> bool:
+        """Return whether peers may know of a file."""
+        ...
+
+    async def shares_file(self, key: str, filename: str) -> bool:
+        """Return whether a peer may have a file."""
+        ...
+
+    async def shares_page(self, project: str) -> bool:
+        """Return whether a peer may have upstream's page of a project."""
+        ...
+
+    async def listed_files(self, project: str) -> tuple[Collection[str], Collection[str]]:
+        """Return the keys of the files of a project, and those of the stored ones."""
+        ...
+
+
+class PeerExchange:
+    """The transfers of one node: a `BlobSource` for files, and a `PageExchange`.
+
+    Documents go to `folder`, which is emptied first. `leaves` returns the leaves of the CID of the
+    file at a URL, or none if it is unknown.
+    """
+
+    def __init__(
+        self,
+        network: PeerNetwork,
+        rules: SharingRules,
+        recipes: Recipes,
+        *,
+        traffic: Traffic,
+        folder: Path,
+        leaves: Callable[[str], Awaitable[list[Extent]]],
+    ) -> None:
+        self.contents: dict[str, SharedContent] = {}
+        """What peers can read before it is stored, by the path of their requests."""
+        self._network = network
+        self._table = network.table
+        self._rules = rules
+        self._recipes = recipes
+        self._traffic = traffic
+        self._folder = folder
+        self._leaves = leaves
+        self._document_sizes: dict[str, int] = {}
+        self._claims: set[tuple[Peer, str]] = set()
+        """Peers, each with a file that it has listed as stored."""
+        self._can_verify_pages = True
+        shutil.rmtree(folder, ignore_errors=True)
+
+    async def if_connected(self) -> PeerExchange | None:
+        """Return the exchange once new peers had time to answer; None if none are expected."""
+        await self._network.wait_ready()
+        return self if self._table.known or self._network.local.port else None
+
+    def _may_ask(self, record: FileRecord) -> bool:
+        """Return whether a file is public and can be verified."""
+        return record.key == record.sha256 and self._rules.is_public(record)
+
+    def open(self, request: FileRequest) -> BlobReader:
+        """Return the reader for one download; see `BlobSource`."""
+        record = request.record
+        if not (request.shareable and self._may_ask(record)):
+            return _NotShared()
+        content = SharedContent(
+            ContentKey(ContentKind.FILE, record.key),
+            request.path,
+            partial(self._rules.shares_file, record.key, record.filename),
+        )
+        limit = min(record.size or request.max_size, request.max_size)
+        leaves = partial(self._leaves, record.url)
+        wanted = Wanted(limit, bool(record.size), leaves, self._recipes)
+        self.contents[content.id.path] = content
+        follower = Follower(self._network, content, wanted)
+        return _PeerReader(self._network, follower, partial(self._end_file, content, follower))
+
+    def _end_file(self, content: SharedContent, follower: Follower, size: int) -> None:
+        self.contents.pop(content.id.path, None)
+        delta = follower.delta_received
+        used = size if delta is None or not size else delta
+        wasted = max(0, follower.received - used)
+        counts = {"peer_wasted": wasted, "hash_mismatches": follower.mismatches}
+        if size and follower.source is not None:
+            follower.source.peer.files += 1
+            follower.source.peer.size += size
+            counts |= {"peer_files": 1, "peer_received": follower.received}
+            if delta is not None:
+                counts |= {"delta_files": 1, "delta_size": size, "delta_received": delta}
+        else:
+            self._exclude_claimants(content.id.key)
+        self._traffic.add(time.time(), **counts)
+
+    def _exclude_claimants(self, key: str) -> None:
+        """Keep a file that nobody sends off the next page, or each install would fail on it."""
+        for claim in self._claims & {(peer, key) for peer in self._table.known.values()}:
+            self._claims.remove(claim)
+            self._table.exclude(claim[0], "it does not send what it offers", FALSE_CLAIM_PENALTY)
+
+    async def stored_files(self, record: FileRecord) -> set[str]:
+        """Return the hashes of the files that peers claim to have of the project of a file."""
+        if await self.if_connected() is None or not self._may_ask(record):
+            return set()
+        listed, stored = await self._rules.listed_files(record.project)
+        by_prefix = {one[:PREFIX_LENGTH]: one for one in listed}
+        peers = self._table.usable()
+        if self._network.addresses.is_lan and not stored:
+            # The page would list only what peers claim, so a stranger could choose the release.
+            peers = [peer for peer in peers if peer.location.rid]
+
+        async def ask(peer: Peer) -> set[str]:
+            try:
+                prefixes = by_prefix.keys() & await self._network.client.stored(peer, record.key)
+            except PeerFailed as error:
+                self._table.exclude(peer, error.message)
+                return set()
+            keys = {by_prefix[prefix] for prefix in prefixes}
+            if len(self._claims) > MAX_CLAIMS:
+                self._claims.clear()
+            self._claims.update((peer, one) for one in keys)
+            return keys
+
+        return set[str]().union(*await asyncio.gather(*map(ask, peers)))
+
+    @property
+    def has_pages(self) -> bool:
+        """Whether there are peers, and their pages can be verified."""
+        return self._can_verify_pages and bool(self._table.usable())
+
+    def sender(self, version: PageVersion) -> str:
+        """Return the name of the cluster if a page is believed for its signature; else ""."""
+        secret = self._network.local.secret
+        is_signed = isinstance(page_verifier(version, secret), SignatureVerifier)
+        return cluster_sender(secret) if is_signed else ""
+
+    def page(
+        self, project: str, version: PageVersion, *, is_update: bool
+    ) -> contextlib.AbstractAsyncContextManager[bytes | None]:
+        """Yield a page; see `PageExchange`."""
+        if (verifier := page_verifier(version, self._network.local.secret)) is None:
+            return contextlib.nullcontext()
+        page = self._page(project, verifier)
+        timeouts = self._network.timeouts
+        seconds = timeouts.peer_update if is_update else timeouts.peer_document
+        return self._document(page, verifier, seconds)
+
+    async def offer_page(self, project: str, version: PageVersion, *encodings: bytes) -> None:
+        """Keep a page from upstream for peers, if they can verify it."""
+        verifier = page_verifier(version, self._network.local.secret)
+        for body in encodings:
+            if verifier and await self._offer(self._page(project, verifier), verifier, body):
+                self._can_verify_pages = True
+                return
+        self._can_verify_pages = False
+
+    def _page(self, project: str, verifier: DocumentVerifier) -> SharedContent:
+        is_shared = partial(self._rules.shares_page, project)
+        return self._new_document(ContentKey(ContentKind.PAGE, verifier.key), is_shared)
+
+    async def metadata(
+        self, record: FileRecord, download: Callable[[], Awaitable[bytes | None]]
+    ) -> bytes | None:
+        """Return a wheel's metadata file from a peer, or call `download` for all of them."""
+        sha256 = record.metadata_sha256 or ""
+        if not self._may_ask(record) or not is_sha256(sha256) or await self.if_connected() is None:
+            return await download()
+        verifier = DigestVerifier(ContentKind.METADATA, sha256)
+        document = self._new_document(
+            ContentKey(ContentKind.METADATA, record.key),
+            partial(self._rules.shares_file, record.key, record.filename),
+        )
+        seconds = self._network.timeouts.peer_document
+        async with self._document(document, verifier, seconds) as from_peer:
+            if from_peer is not None:
+                return from_peer
+            if (body := await download()) is not None:
+                await self._offer(document, verifier, body)
+            return body
+
+    def _new_document(self, key: ContentKey, is_shared: IsShared) -> SharedContent:
+        with contextlib.suppress(OSError):
+            self._folder.mkdir(exist_ok=True)
+        return SharedContent(key, self._folder / secrets.token_hex(8), is_shared)
+
+    @contextlib.asynccontextmanager
+    async def _document(
+        self, content: SharedContent, verifier: DocumentVerifier, seconds: float
+    ) -> AsyncIterator[bytes | None]:
+        """Yield a document from a peer, or None: then peers wait until the block ends."""
+        if self.contents.setdefault(content.id.path, content) is not content:
+            yield None
+            return
+        follower = Follower(self._network, content, Wanted(MAX_DOCUMENT_SIZE))
+        try:
+            body = None
+            with contextlib.suppress(DiskFull, HomeNotWritable, OSError):
+                body = await self._read_document(follower, content, verifier, seconds)
+            yield body
+        finally:
+            if content.id.path not in self._document_sizes:
+                self._release(content.id.path)
+
+    async def _read_document(
+        self, follower: Follower, content: SharedContent, verifier: DocumentVerifier, seconds: float
+    ) -> bytes | None:
+        sink = _DocumentSink(content.path)
+        try:
+            async with asyncio.timeout(seconds):
+                while await follower.read(sink):
+                    data = content.path.read_bytes() if sink.position else b""
+                    if (
+                        data
+                        and (body := await asyncio.to_thread(verifier.unpack, data)) is not None
+                    ):
+                        self._retain(content)
+                        return body
+                    follower.reject()
+                    await sink.discard()
+        except TimeoutError:
+            if (last := follower.source) is not None:
+                # A peer that is still waiting for the document may have a slow upstream.
+                penalty = SLOW_PENALTY if last.stage is Stage.COMPLETE else 0
+                self._table.exclude(last.peer, "too slow", penalty)
+        await sink.discard()
+        return None
+
+    async def _offer(self, new: SharedContent, verifier: DocumentVerifier, body: bytes) -> bool:
+        """Keep a document from upstream; return False if peers could not verify it."""
+        if (data := await asyncio.to_thread(verifier.pack, body)) is None:
+            return False
+        content = self.contents.get(new.id.path, new)
+        if len(data) <= MAX_DOCUMENT_SIZE and (content is new or content.stage is Stage.FETCHING):
+            self.contents[content.id.path] = content
+            try:
+                content.path.write_bytes(data)
+            except OSError:
+                self._release(content.id.path)
+            else:
+                self._retain(content)
+        return True
+
+    def _retain(self, content: SharedContent) -> None:
+        content.stage, sizes = Stage.COMPLETE, self._document_sizes
+        sizes[content.id.path] = content.available()
+        while len(sizes) > MAX_DOCUMENTS or sum(sizes.values()) > MAX_FOLDER_SIZE:
+            self._release(next(iter(sizes)))
+
+    def _release(self, path: str) -> None:
+        """Stop passing a document on, and delete it."""
+        self._document_sizes.pop(path, None)
+        if (content := self.contents.pop(path, None)) is not None:
+            with contextlib.suppress(OSError):
+                content.path.unlink()
+
+
+class _PeerReader(BlobReader):
+    name = "peer"
+    is_trusted = False
+
+    def __init__(
+        self, network: PeerNetwork, follower: Follower, end: Callable[[int], None]
+    ) -> None:
+        self._network = network
+        self._follower = follower
+        self._end = end
+
+    async def read(self, sink: Sink, *, last_resort: bool) -> bool:
+        await (self._network.wait_for_all() if last_resort else self._network.wait_ready())
+        try:
+            return await self._follower.read(sink, last_resort=last_resort)
+        finally:
+            self.miss_reason = self._follower.reason
+
+    def reject(self) -> None:
+        self._follower.reject()
+
+    async def close(self, used: int | None) -> None:
+        self._end(used or 0)
+
+
+class _NotShared(BlobReader):
+    """Only says why peers were not asked."""
+
+    name = "peer"
+    miss_reason = MissReason.NOT_SHARED
+
+    async def read(self, sink: Sink, *, last_resort: bool) -> bool:  # noqa: ARG002
+        return False
+
+
+class _DocumentSink:
+    """A `Sink` for a document, which has no other source to compare peers with."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self.position = 0
+
+    def start(self, size: int | None) -> None:
+        pass
+
+    async def write(self, data: bytes) -> None:
+        with disk_errors(self._path), self._path.open("ab") as file:
+            file.write(data)
+        self.position += len(data)
+
+    async def discard(self) -> None:
+        self._path.unlink(missing_ok=True)
+        self.position = 0
+
+    async def sample(self, offset: int, length: int) -> None:
+        pass

@@ -1,0 +1,399 @@
+"""Get one file or document from peers, while passing it on.
+
+A node follows one peer at a time (`rules.py`) and appends its pieces to a `Sink`. From a peer that
+has a recipe it tries a delta first (`deltas.py`). No claim of a peer is believed for long:
+
+- If a peer dies, its followers choose again. The one that is now first leaves the rest to the next
+  source, which continues from the byte at which it stands.
+- If little arrives, the node goes to the start of the chain. If that is slow as well, it takes
+  another peer that is further. Without one, `cache/files/hedging.py` decides.
+- If the file's CID is known, only verified leaves are written and passed on. A lie costs one leaf.
+- Otherwise a lie shows at the end, and the last peer may only have passed it on. So the node starts
+  again, and now reads only from peers that claim to have verified the content. A peer that sends
+  wrong bytes with this claim is excluded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import tempfile
+import time
+from collections import Counter
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, BinaryIO, cast
+
+from dpip.cache.files import hedging
+from dpip.cache.files.traffic import MissReason
+from dpip.features.peers.peer import PeerFailed
+from dpip.features.peers.protocol import PeerHolding, Stage
+from dpip.features.peers.transfer import deltas
+from dpip.features.peers.transfer.rules import ancestors, choose_source, ranked_before
+from dpip.features.peers.transfer.verification import LeafVerifier
+from dpip.home import disk_errors
+from dpip.ipfs.cid import CID
+from dpip.ipfs.errors import IpfsError
+from dpip.simple.repository import FileNotFound, UpstreamInvalid, UpstreamUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable
+
+    from dpip.cache.files.sources import Sink
+    from dpip.features.peers.network import PeerNetwork
+    from dpip.features.peers.peer import Peer
+    from dpip.features.peers.transfer.server import SharedContent
+    from dpip.ipfs.unixfs.files import Extent
+
+log = logging.getLogger(__name__)
+MAX_SKIPPED = 6
+"""Slow or lying peers after which a transfer gives up."""
+MAX_CHOICES = 40
+MAX_SWITCHES = 3
+MAX_STALLS = 2
+MAX_BROKEN_OFFERS = 10
+"""Offers that peers withdraw, or fail to serve, after which a transfer gives up."""
+MAX_SAMPLE_DELAY = 10
+"""Slow periods after which even the last node in the order takes a sample."""
+SLOW_PENALTY = 30.0
+LIE_PENALTY = 600.0
+UNCHECKED_SIZE = 2**25
+"""Bytes of a file of unknown size that are accepted before upstream is asked for the size."""
+READ_SIZE = 2**20
+_END = 2**59
+UPSTREAM_ERRORS = (FileNotFound, UpstreamInvalid, UpstreamUnavailable)
+
+
+@dataclass(slots=True)
+class Wanted:
+    """Content of at most `limit` bytes.
+
+    A file may have `leaves`, and be rebuilt from `recipes`.
+    """
+
+    limit: int
+    is_size_known: bool = False
+    leaves: Callable[[], Awaitable[list[Extent]]] | None = None
+    recipes: deltas.Recipes | None = None
+
+
+class Follower:
+    """One transfer of `content` from peers."""
+
+    def __init__(self, network: PeerNetwork, content: SharedContent, wanted: Wanted) -> None:
+        self._client = network.client
+        self._table = network.table
+        self._own_id = network.local.id
+        self._content = content
+        self._wanted = wanted
+        self._period = network.timeouts.peer_progress
+        self._sink: Sink
+        self._is_last_resort = self._has_overflowed = False
+        self._skipped: set[Peer] = set()
+        self._liars: set[Peer] = set()
+        self._senders: set[tuple[Peer, Stage]] = set()
+        self._suspect: Peer | None = None
+        self._deltas_tried: set[Peer] = set()
+        self._leaves: list[Extent] | None = None
+        self._verifier: LeafVerifier | None = None
+        self._kept = self._stalls = 0
+        self._broken_offers: Counter[Peer] = Counter()
+        self._sample_rate: float | None = None
+        self.source: PeerHolding | None = None
+        """The peer that is followed, or was followed last."""
+        self.received = 0
+        """Bytes from peers over the network, including wrong ones."""
+        self.delta_received: int | None = None
+        """Bytes over the network for the delta, if the file was rebuilt from one."""
+        self.mismatches = 0
+        self.reason = MissReason.ABSENT
+
+    async def read(self, sink: Sink, *, last_resort: bool = False) -> bool:
+        """Return True at the end of the content, False if this node has to ask the next source.
+
+        As a last resort, peers that have failed before are asked too, but only for a whole copy.
+        """
+        self._sink, self._suspect, self._is_last_resort = sink, None, last_resort
+        if not sink.position:
+            self._forget_bytes()
+        if last_resort:
+            self._skipped &= self._liars
+        elif self._table.is_cut_off:
+            self.reason = MissReason.UNREACHABLE
+        self._content.stage, use_tree = Stage.FOLLOWING, not last_resort
+        try:
+            for _ in range(MAX_CHOICES):
+                if (source := await self._choose(use_tree=use_tree)) is None:
+                    break
+                self.source = source
+                if await self._rebuild(source) or await self._follow(source):
+                    is_only = self._senders <= {(source.peer, Stage.COMPLETE)}
+                    self._suspect = source.peer if is_only and self._kept == sink.position else None
+                    return True
+                use_tree = not last_resort and source.peer not in self._candidates()
+            return False
+        finally:
+            self._content.stage = Stage.FETCHING
+
+    def reject(self) -> None:
+        """Note that the content was wrong, and that the bytes from peers are dropped."""
+        self.mismatches += 1
+        if self._suspect is not None:
+            self._skip(self._suspect, LIE_PENALTY, "wrong hash")
+        self._forget_bytes()
+
+    def _forget_bytes(self) -> None:
+        self._kept, self.delta_received = 0, None
+        self._senders.clear()
+
+    def _candidates(self) -> list[Peer]:
+        if max(len(self._skipped), self.mismatches) >= MAX_SKIPPED:
+            return []
+        if self._broken_offers.total() >= MAX_BROKEN_OFFERS:
+            return []
+        usable = self._table.usable(even_failed=self._is_last_resort)
+        return [peer for peer in usable if peer not in self._skipped]
+
+    def _before(self) -> list[Peer]:
+        return ranked_before(self._content.id.key, self._own_id, self._candidates())
+
+    async def _choose(self, *, use_tree: bool) -> PeerHolding | None:
+        for peer in ancestors(self._before()) if use_tree else ():
+            if holding := await self._ask(peer):
+                return holding
+        self._content.askers.clear()
+        holdings = await self._ask_all(self._candidates())
+        if self._is_last_resort:
+            return next((one for one in holdings if one.stage is Stage.COMPLETE), None)
+        # A node that began after it had answered has asked us by now, or will see our decision.
+        late = [
+            PeerHolding(peer, Stage.FOLLOWING, 0)
+            for peer in self._candidates()
+            if peer.id in self._content.askers
+        ]
+        return choose_source([*late, *holdings], self._before())
+
+    async def _ask_all(self, peers: Iterable[Peer]) -> list[PeerHolding]:
+        """Return the answers of peers, up to the first one that has everything."""
+        tasks = [asyncio.create_task(self._ask(peer)) for peer in peers]
+        holdings = []
+        try:
+            for answer in asyncio.as_completed(tasks):
+                if holding := await answer:
+                    holdings.append(holding)
+                    if holding.stage is Stage.COMPLETE:
+                        break
+        finally:
+            for task in tasks:
+                task.cancel()
+        return holdings
+
+    async def _ask(self, peer: Peer) -> PeerHolding | None:
+        try:
+            return await self._client.ask(peer, self._content.id)
+        except PeerFailed as error:
+            self._unreachable(peer, error)
+            return None
+
+    async def _rebuild(self, source: PeerHolding) -> bool:
+        """Write the file from a delta; return False if there is none, or it is not worth it."""
+        peer, recipes, size = source.peer, self._wanted.recipes, source.available
+        is_offered = source.recipe and deltas.MIN_SIZE < size <= self._wanted.limit
+        if recipes is None or not is_offered or self._sink.position or peer in self._deltas_tried:
+            return False
+        self._deltas_tried.add(peer)
+        request = partial(self._client.blocks, peer, self._content.id)
+        delta = deltas.Delta(recipes.blocks, size, request, recipes.has_public)
+        try:
+            recipe = CID.parse(source.recipe)
+            if not await self._fetch_delta(source, delta, recipe):
+                return False
+        except (PeerFailed, IpfsError, OSError) as error:
+            # The whole file may still work, and shows whose fault it is.
+            log.info("no delta from %s: %s", peer.location.url, error)
+            return False
+        finally:
+            self.received += delta.received
+        folder = self._content.path.parent
+        with disk_errors(folder), tempfile.TemporaryFile(dir=folder) as file:
+            if not await recipes.rebuild(recipe, size, cast("BinaryIO", file)):
+                return False
+            file.seek(0)
+            self._senders.add((peer, Stage.COMPLETE))
+            self.delta_received = delta.received
+            while data := await asyncio.to_thread(file.read, READ_SIZE):
+                self._kept += len(data)
+                await self._sink.write(data)
+        return True
+
+    async def _fetch_delta(self, source: PeerHolding, delta: deltas.Delta, recipe: CID) -> bool:
+        meter = hedging.RateMeter(self._period, time.monotonic())
+        fetching = asyncio.create_task(delta.fetch(recipe))
+        try:
+            while not (await asyncio.wait([fetching], timeout=self._period))[0]:
+                if await self._gives_up(source, meter, delta.progress):
+                    return False
+            return fetching.result()
+        finally:
+            fetching.cancel()
+            await asyncio.gather(fetching, return_exceptions=True)
+
+    async def _follow(self, source: PeerHolding) -> bool:
+        """Read from a peer; return True at the end of the content, False to choose again."""
+        peer = source.peer
+        if peer in self._skipped:
+            return False
+        await self._expect_leaves()
+        meter = hedging.RateMeter(self._period, time.monotonic(), max(0, self._progress(source)))
+        is_before = peer in self._before()
+        while (holding := await self._read(source)) is not None:
+            source = self.source = holding
+            if source.stage is Stage.COMPLETE and self._position >= source.available:
+                return True
+            if source.stage is Stage.FOLLOWING and not is_before:
+                break
+            if await self._gives_up(source, meter, self._progress(source)):
+                return False
+        self._broken_offers[peer] += 1
+        if self._broken_offers[peer] > 1:
+            self._skip(peer, SLOW_PENALTY, "it does not send what it offers")
+        return False
+
+    async def _expect_leaves(self) -> None:
+        if self._leaves is None and self._wanted.leaves is not None:
+            self._leaves = []
+            with contextlib.suppress(*UPSTREAM_ERRORS, TimeoutError):
+                async with asyncio.timeout(self._client.timeout):
+                    self._leaves = await self._wanted.leaves()
+        self._verifier = LeafVerifier.at(self._leaves or (), self._sink.position)
+
+    @property
+    def _position(self) -> int:
+        """Bytes that have arrived, including those of an incomplete leaf."""
+        return self._sink.position + (len(self._verifier.pending) if self._verifier else 0)
+
+    @property
+    def _size(self) -> int:
+        return self._wanted.limit if self._wanted.is_size_known else 0
+
+    def _only_waits(self, source: PeerHolding) -> bool:
+        return self.mismatches > 0 and source.stage is not Stage.COMPLETE
+
+    def _progress(self, source: PeerHolding) -> int:
+        """Return a number that grows by the bytes that arrive here, or at a peer we wait for."""
+        if self._only_waits(source) or source.available < self._position:
+            # Only a claim, so it must not be able to grow for long.
+            return min(source.available, self._size or UNCHECKED_SIZE)
+        return self._position
+
+    async def _read(self, source: PeerHolding) -> PeerHolding | None:
+        await self._find_size()
+        position = self._position
+        offset = _END if self._only_waits(source) else position
+        try:
+            holding = await self._client.read(source.peer, self._content.id, offset, self._receive)
+        except PeerFailed as error:
+            self._unreachable(source.peer, error)
+            if self._has_overflowed:
+                self._has_overflowed = False
+                self._forget_bytes()
+                await self._sink.discard()
+            return None
+        if holding is None and source.stage is Stage.COMPLETE:
+            self._skipped.add(source.peer)
+        if self._position == position:
+            # An honest peer waits before it sends nothing; another one must not keep us busy.
+            await asyncio.sleep(0.01)
+        return holding
+
+    async def _find_size(self) -> None:
+        wanted = self._wanted
+        if not wanted.is_size_known and self._sink.position > UNCHECKED_SIZE:
+            wanted.is_size_known = True
+            with contextlib.suppress(*UPSTREAM_ERRORS):
+                if (sample := await self._sink.sample(0, 1)) and sample.size:
+                    wanted.limit = min(wanted.limit, sample.size)
+
+    async def _receive(self, source: PeerHolding, data: bytes) -> None:
+        peer = source.peer
+        self.received += len(data)
+        if self._sink.position + len(data) > self._wanted.limit:
+            self._skip(peer, LIE_PENALTY, "too many bytes")
+            self._has_overflowed = True
+            raise PeerFailed(f"more than {self._wanted.limit} bytes")
+        if self._only_waits(source):
+            # Accepting them would let a liar blame its own source again and again.
+            self._skip(peer, LIE_PENALTY, "unverified bytes")
+            raise PeerFailed("unverified bytes were not requested")
+        self._senders.add((peer, source.stage))
+        pieces: list[bytes] = []
+        try:
+            pieces += self._verifier.feed(data) if self._verifier else [data]
+        except IpfsError as error:
+            # A peer that does not know the CID cannot verify what it passes on.
+            self._skip(peer, LIE_PENALTY if source.stage is Stage.COMPLETE else 0, "wrong hash")
+            raise PeerFailed(str(error)) from None
+        finally:
+            if verified := b"".join(pieces):
+                self._kept += len(verified)
+                await self._sink.write(verified)
+
+    async def _gives_up(self, source: PeerHolding, meter: hedging.RateMeter, progress: int) -> bool:
+        """Return whether to choose again, because too little arrives from a peer."""
+        if (rate := meter.low_rate(progress, self._size, time.monotonic())) is None:
+            return False
+        # A peer that follows another may not be the cause: the next choice skips the chain.
+        is_chain = source.stage is Stage.FOLLOWING and rate < hedging.MIN_RATE
+        self._stalls += is_chain
+        if is_chain and self._stalls <= MAX_STALLS:
+            return True
+        if not is_chain and not await self._is_too_slow(source, rate, meter.slow_periods):
+            return False
+        self.reason = MissReason.SLOW
+        self._skip(source.peer, SLOW_PENALTY, "too slow")
+        return True
+
+    async def _is_too_slow(self, source: PeerHolding, rate: float, periods: int) -> bool:
+        useless = hedging.USELESS_RATE if source.stage is Stage.COMPLETE else 0
+        if periods >= MAX_STALLS and rate <= useless:
+            return True
+        if rate >= hedging.MIN_RATE and self._sample_rate is not None:
+            return hedging.is_too_slow(rate, self._sample_rate)
+        others = await self._ask_all(set(self._candidates()) - {source.peer})
+        best = choose_source(others, ())
+        # If one peer after the other is slow, the cause is more likely this node's own network.
+        may_switch = rate < hedging.MIN_RATE and len(self._skipped) < MAX_SWITCHES
+        if may_switch and best is not None and best.available > self._progress(source):
+            return True
+        # One node after the other, so that upstream does not get a request from each.
+        turn = len({one.peer for one in others}.intersection(self._before()))
+        if rate <= 0 or periods <= min(turn, MAX_SAMPLE_DELAY):
+            return False
+        if self._sample_rate is None:
+            self._sample_rate = await self._measure_next_source()
+        return hedging.is_too_slow(rate, self._sample_rate)
+
+    async def _measure_next_source(self) -> float:
+        """Return its rate in bytes per second; 0 if there is none."""
+        started = time.monotonic()
+        try:
+            async with asyncio.timeout(2 * self._client.timeout):
+                sample = await self._sink.sample(0, hedging.sample_size(self._size))
+        except UpstreamInvalid:
+            # It does not support ranges.
+            return hedging.MIN_RATE
+        except (*UPSTREAM_ERRORS, TimeoutError):
+            return 0.0
+        return len(sample.data) / max(time.monotonic() - started, 1e-3) if sample else 0.0
+
+    def _skip(self, peer: Peer, seconds: float, why: str) -> None:
+        self._skipped.add(peer)
+        if seconds == LIE_PENALTY:
+            self._liars.add(peer)
+        self._table.exclude(peer, why, seconds)
+
+    def _unreachable(self, peer: Peer, error: PeerFailed) -> None:
+        if peer not in self._skipped:
+            self.reason = MissReason.UNREACHABLE
+            self._table.exclude(peer, error.message)

@@ -1,0 +1,1 @@
+"""`dpip prefetch`: fetch what projects need, so that they install offline."""

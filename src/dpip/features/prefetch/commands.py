@@ -1,0 +1,223 @@
+"""`dpip prefetch`: fetch what projects need to be installed offline.
+
+Exit code 1 means that something is missing for a project, or that this is unknown.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from dpip import settings
+from dpip.base.errors import UsageError
+from dpip.base.units import counted, format_size
+from dpip.cli.arguments import add_home, add_json, add_targets
+from dpip.cli.commands.pip import environment_through_node
+from dpip.cli.output import Progress, print_result
+from dpip.cli.text import printable
+from dpip.client import control
+from dpip.features.prefetch import prefetch, projects, readiness
+from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons
+from dpip.features.prefetch.readiness import OfflineAnswer, OfflineStatus
+from dpip.features.prefetch.trial_install import Trial, try_install
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Iterator, Mapping, Sequence
+    from contextlib import AbstractContextManager
+
+    from dpip.client.proxy_report import ProxyReport
+    from dpip.features.prefetch.prefetch import PrefetchResult
+    from dpip.features.prefetch.projects import InstallTask
+    from dpip.settings import Settings
+
+    Answers = list[tuple[InstallTask, OfflineAnswer]]
+
+
+MAX_LINES = 5
+"""Number of missing packages that are printed for each project."""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options."""
+    add = parser.add_argument
+    add(
+        "places",
+        nargs="*",
+        metavar="FOLDER",
+        type=Path,
+        default=[Path()],
+        help="Folders with projects, or lock and requirements files (default: this folder)",
+    )
+    add_targets(add)
+    add(
+        "--installed",
+        action="store_true",
+        help="Also fetch what the active environment and those in FOLDER have installed",
+    )
+    mode = parser.add_mutually_exclusive_group().add_argument
+    mode("--check", action="store_true", help="Download nothing, and say what is missing")
+    mode("--dry-run", action="store_true", help="Download nothing, and say how much there is to do")
+    mode(
+        "--build",
+        action="store_true",
+        help="Also install a copy of each project with its own tool, then again offline;"
+        " this runs the project's code",
+    )
+    add("-q", "--quiet", action="store_true", help="Hide progress")
+    add_home(parser)
+    add_json(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Fetch what is missing; returns 1 unless all projects are ready."""
+    if args.build and args.platform:
+        raise UsageError("--build installs on this machine, so it takes no --platform")
+    loaded = settings.load()
+    tasks = projects.read(args.places, args.python, args.platform, installed=args.installed)
+    if not tasks:
+        raise UsageError(
+            "no lock file, requirements file or pyproject.toml found",
+            hint="name the folders with your projects",
+        )
+    fetched = prefetch.PrefetchResult() if args.check else _fetch(tasks, loaded, args)
+    if args.dry_run:
+        pairs = zip(fetched.problems, tasks, strict=True)
+        answers = [OfflineAnswer(problems, task.needs.doubts) for problems, task in pairs]
+    else:
+        answers = _answers(tasks, fetched, _build(tasks, loaded, args), loaded)
+    by_file: dict[Path, Answers] = {}
+    by_folder: dict[Path, Answers] = {}
+    for task, answer in zip(tasks, answers, strict=True):
+        by_file.setdefault(task.project.path, []).append((task, answer))
+        by_folder.setdefault(task.project.folder, []).append((task, answer))
+    size = sum(file.size or 0 for file in fetched.files)
+    listed = [_as_json(folder, each) for folder, each in by_folder.items()]
+    result = {
+        "files": [file.filename for file in fetched.files],
+        "bytes": size,
+        "imported": fetched.imported,
+        "projects": listed,
+    }
+    lines = [
+        printable(f"{path}: {line}")
+        for path, each in by_file.items()
+        for line in _lines(each, with_ready=not args.dry_run)
+    ]
+    if not args.check:
+        verb = "Would download" if args.dry_run else "Downloaded"
+        more = f", and took {len(fetched.imported)} from pip's cache" if fetched.imported else ""
+        files = f"{verb} {counted(len(fetched.files), 'file')} ({format_size(size)})"
+        lines.append((files if fetched.files else "Nothing to download") + more)
+    statuses = [each["status"] for each in listed]
+    if not args.dry_run:
+        lines.append(
+            f"{statuses.count(OfflineStatus.READY)} of {len(listed)} projects install offline"
+        )
+    if (unknown := statuses.count(OfflineStatus.UNKNOWN)) and not args.build:
+        lines.append(
+            f"{unknown} unknown: `dpip prefetch --build` finds out, and runs the project's code"
+        )
+    print_result(result, *lines, as_json=args.json, is_prose=True)
+    return int(statuses.count(OfflineStatus.READY) < len(listed))
+
+
+def _answers(
+    tasks: list[InstallTask], fetched: PrefetchResult, trials: dict[int, Trial], loaded: Settings
+) -> list[OfflineAnswer]:
+    answers = readiness.check(tasks, loaded)
+    for answer, reasons in zip(answers, fetched.problems, strict=False):
+        # The reason why a file could not be fetched says more than its absence.
+        answer.missing = answer.missing and (reasons or answer.missing)
+    for number, trial in trials.items():
+        answers[number] = readiness.after_trial(answers[number], trial)
+    return answers
+
+
+def _as_json(folder: Path, answers: Answers) -> dict[str, Any]:
+    """Return the answer for the files in a folder. `pythons` are those for which all are ready."""
+    each = [answer for _, answer in answers]
+    pythons = dict.fromkeys(task.python for task, _ in answers)
+    failing = {task.python for task, answer in answers if answer.status is not OfflineStatus.READY}
+    return {
+        "folder": str(folder),
+        "files": list(dict.fromkeys(task.project.path.name for task, _ in answers)),
+        "status": readiness.worst(each),
+        "pythons": [python for python in pythons if python not in failing],
+        "missing": list(dict.fromkeys(line for answer in each for line in answer.missing)),
+        "unknown": list(dict.fromkeys(line for answer in each for line in answer.unknown)),
+        "proved_by": list(dict.fromkeys(answer.proved_by for answer in each if answer.proved_by)),
+    }
+
+
+def _lines(answers: Answers, *, with_ready: bool) -> Iterator[str]:
+    """Yield the answer for one file. Pythons with the same answer share their lines."""
+    pythons: dict[tuple[OfflineStatus, tuple[str, ...]], list[str]] = {}
+    for python in dict.fromkeys(task.python for task, _ in answers):
+        each = [answer for task, answer in answers if task.python == python]
+        reasons = [line for answer in each for line in (*answer.missing, *answer.unknown)]
+        proofs = [f"`{x.proved_by}` has run without the network" for x in each if x.proved_by]
+        key = readiness.worst(each), tuple(dict.fromkeys(reasons or proofs))
+        pythons.setdefault(key, []).append(python)
+    for (status, details), versions in pythons.items():
+        start = f"{status} for Python {', '.join(versions)}"
+        if details:
+            yield from (f"{start}: {line}" for line in _shortened(list(details)))
+        elif with_ready:
+            yield start
+
+
+def _build(
+    tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace
+) -> dict[int, Trial]:
+    """With --build, try to install each project; return the results by the number of the task."""
+    if not args.build:
+        return {}
+    # The tools run in other folders.
+    os.environ["DPIP_HOME"] = str(loaded.home.absolute())
+    machine, trials = Pythons(os.environ), {}
+    for number, task in enumerate(tasks):
+        if task.project.path.name != ENVIRONMENT:
+            if not args.quiet:
+                doing = f"installing a copy of {task.project} with Python {task.python}"
+                sys.stderr.write(f"dpip: {printable(doing)}\n")
+            trials[number] = try_install(task, machine.program(task.python), _through_node)
+            readiness.remember(task, trials[number], loaded.home)
+    return trials
+
+
+def _through_node(
+    command: Sequence[str], variables: Mapping[str, str], report: ProxyReport
+) -> AbstractContextManager[Mapping[str, str] | None]:
+    return environment_through_node(command, "the project is not installed", variables, report)
+
+
+def _shortened(lines: list[str]) -> list[str]:
+    if len(lines) <= MAX_LINES:
+        return lines
+    return [*lines[:MAX_LINES], f"and {len(lines) - MAX_LINES} more (--json prints all)"]
+
+
+def _fetch(tasks: list[InstallTask], loaded: Settings, args: argparse.Namespace) -> PrefetchResult:
+    node = control.ensure_running(loaded)
+    if control.health(node.url).get("offline"):
+        raise UsageError(
+            "the node works offline, so it downloads nothing",
+            hint="run `dpip node stop`, or use --check",
+        )
+    reading = Progress("resolving", quiet=args.quiet)
+    loading = Progress("downloading", unit="B", quiet=args.quiet)
+    keep = partial(readiness.keep, loaded.home, tasks, is_final=False)
+    try:
+        fetched = prefetch.prefetch(
+            tasks, loaded, reading.show, loading.show, dry_run=args.dry_run, keep=keep
+        )
+    finally:
+        reading.close()
+        loading.close()
+    if not args.dry_run:
+        keep(fetched.plans, is_final=True)
+    return fetched

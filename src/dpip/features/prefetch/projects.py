@@ -1,0 +1,529 @@
+"""Finds projects below a folder, and reads what an install of each one needs.
+
+The files may be hostile: their sizes and number are limited, no code in them runs, and reading
+them opens no URL.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import lru_cache
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from packaging.specifiers import SpecifierSet
+
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.http.pip_config import environment_python, extra_index_urls
+from dpip.base.http.urls import index_root, split_credentials, without_credentials
+from dpip.client.project_indexes import (
+    MAX_INDEXES,
+    logins_in_variables,
+    project_indexes,
+    user_indexes,
+)
+from dpip.client.target_environment import target_python
+from dpip.features.prefetch.build_needs import BUILD_FILES, build_needs
+from dpip.features.prefetch.project_pythons import ENVIRONMENT, Pythons, minor
+from dpip.features.prefetch.project_tools import PIPFILE, default_index, tool_of, unread_settings
+from dpip.resolver.formats import pyproject, read_locks
+from dpip.resolver.formats.lock_summary import is_lock
+from dpip.resolver.formats.pyproject import PROJECT_FILE
+from dpip.resolver.formats.read_locks import LockedPackage
+from dpip.resolver.formats.requirements_txt import Inputs
+from dpip.resolver.markers import environment
+from dpip.resolver.markers.environment import ALIASES, current_target
+from dpip.resolver.names import normalize
+from dpip.resolver.project.files import ProjectFiles, repository_of
+from dpip.resolver.project.indexes import declared_indexes
+from dpip.resolver.project.reader import PROJECT_FILES, dependencies_of, is_project, to_request
+from dpip.resolver.project.settings import apply_settings
+from dpip.resolver.project.setuptools_files import DynamicProject
+from dpip.resolver.project.sources import sources_of_project
+from dpip.resolver.project.workspace import ProjectFolder
+from dpip.resolver.search.request import ResolveRequest, UserRequirement
+from dpip.resolver.without_builds import read_everything
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence, Set
+
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import Requirement
+
+MAX_FOLDERS = 200_000
+MAX_DIGESTED = 50
+"""Number of files of one kind that count for `Needs.digest` without being named anywhere."""
+IGNORED = frozenset({"node_modules", "site-packages", "__pycache__"})
+
+
+@dataclass(frozen=True, slots=True)
+class LocalProject:
+    """A file that names packages, or that of a virtual environment."""
+
+    path: Path
+    place: Path | None = None
+    """The folder in which it was looked for. Outside a repository, includes must stay in there."""
+
+    @property
+    def folder(self) -> Path:
+        """The folder of the file."""
+        return self.path.parent
+
+    def __str__(self) -> str:
+        return str(self.path)
+
+
+@dataclass(slots=True)
+class Needs:
+    """What an install of a project needs: locked packages, and requirements to resolve."""
+
+    locked: list[LockedPackage] = field(default_factory=list)
+    others: list[LockedPackage] = field(default_factory=list)
+    """Locked for other environments only."""
+    requests: list[tuple[ResolveRequest, ...]] = field(default_factory=list)
+    """Each has everything in its first element. The others have one part each, such as an extra,
+    because parts may exclude each other."""
+    folders: set[Path] = field(default_factory=set)
+    """Local projects whose packages are in the lock file."""
+    built: list[Path] = field(default_factory=list)
+    """Local projects that the install builds."""
+    extras: list[str] = field(default_factory=list)
+    """Those of a project without a lock file."""
+    problems: list[str] = field(default_factory=list)
+    doubts: list[str] = field(default_factory=list)
+    """Why the install may need more than what is listed here."""
+    digest: str = ""
+    """Changes with the files that decide the install."""
+    universal: str | None = None
+    """The `requires-python` of a project whose tool resolves for all platforms and versions."""
+    default_index: str = ""
+    """The index that the tool asks last; empty: upstream."""
+    is_for_pip: bool = False
+    """Whichever index pip asks, the node answers for the names that have another source."""
+    build_indexes: tuple[str, ...] = ()
+    """Indexes to ask before that one for the requirements of builds."""
+    indexes: tuple[str, ...] = ()
+    """Indexes to ask before upstream, if the files do not say which one has a package."""
+    source_indexes: set[str] = field(default_factory=set)
+    """Indexes that are only for the packages that have them as their source."""
+    extra_index_urls: set[str] = field(default_factory=set)
+    """Those of the `indexes` that the project's own files name as extra indexes."""
+    linked: list[tuple[Requirement, str]] = field(default_factory=list)
+    """Requirements with the version of a wheel in --find-links. Tools ask the indexes too."""
+    logins: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
+    """User names and passwords by index."""
+    uv_settings: Inputs = field(default_factory=Inputs, repr=False)
+    """Some of them also limit the requirements of builds, which no lock file has."""
+
+    @property
+    def has_cutoff(self) -> bool:
+        """Whether uv accepts only files that were uploaded before some time."""
+        settings = self.uv_settings
+        return settings.exclude_newer is not None or bool(settings.exclude_newer_packages)
+
+    def build_request(
+        self, requires: tuple[UserRequirement, ...], target: Target
+    ) -> ResolveRequest:
+        """Return the request for the requirements of a build."""
+        return ResolveRequest(
+            requires,
+            target,
+            constraints=tuple(self.uv_settings.build_constraints),
+            exclude_newer=self.uv_settings.exclude_newer,
+            exclude_newer_packages=self.uv_settings.exclude_newer_packages,
+        )
+
+    def beyond_linked(self, requirements: Iterable[Requirement]) -> Iterator[str]:
+        """Yield a doubt for each requirement that the wheel taken from --find-links does not meet.
+
+        The solver does not see these names, so it cannot choose another release.
+        """
+        for wanted in requirements:
+            taken = [(each, version) for each, version in self.linked if each.name == wanted.name]
+            allowed = SpecifierSet(wanted.specifier, prereleases=True)
+            fitting = any(version in allowed for _, version in taken)
+            extras = {extra for each, _ in taken for extra in each.extras}
+            if taken and not (fitting and extras.issuperset(wanted.extras)):
+                yield f"{wanted} needs more than the wheel that was taken from --find-links"
+
+    def add_logins(self, urls: Iterable[str]) -> None:
+        """Add the credentials in URLs of indexes, unless they are variables."""
+        for url in urls:
+            if (
+                (root := index_root(url))
+                and "${" not in url
+                and (login := split_credentials(url)[1])
+            ):
+                self.logins[root] = login
+
+    def add_indexes(self, urls: Sequence[str]) -> None:
+        """Add indexes and their credentials."""
+        self.add_logins(urls)
+        roots = filter(None, map(index_root, urls))
+        self.indexes = tuple(dict.fromkeys((*self.indexes, *roots)))[:MAX_INDEXES]
+
+    def __bool__(self) -> bool:
+        return bool(self.locked or self.requests or self.linked or self.problems or self.doubts)
+
+
+@dataclass(frozen=True, slots=True)
+class InstallTask:
+    """A project and the environment to install it in."""
+
+    project: LocalProject
+    target: Target
+    needs: Needs
+    is_this_platform: bool = True
+
+    @property
+    def python(self) -> str:
+        """The version of Python, such as "3.12"."""
+        return minor(self.target.python)
+
+
+def read(
+    places: Sequence[Path],
+    pythons: Sequence[str] = (),
+    platforms: Sequence[str] = (),
+    *,
+    installed: bool = False,
+    max_folders: int = MAX_FOLDERS,
+) -> list[InstallTask]:
+    """Read all projects below folders, for each Python version and platform.
+
+    The default is each Python that a project may use, on this machine. With `installed`, virtual
+    environments are projects, too. Raises UsageError.
+    """
+    found = list(find(places, environments=installed, max_folders=max_folders))
+    found += [_active()] if installed else []
+    projects = {(each.folder.resolve(), each.path.name): each for each in found}.values()
+    target_of = lru_cache(maxsize=None)(_target)
+    tasks: list[InstallTask] = []
+    machine, own = Pythons(os.environ), minor(current_target().python)
+    for project in projects:
+        tool = tool_of(project.path)
+        for python in pythons or machine.candidates(project.path, tool):
+            # This interpreter knows its tags best.
+            named = None if not pythons and minor(python) == own else python
+            for platform in platforms or (None,):
+                target = target_of(named, platform)
+                if needs := needs_of(project, target):
+                    _add_tool_settings(project, needs)
+                    if not pythons:
+                        needs.doubts += _python_doubts(project, tool, python, machine)
+                    tasks.append(InstallTask(project, target, needs, platform is None))
+    # Variables know an index by its name only. Any project below could claim it for its own host.
+    chosen = places[0] if len(places) == 1 else Path()
+    logins = logins_in_variables(chosen.resolve(), os.environ)
+    for task in tasks:
+        task.needs.logins.update(logins)
+    covered = {folder for task in tasks for folder in task.needs.folders}
+    return [task for task in tasks if not _is_covered(task.project, covered)]
+
+
+def _python_doubts(project: LocalProject, tool: str, python: str, machine: Pythons) -> list[str]:
+    if project.path.name == ENVIRONMENT:
+        return []
+    if machine.chosen(tool) is None:
+        return [f"the variable {tool.upper()}_PYTHON is not read"]
+    # uv would have to download it.
+    is_there = (project.folder / ".venv" / ENVIRONMENT).is_file() or machine.program(python)
+    return [] if is_there else [f"Python {minor(python)} is not installed"]
+
+
+def _add_tool_settings(project: LocalProject, needs: Needs) -> None:
+    """Add what variables and the user's files say to the tool of a project."""
+    tool, folder = tool_of(project.path), project.folder.absolute()
+    configured = list(user_indexes(folder, os.environ))
+    needs.add_logins(index.url for index in configured)
+    needs.default_index = needs.default_index or default_index(tool, folder, os.environ)
+    # The other tools do not read pip's configuration.
+    own = [
+        each.url
+        for each in configured
+        if each.for_all_names and (tool in {"pip", "pipenv"} or each.read_by == tool)
+    ]
+    if tool == "pip":
+        # Not all that its files name: pip never asks an index that another setting overrides.
+        of_others = [
+            each.url for each in configured if each.for_all_names and each.read_by != "pip"
+        ]
+        own, needs.is_for_pip = [*extra_index_urls("", os.environ), *of_others], True
+    if not is_lock(project.path.name):
+        needs.add_indexes(own)
+    elif tool != "pip":
+        own += [each.url for each in project_indexes(folder) if each.for_all_names]
+        needs.build_indexes = tuple(filter(None, map(index_root, own)))[:MAX_INDEXES]
+    if project.path.name != ENVIRONMENT:
+        unread = dict(unread_settings(tool, folder, os.environ))
+        needs.doubts += (f"{name} is not read" for name in unread)
+        needs.digest = _digest([needs.digest, needs.default_index, *needs.indexes, str(unread)])
+
+
+def _digest(texts: Iterable[str]) -> str:
+    return hashlib.sha256(ascii(list(texts)).encode()).hexdigest()
+
+
+def _is_covered(project: LocalProject, covered: Set[Path]) -> bool:
+    """Return whether the packages of a project are in the lock file of another one."""
+    return is_project(project.path) and project.folder.resolve() in covered
+
+
+def _active() -> LocalProject:
+    """Return the environment that `dpip install` installs into."""
+    named = os.environ.get("VIRTUAL_ENV")
+    folder = (
+        Path(named) if named else (target_python(os.environ) or environment_python()).parents[1]
+    )
+    return LocalProject(folder / ENVIRONMENT)
+
+
+def _target(python: str | None, platform: str | None) -> Target:
+    if platform is None or platform in ALIASES or "-" in platform:
+        return environment.target(python, platform)
+    return environment.target(python, None, [platform])
+
+
+def find(
+    places: Iterable[Path], *, environments: bool = False, max_folders: int = MAX_FOLDERS
+) -> Iterator[LocalProject]:
+    """Yield the projects below folders, and files that are given by name.
+
+    Hidden folders are skipped, and virtual environments unless `environments`. Raises UsageError
+    for a place that does not exist or has too many folders.
+    """
+    for place in places:
+        if place.is_file():
+            is_here = place.resolve().is_relative_to(Path.cwd())
+            yield LocalProject(place, Path() if is_here else None)
+            continue
+        if not place.is_dir():
+            raise UsageError(f"{place}: no such file or directory")
+        for count, (name, folders, files) in enumerate(os.walk(place)):
+            if count == max_folders:
+                raise UsageError(
+                    f"{place} has more than {max_folders:,} folders",
+                    hint="name the folders with your projects",
+                )
+            folder = Path(name)
+            inner = [each for each in folders if (folder / each / ENVIRONMENT).is_file()]
+            hidden = {each for each in folders if each.startswith(".")}
+            folders[:] = sorted(set(folders) - IGNORED - hidden - set(inner))
+            yield from (
+                LocalProject(folder / each, place) for each in _named(folder, sorted(files))
+            )
+            if environments:
+                yield from (LocalProject(folder / each / ENVIRONMENT) for each in inner)
+
+
+def _named(folder: Path, files: Sequence[str]) -> list[str]:
+    """Return the files that name packages: locks or the project's, and requirements files."""
+    locks = [name for name in files if is_lock(name)]
+    texts = [name for name in files if name.endswith(".txt")]
+    # Once such a file is compiled, the result is what gets installed.
+    texts += [name for name in files if name.endswith(".in") and f"{name[:-3]}.txt" not in texts]
+    if folder.name != "requirements":
+        texts = [name for name in texts if "requirements" in name]
+    unlocked = [name for name in (PIPFILE, *PROJECT_FILES[:2]) if name in files][:1]
+    return [*(locks or unlocked), *texts]
+
+
+def needs_of(project: LocalProject, target: Target) -> Needs:
+    """Read the files of a project. Errors become problems."""
+    needs, path = Needs(), project.path
+    files = ProjectFiles()
+    try:
+        files = ProjectFiles(inside=repository_of(project.folder, project.place or project.folder))
+        _read(path, files, target, needs)
+    except DpipError as error:
+        needs.problems.append(error.message)
+    except RecursionError:
+        needs.problems.append(f"{path} is nested too deeply")
+    except (OSError, ValueError, RuntimeError) as error:
+        # Such as a path that is too long, has a null byte, or is a loop of links.
+        needs.problems.append(f"{path} is invalid: {error}")
+    # A setup.py may read its requirements from any of these.
+    for folder in (project.folder, *needs.built):
+        for pattern in ("*.toml", "Pipfile", "*requirements*.*", "requirements/*.*"):
+            for each in islice(folder.glob(pattern), MAX_DIGESTED):
+                with suppress(UsageError):
+                    files.text(each)
+    needs.digest = _digest(sorted(set(files.texts.values())))
+    needs.doubts = list(dict.fromkeys(needs.doubts))
+    return needs
+
+
+def _read(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
+    if path.name in {"uv.lock", PROJECT_FILE}:
+        # uv reports invalid settings itself.
+        with suppress(UsageError):
+            apply_settings(ProjectFolder(path.parent, files), needs.uv_settings, {})
+    if path.name == ENVIRONMENT:
+        needs.locked += _installed(path.parent)
+    elif path.name == PIPFILE:
+        needs.doubts.append("it has no Pipfile.lock")
+    elif is_lock(path.name):
+        _add_lock(path, files, target, needs)
+    else:
+        _add_requirements(path, files, target, needs)
+
+
+def _add_lock(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
+    lock = read_locks.read(path.name, files.text(path), target)
+    assert lock is not None
+    if path.name == "pdm.lock":
+        needs.add_indexes([index.url for index in project_indexes(path.parent)])
+    needs.locked += lock.packages
+    needs.others += lock.others
+    needs.doubts += _unread(needs.uv_settings)
+    needs.doubts += (f"the build of {name} may fetch more" for name in lock.source_archives)
+    # These lock files do not list the project itself, which their tools build and install.
+    own = ["."] if path.name in {"poetry.lock", "pdm.lock"} else []
+    folders = [path.parent / name for name in (*lock.folders, *own)]
+    needs.folders.update(folder.resolve() for folder in folders)
+    for name, folder in zip((*lock.folders, *own), folders, strict=True):
+        if name not in lock.virtual and (name in lock.folders or _is_package(path, files)):
+            _add_build(folder, files, target, needs)
+    # Unlike the others, these tools lock again if the project has changed.
+    if path.name in {"uv.lock", "pdm.lock"}:
+        needs.doubts += _limits_not_met(target, needs)
+        for folder in folders:
+            # The dependencies of a dynamic project were known when it was locked.
+            with suppress(UsageError):
+                project = ProjectFolder(folder, files)
+                needs.doubts += _not_locked(project, folders, lock.extras, target, needs)
+                if path.name == "uv.lock":
+                    needs.doubts += _from_other_sources(project, needs)
+
+
+def _from_other_sources(project: ProjectFolder, needs: Needs) -> Iterator[str]:
+    """Yield a doubt for each package that uv.lock has from elsewhere than the project now says."""
+    sources = sources_of_project(project, os.environ, pyproject.group_names(project.document))
+    declared = [each for each in declared_indexes(project.root.document) if each.tool == "uv"]
+    has_own_default = any(each.is_default for each in declared)
+    for package in needs.locked:
+        own = [each for each in sources if each.name == package.name]
+        # With a marker, a source holds for some environments only.
+        if any(not each.marker for each in own):
+            urls = [each.index for each in own]
+        elif has_own_default:
+            urls = [each.url for each in declared]
+        else:
+            continue
+        if package.index and index_root(package.index) not in map(index_root, urls):
+            yield f"the lock file has {package.name} from another source than the project names"
+
+
+def _limits_not_met(target: Target, needs: Needs) -> Iterator[str]:
+    """Yield a doubt for each constraint or override of uv that a locked package does not meet."""
+    names, settings = {each.name for each in needs.locked}, needs.uv_settings
+    for limit in (each.requirement for each in (*settings.constraints, *settings.overrides)):
+        if limit.name in names and target.matches(limit.marker) and not _is_locked(limit, needs):
+            yield f"the lock file lacks {limit.name}{limit.specifier}"
+
+
+def _is_locked(wanted: Requirement, needs: Needs) -> bool:
+    versions = (each.version for each in needs.locked if each.name == wanted.name)
+    return any(SpecifierSet(wanted.specifier).contains(v, prereleases=True) for v in versions)
+
+
+def _not_locked(
+    project: ProjectFolder,
+    local: Iterable[Path],
+    extras: Set[tuple[str, str]],
+    target: Target,
+    needs: Needs,
+) -> Iterator[str]:
+    """Yield a doubt for each requirement of a project that its lock file does not meet."""
+    parts = list(dependencies_of(project)[1].values())
+    parts += [
+        pyproject.group(project.document, name)[0]
+        for name in pyproject.group_names(project.document)
+    ]
+    overridden = {each.requirement.name for each in needs.uv_settings.overrides}
+    skipped = {ProjectFolder(folder, project.files).name for folder in local}
+    skipped |= {*overridden, *needs.uv_settings.excluded}
+    for wanted in (each.requirement for part in parts for each in part):
+        if wanted.url or wanted.name in skipped or not target.matches(wanted.marker):
+            continue
+        if not _is_locked(wanted, needs):
+            yield f"the lock file lacks {wanted.name}{wanted.specifier}"
+        elif lacking := [extra for extra in wanted.extras if (wanted.name, extra) not in extras]:
+            yield f"the lock file lacks {wanted.name}[{','.join(lacking)}]"
+
+
+def _unread(inputs: Inputs) -> list[str]:
+    """Return a doubt for each setting that the reader has not obeyed, or that needs a URL."""
+    pages = [without_credentials(each) for each in inputs.find_links if "://" in each]
+    return [*inputs.warnings, *(f"--find-links {url} is not read" for url in pages)]
+
+
+def _installed(folder: Path) -> Iterator[LockedPackage]:
+    """Yield the packages of a virtual environment that were installed from an index."""
+    for pattern in ("lib/python*/site-packages", "Lib/site-packages"):
+        for info in sorted(folder.glob(f"{pattern}/*.dist-info")):
+            name, _, release = info.stem.partition("-")
+            if release and not (info / "direct_url.json").exists():
+                yield LockedPackage(normalize(name), release)
+
+
+def _is_package(path: Path, files: ProjectFiles) -> bool:
+    """Return whether the tool of a file builds the project beside it."""
+    document, tool = ProjectFolder(path.parent, files).document, tool_of(path)
+    switch = {"uv": "package", "poetry": "package-mode", "pdm": "distribution"}.get(tool)
+    if switch and isinstance(said := document.find("tool", tool, switch), bool):
+        return said
+    return document.find("build-system") is not None or path.with_name("setup.py").exists()
+
+
+def _add_build(folder: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
+    """Add the build requirements of a local project."""
+    needs.built.append(folder)
+    try:
+        texts = {
+            name: files.text(folder / name) for name in BUILD_FILES if (folder / name).exists()
+        }
+        found = build_needs(texts, folder.resolve().name)
+    except DpipError as error:
+        needs.problems.append(error.message)
+        return
+    needs.requests.append((needs.build_request(found.requires, target),))
+    needs.doubts += filter(None, [found.doubt])
+
+
+def _add_requirements(path: Path, files: ProjectFiles, target: Target, needs: Needs) -> None:
+    """Add what a requirements file, a script or a project without a lock file needs."""
+    if is_project(path) and _is_package(path, files):
+        _add_build(path.parent.absolute(), files, target, needs)
+    try:
+        parts = read_everything(path, files, target)
+    except DynamicProject as error:
+        needs.doubts.append(error.message)
+        return
+    everything, folders = parts[0]
+    if is_project(path):
+        needs.extras = [*filter(None, dependencies_of(ProjectFolder(path.parent, files))[1])]
+    if tool_of(path) != "pip":
+        needs.universal = ",".join(everything.requires_python.values())
+    needs.problems += [each for each in everything.problems if each not in everything.dynamic]
+    needs.problems += everything.not_on_index
+    needs.doubts += [*everything.dynamic, *_unread(everything)]
+    if not everything.no_index:
+        needs.linked = everything.linked
+        given = (each.requirement for each in (*everything.requirements, *everything.constraints))
+        needs.doubts += needs.beyond_linked(each for each in given if target.matches(each.marker))
+    for folder in folders:
+        if folder not in needs.built:
+            _add_build(folder, files, target, needs)
+    needs.add_indexes([*everything.extra_index_urls, everything.index_url or ""])
+    needs.extra_index_urls.update(filter(None, map(index_root, everything.extra_index_urls)))
+    needs.default_index = index_root(everything.index_url or "") or ""
+    sourced = [source.index for inputs, _ in parts for source in inputs.sources]
+    needs.add_logins(sourced)
+    needs.source_indexes.update(filter(None, map(index_root, sourced)))
+    if everything.requirements:
+        needs.requests.append(tuple(to_request(inputs, target) for inputs, _ in parts))

@@ -1,0 +1,156 @@
+"""Whether projects install offline: ready, missing or unknown.
+
+A project is ready if dpip has read everything that decides its install, and all files are stored;
+or if its own tool has installed it without the network (`trial_install.py`). Such a trial is kept
+in the catalog. It counts while the files of the project are the same, and its archives are stored.
+"""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.features.prefetch import prefetch, projects
+from dpip.features.prefetch.stored_packages import offline_packages
+from dpip.features.prefetch.trial_install import Trial
+from dpip.home import Home
+from dpip.store.content_store import opened
+from dpip.store.databases import Databases
+from dpip.store.prefetched import keep_prefetched, stored_hashes
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+    from pathlib import Path
+
+    from dpip.features.prefetch.prefetch import Plan
+    from dpip.features.prefetch.projects import InstallTask
+    from dpip.features.prefetch.stored_packages import StoredPackages
+    from dpip.settings import Settings
+
+MAX_FOLDERS = 2000
+"""Number of folders in which a summary looks for projects."""
+
+
+class OfflineStatus(enum.StrEnum):
+    """The three answers, from best to worst."""
+
+    READY = "ready"
+    UNKNOWN = "unknown"
+    MISSING = "missing"
+
+
+@dataclass(slots=True)
+class OfflineAnswer:
+    """What is known to be missing for an install, and what may be."""
+
+    missing: list[str] = field(default_factory=list)
+    unknown: list[str] = field(default_factory=list)
+    proved_by: str = ""
+    """The command that has succeeded without the network."""
+
+    @property
+    def status(self) -> OfflineStatus:
+        """The answer in one word."""
+        if self.missing:
+            return OfflineStatus.MISSING
+        return OfflineStatus.UNKNOWN if self.unknown else OfflineStatus.READY
+
+
+def worst(answers: Iterable[OfflineAnswer]) -> OfflineStatus:
+    """Return the status of several installs together."""
+    return max((each.status for each in answers), key=list(OfflineStatus).index)
+
+
+def check(tasks: Sequence[InstallTask], settings: Settings) -> list[OfflineAnswer]:
+    """Return the answer for each task, without using the network."""
+    if not Home(settings.home).has_state():
+        return [OfflineAnswer(["nothing is stored yet"]) for _ in tasks]
+    with Databases(settings.home) as databases:
+        trials = [_trial(task, databases.catalog.get_mark(_key(task))) for task in tasks]
+    with offline_packages(tasks, settings) as stored:
+        plans = map(prefetch.Planner(stored).plan, tasks)
+        return [_answer(*each, stored) for each in zip(plans, trials, strict=True)]
+
+
+def _answer(plan: Plan, trial: Trial | None, stored: StoredPackages) -> OfflineAnswer:
+    files = sorted(plan.files, key=lambda file: file.filename)
+    lacking = filter(None, (stored.for_file(file).why_not(file) for file in files))
+    answer = OfflineAnswer([*plan.problems, *lacking], plan.doubts)
+    if trial is None:
+        return answer
+    if trial.failure:
+        answer.unknown = [f"at the last --build, {trial.failure}", *answer.unknown]
+    elif lost := [why for name in trial.files if (why := stored.why_not_named(name))]:
+        answer.missing = list(dict.fromkeys([*answer.missing, *lost]))
+    else:
+        return OfflineAnswer(proved_by=trial.command)
+    return answer
+
+
+def after_trial(answer: OfflineAnswer, trial: Trial) -> OfflineAnswer:
+    """Return an answer of `check` for a trial that has just ended."""
+    if not trial.failure:
+        return answer
+    if trial.command:
+        return OfflineAnswer([trial.failure, *answer.missing])
+    return OfflineAnswer(answer.missing, [trial.failure, *answer.unknown[1:]])
+
+
+def remember(task: InstallTask, trial: Trial, home: Path) -> None:
+    """Keep the result of a trial for `check`."""
+    value = msgspec.json.encode((task.needs.digest, trial)).decode()
+    with Databases(home) as databases:
+        databases.catalog.set_mark(_key(task), value).result()
+        install, replace = f"{_key(task)} build", not trial.failure
+        keep_prefetched(databases.catalog, install, task.project.path, trial.files, replace=replace)
+
+
+def keep(
+    home: Path, tasks: Sequence[InstallTask], plans: Sequence[Plan], *, is_final: bool
+) -> None:
+    """Spare the files of plans from the size limit. A final, complete one frees earlier files."""
+    with Databases(home) as databases:
+        for task, plan in zip(tasks, plans, strict=True):
+            names, replace = [file.filename for file in plan.files], is_final and not plan.problems
+            keep_prefetched(
+                databases.catalog, _key(task), task.project.path, names, replace=replace
+            )
+        # A round of the limit that has begun does not know these marks, but spares what was used.
+        needed = {file.filename for plan in plans for file in plan.files}
+        with opened(home) as archives:
+            archives.touch(stored_hashes(databases.catalog, needed))
+
+
+def _key(task: InstallTask) -> str:
+    # The marker variables of the kernel change with each update.
+    platform = [task.target.variables[name] for name in ("sys_platform", "platform_machine")]
+    text = repr((task.project.path.resolve(), task.python, platform))
+    return f"trial-{hashlib.sha256(text.encode()).hexdigest()}"
+
+
+def _trial(task: InstallTask, mark: str | None) -> Trial | None:
+    if mark is None or not task.is_this_platform:
+        return None
+    digest, trial = msgspec.json.decode(mark, type=tuple[str, Trial])
+    return trial if digest == task.needs.digest else None
+
+
+def summary(folder: Path, settings: Settings) -> dict[str, OfflineStatus]:
+    """Return the status of each file that names packages below a folder.
+
+    Empty if that cannot be found out: in too many folders, or in a home that cannot be opened.
+    """
+    try:
+        tasks = projects.read([folder], max_folders=MAX_FOLDERS)
+        answers = check(tasks, settings)
+    except DpipError:
+        return {}
+    found: dict[str, list[OfflineAnswer]] = {}
+    for task, answer in zip(tasks, answers, strict=True):
+        found.setdefault(str(task.project), []).append(answer)
+    return {name: worst(each) for name, each in found.items()}

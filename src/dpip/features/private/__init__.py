@@ -1,0 +1,1 @@
+"""Private packages: uploads, their tokens, imports from other indexes, and routes."""

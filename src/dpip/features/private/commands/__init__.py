@@ -1,0 +1,231 @@
+"""`dpip private`: private packages and the tokens for uploading them.
+
+    dpip private token add ci --project acme-tool     prints the secret, once
+    dpip private token list | remove NAME|ID
+    dpip private list | log [PROJECT]
+    dpip private import URL|FOLDER
+    dpip private yank FILE --reason "…" | unyank FILE | delete FILE
+
+A running node has applied a change when the command returns.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from dataclasses import asdict
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING, Any
+
+from dpip import settings
+from dpip.base.units import format_size
+from dpip.cli.arguments import add_home, add_json, duration
+from dpip.cli.output import Table, print_result
+from dpip.cli.streams import print_summary
+from dpip.cli.text import printable
+from dpip.client import changes
+from dpip.simple.names import normalize
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from dpip.features.private.packages import PrivatePackages
+
+MAX_PERIOD = timedelta(days=36525)
+_TIME = "%Y-%m-%dT%H:%M:%SZ"
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the commands."""
+    actions = parser.add_subparsers(dest="action", required=True, metavar="COMMAND")
+    _tokens(actions.add_parser("token", help="Manage tokens for uploading and reading"))
+    listing = actions.add_parser("list", help="List private packages")
+    log = actions.add_parser("log", help="Show who uploaded, yanked and deleted what")
+    log.add_argument("project", nargs="?", help="Show only this project")
+    add_json(listing, log)
+    _import(actions.add_parser("import", help="Copy packages from another index or a folder"))
+    yank = actions.add_parser("yank", help="Yank a file: installers skip it unless pinned")
+    yank.add_argument(
+        "--reason", default="", help="Reason, shown when the file is installed all the same"
+    )
+    unyank = actions.add_parser("unyank", help="Undo a yank")
+    delete = actions.add_parser("delete", help="Delete a file permanently")
+    for action in (yank, unyank, delete):
+        action.add_argument("filename", metavar="FILE")
+    add_home(*actions.choices.values())
+
+
+def _import(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("source", metavar="URL|FOLDER", help="Index, as for pip's --index-url, or folder")
+    add(
+        "--project",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="Import only this project, or a prefix such as 'acme-*'; repeatable",
+    )
+    add("--dry-run", action="store_true", help="List what would be imported, and change nothing")
+    add_json(parser)
+
+
+def _tokens(parser: argparse.ArgumentParser) -> None:
+    actions = parser.add_subparsers(dest="token_action", required=True, metavar="COMMAND")
+    add = actions.add_parser("add", help="Create a token and print it")
+    add.add_argument("name", help="Name of the token, such as ci")
+    rights = add.add_mutually_exclusive_group()
+    rights.add_argument(
+        "--project",
+        action="append",
+        metavar="NAME",
+        help="Upload only this project, or a prefix such as 'acme-*'; repeatable",
+    )
+    rights.add_argument(
+        "--read-only", dest="project", action="store_const", const=[], help="Allow no uploads"
+    )
+    listing = actions.add_parser("list", help="List tokens, without their secrets")
+    add.add_argument(
+        "--expires",
+        type=period,
+        metavar="DURATION",
+        help="Expire after this time, such as 12h, 30d or 8w",
+    )
+    add_json(add, listing)
+    remove = actions.add_parser("remove", help="Revoke a token")
+    remove.add_argument("token", metavar="NAME|ID", help="Name or ID of the token")
+    add_home(*actions.choices.values())
+
+
+def period(text: str) -> timedelta:
+    """Read how long a token is valid. The type of an argument."""
+    if not 1 <= (length := duration(text)) <= MAX_PERIOD.total_seconds():
+        raise argparse.ArgumentTypeError(f"{text!r} is not between a second and 100 years")
+    return timedelta(seconds=length)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run one command; returns the exit code. Raises NoSuchToken and NoSuchFile."""
+    if args.action == "import":
+        from dpip.features.private.commands import import_packages  # noqa: PLC0415 - slow
+
+        return import_packages.run(settings.load(), args)
+    home, user = settings.load().home, changes.user_name()
+    action = f"token {args.token_action}" if args.action == "token" else args.action
+    if action in {"list", "token list"}:
+        with Databases(home) as databases:
+            (_list if action == "list" else _list_tokens)(databases.private, as_json=args.json)
+    elif action == "log":
+        with Databases(home) as databases:
+            _log(databases.private, args.project, as_json=args.json)
+    elif action == "token add":
+        _add_token(home, args)
+    elif action == "token remove":
+        changes.change(home, changes.remove_token, name_or_id=args.token)
+        print_summary(f"Revoked the token {args.token}")
+    elif action == "delete":
+        changes.change(home, changes.delete_upload, filename=args.filename, user=user)
+        print_summary(f"Deleted {args.filename}")
+    else:
+        reason = args.reason if action == "yank" else None
+        changes.change(home, changes.yank_upload, filename=args.filename, reason=reason, user=user)
+        print_summary(f"{action.capitalize()}ed {args.filename}")
+    return 0
+
+
+def add_token(home: Path, name: str, projects: list[str] | None, lasts: timedelta | None) -> Any:
+    """Create a token that may upload some projects, or all for None; see `changes.add_token`."""
+    now = datetime.now(UTC)
+    return changes.change(
+        home,
+        changes.add_token,
+        name=name,
+        projects=projects,
+        now=f"{now:{_TIME}}",
+        expires=None if lasts is None else f"{now + lasts:{_TIME}}",
+    )
+
+
+def _add_token(home: Path, args: argparse.Namespace) -> None:
+    token = add_token(home, args.name, args.project, args.expires)
+    print_result(token, token["secret"], as_json=args.json)
+    if not args.json:
+        usage = "user name __token__, this password; shown only once"
+        sys.stderr.write(f"token {token['id']}: {usage}\n")
+
+
+def _list_tokens(private: PrivatePackages, *, as_json: bool) -> None:
+    tokens = private.tokens()
+    lines = [
+        f"{token.id}  {token.name}  {_scope(token.projects)}"
+        + (f"  until {token.expires}" if token.expires else "")
+        for token in tokens
+    ]
+    rows = [
+        (token.id, token.name, _scope(token.projects), token.expires or "never") for token in tokens
+    ]
+    table = Table(("ID", "name", "may upload", "expires"), rows)
+    print_result(list(map(asdict, tokens)), *lines, as_json=as_json, table=table)
+    if not tokens:
+        print_summary("No tokens")
+
+
+def _list(private: PrivatePackages, *, as_json: bool) -> None:
+    uploaders = private.uploaders()
+    rows: list[dict[str, Any]] = [
+        {"project": name, "filename": file.filename, "size": file.size, "sha256": file.sha256,
+         "uploaded": file.upload_time, "uploader": uploaders.get(file.filename, ""),
+         "yanked": file.yanked}
+        for name in private.projects()
+        for page in [private.project(name)]
+        if page is not None
+        for file in page.files
+    ]  # fmt: skip
+    lines = [
+        f"{row['filename']}  {row['size']}  {row['sha256']}  by {row['uploader'] or 'unknown'}"
+        + _mark(row["yanked"])
+        for row in rows
+    ]
+    cells = [
+        (
+            row["filename"] + _mark(row["yanked"]).replace("  ", "\n  ", 1),
+            format_size(row["size"] or 0),
+            (row["uploaded"] or "")[:10],
+            row["uploader"],
+        )
+        for row in rows
+    ]
+    table = Table(("file", "size", "uploaded", "by"), cells)
+    print_result(rows, *lines, as_json=as_json, table=table)
+    if not rows:
+        print_summary("No private packages")
+
+
+def _log(private: PrivatePackages, project: str | None, *, as_json: bool) -> None:
+    entries = private.log(project and normalize(project))
+    lines = [
+        printable(f"{each.at[:19]}Z  {each.action}  {each.filename}  by {each.user or 'unknown'}")
+        + (f": {printable(each.reason)}" if each.reason else "")
+        for each in entries
+    ]
+    cells = [
+        (
+            each.at[:16].replace("T", " "),
+            each.action,
+            printable(each.filename) + (f"\n  {printable(each.reason)}" if each.reason else ""),
+            printable(each.user or "unknown"),
+        )
+        for each in entries
+    ]
+    table = Table(("time (UTC)", "action", "file", "by"), cells)
+    print_result(list(map(asdict, entries)), *lines, as_json=as_json, table=table)
+    if not entries:
+        print_summary("Nothing was uploaded")
+
+
+def _scope(projects: tuple[str, ...] | None) -> str:
+    return "every project" if projects is None else ", ".join(projects) or "read-only"
+
+
+def _mark(yanked: object) -> str:
+    return "" if yanked is None else f"  yanked: {printable(str(yanked)) or 'no reason given'}"

@@ -1,0 +1,303 @@
+"""Import of packages from another index or a folder, as private packages.
+
+A name has one source, so a project moves in one step: its files are collected and verified in the
+home's scratch folder, and only then does the node list all of them together
+(`PrivateUploads.accept_project`). Until then the name keeps its old source.
+
+An interrupted import is resumed by running it again. Files that are listed are skipped, and
+collected ones are found again by their names.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import os
+import tempfile
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import (
+    AlreadyRunning,
+    DiskFull,
+    DpipError,
+    HomeNotWritable,
+    NotRunning,
+    UsageError,
+)
+from dpip.base.system.files import sync
+from dpip.base.system.locks import try_lock
+from dpip.features.private.packages import ImportedFile, format_time
+from dpip.home import Home, disk_errors
+from dpip.simple.filenames import is_distribution_of, release_key
+from dpip.simple.repository import AccessDenied, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.routing import PRIVATE, Routes, normalize_route
+from dpip.store.soundness import is_sound
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+
+    from dpip.features.private.import_sources import ImportSource
+    from dpip.features.private.packages import PrivatePackages
+    from dpip.simple.model import File
+
+AT_ONCE = 8
+"""Number of pages or files that are read at the same time."""
+MAX_PROJECTS = 5_000
+"""An index with more probably includes the public one, whose names must not all become private."""
+HASHES = ("sha256", "sha512", "sha384", "sha224", "sha1", "md5")
+_ENDS_THE_IMPORT = (DiskFull, HomeNotWritable, NotRunning)
+
+
+@dataclass(slots=True)
+class ProjectResult:
+    """What happened to a project. `imported` and `yanked` are names of files.
+
+    `present` counts the files that were here before. Of the imported ones, `undated` had no date
+    at the source, and `unverified` no hash.
+    """
+
+    name: str
+    imported: list[str] = field(default_factory=list)
+    yanked: list[str] = field(default_factory=list)
+    present: int = 0
+    bytes: int = 0
+    undated: int = 0
+    unverified: int = 0
+    left_out: list[str] = field(default_factory=list)
+    """Files that are no wheels or source distributions of the project: installers ignore them."""
+    problems: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class ImportTarget:
+    """The home that receives the packages. `accept` and `yank` let its node make the change."""
+
+    private: PrivatePackages
+    scratch: Path
+    max_file_size: int
+    accept: Callable[[str, list[ImportedFile]], None]
+    yank: Callable[[str, str], None]
+
+
+@contextlib.contextmanager
+def import_lock(home: Home) -> Iterator[None]:
+    """Lock a home for one import: two would move and replace each other's verified copies.
+
+    Raises AlreadyRunning and HomeNotWritable.
+    """
+    with disk_errors(home.root):
+        try:
+            release = try_lock(home.import_lock)
+        except TimeoutError:
+            message = f"another import is running on {home.root}"
+            raise AlreadyRunning(message, hint="wait until it has finished") from None
+    try:
+        yield
+    finally:
+        release()
+
+
+async def choose_projects(source: ImportSource, patterns: Sequence[str]) -> list[str]:
+    """Return the source's projects that match names or prefixes; all without any.
+
+    Raises UsageError, and the errors of the source.
+    """
+    table = dict(normalize_route(pattern, PRIVATE) for pattern in patterns or ["*"])
+    routes = Routes.from_patterns(table)
+    try:
+        listed = {name async for name in source.names()}
+    except (UpstreamUnavailable, UpstreamInvalid, AccessDenied):
+        if len(routes.names) < len(table):
+            raise
+        return sorted(routes.names)  # some indexes have no list of projects
+    if not listed:
+        raise _has_no_packages(source)
+    names = {name for name in listed if routes.source_of(name) == PRIVATE}
+    if unknown := sorted(routes.names.keys() - names):
+        raise UsageError(f"{source.name} has no project {unknown[0]!r}")
+    if not names:
+        raise UsageError(f"no project in {source.name} matches {' or '.join(patterns)}")
+    if len(names) > MAX_PROJECTS and not patterns:
+        raise UsageError(
+            f"{source.name} has {len(names):,} projects, so it may include public ones",
+            hint="choose yours with --project 'acme-*', or all with --project '*'",
+        )
+    return sorted(names)
+
+
+def _has_no_packages(source: ImportSource) -> UsageError:
+    message = f"found no wheels or source distributions in {source.name}"
+    return UsageError(message, hint=source.hint_if_empty)
+
+
+class PackageImporter:
+    """Imports projects. `progress` gets the number of files to import, and of those done."""
+
+    def __init__(
+        self, source: ImportSource, target: ImportTarget, progress: Callable[[int, int], None]
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._progress = progress
+        self._slots = asyncio.Semaphore(AT_ONCE)
+        self._total = self._done = 0
+        self._collected = {
+            path.name.split(".")[0]: path for path in target.scratch.glob("import-*.*.part")
+        }
+
+    async def run(self, names: Iterable[str], *, dry_run: bool = False) -> list[ProjectResult]:
+        """Import projects. The problem of one does not stop the others.
+
+        Raises DiskFull, HomeNotWritable, NotRunning, and UsageError if none has a package.
+        """
+        results = [ProjectResult(name) for name in names]
+        plans = await asyncio.gather(*map(self._plan, results))
+        self._total = sum(len(new) for new, _ in plans)
+        if not (self._total or any(result.present or result.problems for result in results)):
+            raise _has_no_packages(self._source)
+        for result, (new, yanks) in zip(results, plans, strict=True):
+            if dry_run:
+                result.imported = [file.filename for file in new]
+                result.yanked = [file.filename for file in yanks]
+                continue
+            with _noting_problem(result):
+                for file in yanks:
+                    await asyncio.to_thread(self._target.yank, file.filename, file.yanked or "")
+                    result.yanked.append(file.filename)
+                if new:
+                    await self._import(result, new)
+        return results
+
+    async def _plan(self, result: ProjectResult) -> tuple[list[File], list[File]]:
+        """Return the files of a project that are new, and those that the source has yanked."""
+        listed: dict[str, File] = {}
+        async with self._slots:
+            with _noting_problem(result):
+                listed = {file.filename: file for file in await self._source.files(result.name)}
+        ours = self._target.private.released(result.name)
+        spellings = {release_key(name): ours[name] for name in ours.keys() - listed.keys()}
+        changed_here = self._target.private.changed_files(result.name)
+        new, yanks = [], []
+        for name, file in listed.items():
+            sha256 = ours.get(name) or spellings.get(release_key(name))
+            if not is_distribution_of(name, result.name):
+                result.left_out.append(name)
+            elif sha256 is None:
+                new.append(file)
+            elif file.sha256 not in {None, sha256}:
+                result.problems.append(f"{name} already exists here, with different content")
+            else:
+                result.present += 1
+                if file.yanked is not None and name in ours and name not in changed_here:
+                    yanks.append(file)
+        return new, yanks
+
+    async def _import(self, result: ProjectResult, files: list[File]) -> None:
+        # All files are tried, so that the next run needs only those that have failed.
+        found = await asyncio.gather(*map(self._collect, files), return_exceptions=True)
+        collected = []
+        for each in found:
+            if isinstance(each, BaseException):
+                raise each
+            collected.append(each)
+        size = sum(Path(each.path).stat().st_size for each in collected)
+        await asyncio.to_thread(self._target.accept, result.name, collected)
+        result.imported, result.bytes = [file.filename for file in files], size
+        result.undated = sum(each.uploaded is None for each in collected)
+        result.unverified = sum(not file.hashes.keys() & HASHES for file in files)
+        for each in collected:
+            # The node has moved the files that it did not have.
+            Path(each.path).unlink(missing_ok=True)
+
+    async def _collect(self, file: File) -> ImportedFile:
+        """Return a verified copy of a file in the scratch folder."""
+        identity = repr((self._source.name, file.filename, sorted(file.hashes.items()), file.size))
+        stem = f"import-{hashlib.sha256(identity.encode()).hexdigest()[:32]}"
+        async with self._slots:
+            try:
+                path = self._resumed(stem) or await self._download(file, stem)
+                with disk_errors(path):
+                    sha256 = await asyncio.to_thread(_verify, path, file)
+            finally:
+                self._done += 1
+                self._progress(self._total, self._done)
+        modified = int(path.suffixes[0][1:])
+        uploaded = _upload_time(file.upload_time, modified)
+        return ImportedFile(
+            str(path), file.filename, sha256, uploaded, file.yanked, file.requires_python
+        )
+
+    def _resumed(self, stem: str) -> Path | None:
+        """Return the copy of an earlier run, and keep the node from deleting it for its age."""
+        if (path := self._collected.get(stem)) is not None:
+            with contextlib.suppress(OSError):
+                os.utime(path)
+                return path
+        return None
+
+    async def _download(self, file: File, stem: str) -> Path:
+        """Copy a file. Once it is complete and on disk, it is renamed to `STEM.MODIFIED.part`."""
+        scratch, limit = self._target.scratch, self._target.max_file_size
+        with disk_errors(scratch):
+            scratch.mkdir(parents=True, exist_ok=True)
+            descriptor, name = tempfile.mkstemp(".part", "import-", scratch)
+        try:
+            with disk_errors(scratch), os.fdopen(descriptor, "wb") as target:
+                async with self._source.open(file) as (chunks, modified):
+                    async for chunk in chunks:
+                        if target.tell() + len(chunk) > limit:
+                            hint = "raise the setting max_file_size"
+                            raise UpstreamInvalid(f"{file.filename} is too large", hint=hint)
+                        target.write(chunk)
+                target.flush()
+                await asyncio.to_thread(sync, descriptor)
+            return Path(name).replace(scratch / f"{stem}.{max(0, int(modified))}.part")
+        finally:
+            Path(name).unlink(missing_ok=True)
+
+
+@contextlib.contextmanager
+def _noting_problem(result: ProjectResult) -> Iterator[None]:
+    try:
+        yield
+    except DpipError as error:
+        # By slug, because errors of the node arrive as plain DpipError.
+        if error.slug in {kind.slug for kind in _ENDS_THE_IMPORT}:
+            raise
+        result.problems.append(error.message + (f"; {error.hint}" if error.hint else ""))
+
+
+def _verify(path: Path, file: File) -> str:
+    """Return the SHA-256 of a copy. Deletes it and raises UpstreamInvalid if the page disagrees."""
+    found = {}
+    for name in {"sha256", *(file.hashes.keys() & HASHES)}:
+        with path.open("rb") as content:
+            new = partial(hashlib.new, name, usedforsecurity=False)
+            found[name] = hashlib.file_digest(content, new).hexdigest()
+    wrong = [name for name in found if file.hashes.get(name, found[name]).lower() != found[name]]
+    if file.size not in {None, path.stat().st_size}:
+        wrong.append("size")
+    if wrong:
+        path.unlink()
+        raise UpstreamInvalid(f"{file.filename} does not have the {min(wrong)} that is listed")
+    if not file.hashes.keys() & HASHES and not is_sound(path):
+        # A released file cannot be replaced, so a login page in its place would stay forever.
+        path.unlink()
+        raise UpstreamInvalid(f"{file.filename} is damaged, and the index gives no hash")
+    return found["sha256"]
+
+
+def _upload_time(listed: str | None, modified: int) -> str | None:
+    """Return the time on the page, else that of the last change; None if neither is plausible."""
+    now = datetime.now(UTC)
+    with contextlib.suppress(ValueError, OverflowError):
+        found = datetime.fromisoformat(listed or "")
+        return format_time(min(now, found.replace(tzinfo=found.tzinfo or UTC).astimezone(UTC)))
+    if not modified:
+        return None
+    return format_time(datetime.fromtimestamp(min(modified, now.timestamp()), UTC))

@@ -1,0 +1,368 @@
+"""Private packages: uploaded files and upload tokens.
+
+They are in `state.db`. Once a project was uploaded, its name is private, and upstream is never
+asked for it. Tokens are stored as SHA-256 hashes; as they are long and random, they need no slow
+hash function.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import secrets
+from dataclasses import astuple, dataclass
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.errors import DpipError
+from dpip.simple.client.index_client import Fetched
+from dpip.simple.filenames import release_key
+from dpip.simple.model import File, Project, ProjectEntry
+from dpip.simple.names import normalize
+from dpip.simple.repository import ProjectNotFound
+from dpip.simple.response import Validators
+from dpip.simple.server.upload import FileExists, TokenPermissions
+
+if TYPE_CHECKING:
+    import sqlite3
+    from collections.abc import AsyncIterator, Iterable, Sequence
+
+    from dpip.simple.archive_metadata import Distribution
+    from dpip.simple.server.upload import Upload
+    from dpip.store.state import State
+
+TOKEN_PREFIX = "dpip-"
+"""Lets secret scanners recognize tokens."""
+
+
+class NoSuchToken(DpipError):
+    """No token has this name or ID."""
+
+    slug = "no-such-token"
+    default_hint = "see `dpip private token list`"
+
+
+class NoSuchFile(DpipError):
+    """No private file has this name."""
+
+    slug = "no-such-private-file"
+
+
+@dataclass(frozen=True, slots=True)
+class Token:
+    """An upload token without its secret; `projects` None allows all projects."""
+
+    id: str
+    name: str
+    projects: tuple[str, ...] | None
+    created: str
+    expires: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class ImportedFile:
+    """A verified copy at `path` of a file of another index, and what that index says about it."""
+
+    path: str
+    filename: str
+    sha256: str
+    uploaded: str | None
+    yanked: str | None
+    requires_python: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class LogEntry:
+    """Who did what to a file: "upload", "import", "yank", "unyank" or "delete".
+
+    `user` is the name of a token for uploads, else a user of the node's machine. The `reason` of an
+    import is its source.
+    """
+
+    filename: str
+    at: str
+    action: str
+    user: str
+    reason: str
+
+
+def format_time(moment: datetime) -> str:
+    """Return a time in UTC as pages have it (PEP 700)."""
+    return moment.replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
+
+
+def _log(database: sqlite3.Connection, entry: LogEntry) -> None:
+    database.execute("INSERT INTO upload_log VALUES (?,?,?,?,?)", astuple(entry))
+
+
+_RELEASED = "SELECT sha256, filename, deleted FROM uploads WHERE project=?"
+
+
+def _earlier_upload(
+    rows: Iterable[tuple[str, str, bool]], filename: str, sha256: str
+) -> tuple[str, bool] | None:
+    """Return the name of the same file in `_RELEASED` rows, and whether it is deleted.
+
+    Raises FileExists if the name has other content.
+    """
+    identity = release_key(filename)
+    released = {row[0]: row[1:] for row in rows if release_key(row[1]) == identity}
+    if released and sha256 not in released:
+        existing = ", ".join(name for name, _ in released.values())
+        raise FileExists(f"{existing} already exists, with different content")
+    return released.get(sha256)
+
+
+class PrivatePackages:
+    """The private packages and tokens of a home. Thread-safe.
+
+    Times are ISO 8601 in UTC. Methods raise the errors of `State`.
+    """
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+
+    # Tokens
+
+    def add_token(
+        self, name: str, projects: Iterable[str] | None, now: str, expires: str | None = None
+    ) -> tuple[Token, str]:
+        """Create a token; return it and its secret, which is not stored."""
+        secret = TOKEN_PREFIX + secrets.token_urlsafe(32)
+        covered = None if projects is None else tuple(sorted(map(normalize, projects)))
+        token = Token(secrets.token_hex(4), name, covered, now, expires)
+        listed = None if covered is None else json.dumps(covered)
+        row = (token.id, name, _digest(secret), listed, now, expires)
+        self._state.write("INSERT INTO tokens VALUES (?,?,?,?,?,?)", *row)
+        return token, secret
+
+    def tokens(self) -> list[Token]:
+        """Return all tokens, oldest first."""
+        rows = self._state.read(
+            "SELECT id, name, projects, created, expires FROM tokens ORDER BY created, id"
+        )
+        return [
+            Token(id_, name, None if projects is None else tuple(json.loads(projects)), *times)
+            for id_, name, projects, *times in rows
+        ]
+
+    def drop_token(self, token_id: str) -> None:
+        """Revoke a token. Raises NoSuchToken."""
+        if not self._state.write("DELETE FROM tokens WHERE id=?", token_id):
+            raise NoSuchToken(f"no token with ID {token_id!r}")
+
+    def grant(self, secret: str) -> TokenPermissions | None:
+        """Return the permissions of a token's secret, or None if it is invalid.
+
+        The lookup is by hash, so its time reveals nothing about similar secrets.
+        """
+        rows = self._state.read(
+            "SELECT name, projects FROM tokens WHERE digest=?"
+            " AND (expires IS NULL OR expires > strftime('%Y-%m-%dT%H:%M:%SZ', 'now'))",
+            _digest(secret),
+        )
+        if not rows:
+            return None
+        name, projects = rows[0]
+        return TokenPermissions(name, None if projects is None else frozenset(json.loads(projects)))
+
+    # Files
+
+    def add_file(self, upload: Upload, now: str) -> bool:
+        """List an uploaded file; return whether it is new.
+
+        Raises FileExists if the name was ever used for other content, in any spelling. That
+        includes deleted files: lock files may refer to them.
+        """
+        made = upload.distribution
+        filename = made.filename
+        with self._state.transaction() as database:
+            rows = database.execute(_RELEASED, (made.name,)).fetchall()
+            if earlier := _earlier_upload(rows, filename, upload.sha256):
+                filename, deleted = earlier
+                if not deleted:
+                    return False
+            database.execute(
+                "REPLACE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,NULL,?,0)",
+                (
+                    filename, made.name, made.version, upload.sha256, upload.size,
+                    made.requires_python, made.metadata, made.is_wheel, now, upload.owner,
+                    upload.attestations,
+                ),
+            )  # fmt: skip
+            _log(database, LogEntry(filename, now, "upload", upload.owner, ""))
+        return True
+
+    def add_project(
+        self, files: Iterable[tuple[ImportedFile, Upload]], source: str, now: str
+    ) -> None:
+        """List imported files, all or none. A route of their project's name is removed.
+
+        Unlike an upload, a release may have several sdists, as on the index that it comes from.
+        Raises FileExists if a name has other content.
+        """
+        with self._state.transaction() as database:
+            for file, upload in files:
+                made = upload.distribution
+                query = "SELECT sha256 FROM uploads WHERE filename=?"
+                if earlier := database.execute(query, (file.filename,)).fetchone():
+                    if earlier[0] != file.sha256:
+                        raise FileExists(f"{file.filename} already exists, with different content")
+                    continue
+                database.execute(
+                    "INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?,NULL,0)",
+                    (
+                        file.filename, made.name, made.version, file.sha256, upload.size,
+                        made.requires_python, made.metadata, made.is_wheel, file.uploaded or now,
+                        upload.owner, file.yanked,
+                    ),
+                )  # fmt: skip
+                _log(database, LogEntry(file.filename, now, "import", upload.owner, source))
+                database.execute("DELETE FROM routes WHERE pattern=?", (made.name,))
+
+    def released(self, project: str) -> dict[str, str]:
+        """Return the SHA-256 of each file of a project by its name, including deleted files."""
+        return {name: sha256 for sha256, name, _ in self._state.read(_RELEASED, project)}
+
+    def changed_files(self, project: str) -> set[str]:
+        """Return the names of a project's files that are yanked or deleted, or were unyanked."""
+        rows = self._state.read(
+            "SELECT filename FROM uploads WHERE project=? AND (yanked IS NOT NULL OR deleted"
+            " OR filename IN (SELECT filename FROM upload_log WHERE action='unyank'))",
+            project,
+        )
+        return {filename for (filename,) in rows}
+
+    def log(self, project: str | None = None) -> list[LogEntry]:
+        """Return who did what to the files of a normalized project, or of all; oldest first."""
+        rows = self._state.read(
+            "SELECT upload_log.* FROM upload_log JOIN uploads USING (filename)"
+            " WHERE project=COALESCE(?, project) ORDER BY at, upload_log.rowid",
+            project,
+        )
+        return [LogEntry(*row) for row in rows]
+
+    def check_file(self, project: str, filename: str, sha256: str) -> None:
+        """Raise FileExists if `add_file` would."""
+        _earlier_upload(self._state.read(_RELEASED, project), filename, sha256)
+
+    def restore_file(self, file: File, made: Distribution) -> None:
+        """List a file again from its page after `state.db` was lost; without its uploader."""
+        self._state.write(
+            "INSERT OR IGNORE INTO uploads VALUES (?,?,?,?,?,?,?,?,?,'',?,NULL,0)",
+            made.filename, made.name, made.version, file.sha256, file.size,
+            made.requires_python, made.metadata, made.is_wheel, file.upload_time, file.yanked,
+        )  # fmt: skip
+
+    def routes(self) -> dict[str, str]:
+        """Return the routes that the owner has set, which may forbid an upload."""
+        return self._state.routes()
+
+    def has_project(self, project: str) -> bool:
+        """Return whether files were ever uploaded for a normalized project name."""
+        return bool(self._state.read("SELECT 1 FROM uploads WHERE project=? LIMIT 1", project))
+
+    def projects(self) -> list[str]:
+        """Return all private project names, sorted."""
+        return [
+            n for (n,) in self._state.read("SELECT DISTINCT project FROM uploads ORDER BY project")
+        ]
+
+    def project(self, name: str) -> Project | None:
+        """Return a private project's page, or None if nothing was ever uploaded."""
+        if not self.has_project(name):
+            return None
+        rows = self._state.read(
+            "SELECT filename, version, sha256, size, requires_python, metadata, is_wheel, uploaded,"
+            " yanked, attestations FROM uploads WHERE project=? AND NOT deleted"
+            " ORDER BY uploaded, filename",
+            name,
+        )
+        versions = tuple(dict.fromkeys(str(row[1]) for row in rows))
+        return Project(name, tuple(_file(row) for row in rows), versions)
+
+    def attestations(self, filename: str) -> str | None:
+        """Return the attestations (PEP 740) that were uploaded with a file."""
+        rows = self._state.read("SELECT attestations FROM uploads WHERE filename=?", filename)
+        return rows[0][0] if rows else None
+
+    def uploaders(self) -> dict[str, str]:
+        """Return the name of the token that each file was uploaded with, by file name."""
+        return dict(self._state.read("SELECT filename, owner FROM uploads"))
+
+    def listed_hashes(self) -> set[str]:
+        """Return the SHA-256 of all private files that are not deleted."""
+        return {
+            sha256 for (sha256,) in self._state.read("SELECT sha256 FROM uploads WHERE NOT deleted")
+        }
+
+    def all_hashes(self) -> set[str]:
+        """Return the SHA-256 of all files ever uploaded, including deleted ones."""
+        return {sha256 for (sha256,) in self._state.read("SELECT sha256 FROM uploads")}
+
+    def has_file(self, sha256: str) -> bool:
+        """Return whether a file with this SHA-256 was ever uploaded."""
+        return bool(self._state.read("SELECT 1 FROM uploads WHERE sha256=? LIMIT 1", sha256))
+
+    def yank(self, filename: str, reason: str | None, user: str) -> str:
+        """Yank a file, or undo that if `reason` is None (PEP 592); return its project."""
+        statement = "UPDATE uploads SET yanked=? WHERE filename=? AND NOT deleted"
+        action = "unyank" if reason is None else "yank"
+        entry = LogEntry(filename, format_time(datetime.now(UTC)), action, user, reason or "")
+        return self._change(statement, entry, reason)
+
+    def delete(self, filename: str, user: str) -> str:
+        """Remove a file from the index permanently; return its project."""
+        entry = LogEntry(filename, format_time(datetime.now(UTC)), "delete", user, "")
+        return self._change("UPDATE uploads SET deleted=1 WHERE filename=? AND NOT deleted", entry)
+
+    def _change(self, statement: str, entry: LogEntry, *values: str | None) -> str:
+        with self._state.transaction() as database:
+            if not database.execute(statement, (*values, entry.filename)).rowcount:
+                raise NoSuchFile(f"private file {entry.filename!r} not found")
+            _log(database, entry)
+            query = "SELECT project FROM uploads WHERE filename=?"
+            return str(database.execute(query, (entry.filename,)).fetchone()[0])
+
+
+class PrivatePages:
+    """PageFetcher for private projects. The ETag is a hash of the page."""
+
+    def __init__(self, private: PrivatePackages) -> None:
+        self._private = private
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return a private project's page, or that it has not changed."""
+        page = await asyncio.to_thread(self._private.project, name)
+        if page is None:
+            raise ProjectNotFound(f"{name!r} is a private project without any files")
+        etag = f'"{hashlib.blake2b(repr(page).encode(), digest_size=12).hexdigest()}"'
+        unchanged = known is not None and known.etag == etag
+        return Fetched(None if unchanged else page, Validators(etag))
+
+    async def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the private project names."""
+        for name in await asyncio.to_thread(self._private.projects):
+            yield ProjectEntry(name)
+
+
+def _digest(secret: str) -> str:
+    return hashlib.sha256(secret.encode()).hexdigest()
+
+
+def _file(row: Sequence[Any]) -> File:
+    filename, _, sha256, size, requires_python, metadata, is_wheel, uploaded, yanked, proofs = row
+    has_metadata = is_wheel and metadata  # an imported wheel may be too odd to be read
+    return File(
+        filename=filename,
+        url=f"private:{filename}",
+        hashes={"sha256": sha256},
+        requires_python=requires_python,
+        size=size,
+        upload_time=uploaded,
+        yanked=yanked,
+        core_metadata={"sha256": hashlib.sha256(metadata).hexdigest()} if has_metadata else None,
+        provenance=f"../../integrity/{filename}" if proofs else None,
+        unreadable=bool(is_wheel and not metadata),
+    )

@@ -1,0 +1,201 @@
+"""Accept uploads: store the archive, then the private record, then the page.
+
+If the process is killed in between, at most an unlisted archive remains, marked as private.
+A name with a private record is always private (`State.routing_table`), so no crash can open a
+private name to the upstream index.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import without_credentials
+from dpip.features.private.packages import format_time
+from dpip.home import disk_errors
+from dpip.ipfs.unixfs.importer import FileHasher
+from dpip.simple.archive_metadata import describe
+from dpip.simple.filenames import is_distribution_of
+from dpip.simple.page import Freshness, PageRequest
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, Routes
+from dpip.simple.server.upload import FileExists, Upload, UploadForbidden
+from dpip.store.catalog.records import ArchiveRecord
+from dpip.store.content_store import ipfs_errors
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from dpip.cache.files.restricted_files import PrivateFiles
+    from dpip.cache.pages.cache import PageCache
+    from dpip.features.private.packages import ImportedFile, PrivatePackages
+    from dpip.ipfs.disk.archive_store import ArchiveStore
+    from dpip.store.catalog.catalog import Catalog
+
+READ_SIZE = 2**20
+
+
+class PrivateUploads:
+    """Stores verified uploads. `on_route_change` applies the new routing table.
+
+    `pages_of` returns the pages of a source in that table. `on_use` notes the use of archives. One
+    that was downloaded before it is uploaded is then not removed by a running round of the size
+    limit.
+    """
+
+    def __init__(
+        self,
+        *,
+        private: PrivatePackages,
+        archives: ArchiveStore,
+        catalog: Catalog,
+        routes: Callable[[], Routes],
+        pages_of: Callable[[str], PageCache],
+        on_route_change: Callable[[], None],
+        private_files: PrivateFiles,
+        on_use: Callable[[list[str]], None],
+    ) -> None:
+        self._private = private
+        self._archives = archives
+        self._catalog = catalog
+        self._routes = routes
+        self._pages_of = pages_of
+        self._pages = pages_of(PRIVATE)
+        self._on_route_change = on_route_change
+        self._private_files = private_files
+        self._on_use = on_use
+
+    async def accept(self, upload: Upload) -> None:
+        """Store and list an upload durably. Raises FileExists and UploadForbidden."""
+        name = upload.distribution.name
+        self._check_source(name, is_named=upload.is_named)
+        now = datetime.now(UTC)
+        await self._private_files.mark([upload.sha256])
+        is_new = await asyncio.to_thread(self._store_and_list, upload, now)
+        # The owner may have downloaded the same file from the index that it is moving from.
+        self._private_files.owner_files.discard(upload.sha256)
+        if is_new:
+            self._on_route_change()
+            await self._pages.refresh(name)
+
+    async def accept_project(
+        self, name: str, files: Sequence[ImportedFile], source: str, user: str
+    ) -> None:
+        """Store the imported files of a project, and then list all of them in one step.
+
+        Raises FileExists, and UploadForbidden if a file that is served now would be missing.
+        """
+        self._check_team(name)
+        await self._check_complete(name, files)
+        hashes = [file.sha256 for file in files]
+        await self._private_files.mark(hashes)
+        await asyncio.to_thread(self._store_project, name, files, source, user)
+        for sha256 in hashes:
+            self._private_files.owner_files.discard(sha256)
+        self._on_route_change()
+        await self._pages.refresh(name)
+
+    async def _check_complete(self, name: str, files: Sequence[ImportedFile]) -> None:
+        """Raise UploadForbidden unless the files include all that the name has now."""
+        source = self._routes().source_of(name)
+        if source == PRIVATE:
+            return
+        if source != DEFAULT_SOURCE:
+            # Upstream is not asked, as that would reveal the name.
+            with contextlib.suppress(DpipError):
+                await self._pages_of(source).get(PageRequest(name, Freshness.CONFIRMED))
+        record, page = self._catalog.page_record(name), self._catalog.project(name)
+        if record is None or record.absent or record.source != source or page is None:
+            return
+        hashes = {file.filename: file.sha256 for file in files}
+        for file in page.files:
+            is_here = file.filename in hashes and file.sha256 in {None, hashes[file.filename]}
+            if not is_here and is_distribution_of(file.filename, name):
+                raise UploadForbidden(
+                    f"{name!r} comes from {without_credentials(source)}, whose {file.filename}"
+                    " would be missing",
+                    hint=f"to import it all the same, run `dpip rules route set {name} private`",
+                )
+
+    def _store_project(
+        self, name: str, files: Sequence[ImportedFile], source: str, user: str
+    ) -> None:
+        now, uploads = datetime.now(UTC), []
+        for file in files:
+            path = Path(file.path)
+            with disk_errors(path):
+                made, size = describe(path, file.filename, name), path.stat().st_size
+            made = replace(made, requires_python=file.requires_python or made.requires_python)
+            uploads.append(Upload(made, path, size, file.sha256, user))
+            self._store(uploads[-1], now.timestamp())
+        self._private.add_project(zip(files, uploads, strict=True), source, format_time(now))
+
+    def _check_team(self, name: str) -> None:
+        if self._routes().source_of(name) == TEAM:
+            raise UploadForbidden(
+                f"{name!r} comes only from the team's node", hint="publish it there"
+            )
+
+    def _check_source(self, name: str, *, is_named: bool) -> None:
+        """Raise UploadForbidden if the project has another source.
+
+        Only local data is checked: a request to upstream would reveal the name.
+        """
+        self._check_team(name)
+        routes = Routes.from_patterns(self._private.routes())
+        source, is_ours = routes.source_of(name), self._private.has_project(name)
+        if source == PRIVATE:
+            return
+        if name in routes.names or (source != DEFAULT_SOURCE and not is_ours):
+            raise UploadForbidden(
+                f"{name!r} is routed to {without_credentials(source)}",
+                hint=f"run `dpip rules route set {name} private` first",
+            )
+        page = self._catalog.page_record(name)
+        is_served = page is not None and not page.absent and page.source != PRIVATE
+        if is_served and not is_ours and not is_named:
+            raise UploadForbidden(
+                f"{name!r} exists on the upstream index, and an upload would replace it",
+                hint=f"to replace it, run `dpip rules route set {name} private`, or use a token"
+                f" created with `--project {name}`",
+            )
+
+    def _store_and_list(self, upload: Upload, now: datetime) -> bool:
+        """Store and list an upload; return whether it is new. A refused archive is deleted."""
+        is_new_archive = self._store(upload, now.timestamp())
+        try:
+            new = self._private.add_file(upload, format_time(now))
+        except FileExists:
+            if is_new_archive and not self._private.has_file(upload.sha256):
+                self._catalog.drop_archive(upload.sha256).result()
+                self._archives.delete(upload.sha256)
+            raise
+        return new
+
+    def _store(self, upload: Upload, now: float) -> bool:
+        """Store the archive; return whether it is new."""
+        filename = upload.distribution.filename
+        with ipfs_errors():
+            self._on_use([upload.sha256])
+        stored = self._archives.find(upload.sha256, filename)
+        if stored is not None and stored.size == upload.size:
+            return False
+        cid = _cid_of(upload.path)
+        with disk_errors(upload.path):
+            self._archives.put(upload.path, upload.sha256, filename)
+        self._catalog.put_archive(
+            ArchiveRecord(upload.sha256, filename, upload.size, cid, "upload", now)
+        ).result()
+        return True
+
+
+def _cid_of(path: Path) -> str:
+    hasher = FileHasher()
+    with path.open("rb") as file:
+        while chunk := file.read(READ_SIZE):
+            hasher.update(chunk)
+    return str(hasher.finish().cid)

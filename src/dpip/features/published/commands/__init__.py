@@ -1,0 +1,1 @@
+"""`dpip index` and `dpip ipfs`."""

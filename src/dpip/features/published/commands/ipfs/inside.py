@@ -1,0 +1,77 @@
+"""Paths of `dpip ipfs ls` and `cat` that lead into a wheel or an sdist.
+
+<cid>/flask/flask-3.0.tar.gz/          the slash at the end opens the archive
+<cid>/flask/flask-3.0.tar.gz/PATH      a file or directory in it
+flask-3.0.tar.gz/PATH                  the same for a stored archive, by its name
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING
+
+from dpip.cli.text import printable
+from dpip.features.published.commands.ipfs.output import home_settings, print_value, resolve_path
+from dpip.features.published.reading import split_gateways
+from dpip.ipfs.archive import members
+from dpip.ipfs.cid import DAG_PB, RAW
+from dpip.ipfs.unixfs import dag
+from dpip.simple.model import SDIST_SUFFIXES
+from dpip.store.content_store import NotInStore, opened
+
+if TYPE_CHECKING:
+    import argparse
+
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.cid import CID
+
+    Place = tuple[CID, str]
+    """An archive, and a path in it."""
+
+
+def find(store: Blockstore, path: str) -> Place | None:
+    """Return where a path leads into a file; None if it does not."""
+    parts = path.split("/")
+    if parts[0].endswith((".whl", *SDIST_SUFFIXES)):
+        return _stored(parts[0]), "/".join(parts[1:])
+    address, gateways = split_gateways(path)
+    _, kind, root, *parts = address.split("/")
+    if (path.partition("@")[0] if gateways else path).endswith("/"):
+        parts.append("")
+    if not parts:
+        return None
+    cid = resolve_path(store, f"/{kind}/{root}@{'+'.join(gateways)}".removesuffix("@"))
+    for at in range(len(parts)):
+        if cid.codec not in {RAW, DAG_PB}:
+            return None
+        if cid.codec == RAW or dag.load(store, cid).is_file:
+            return cid, "/".join(parts[at:])
+        if parts[at] and at < len(parts) - 1:
+            cid = dag.resolve(store, cid, [parts[at]]).cid
+    return None
+
+
+def _stored(filename: str) -> CID:
+    with opened(home_settings().home) as archives:
+        if archive := archives.named(filename):
+            return archive.root
+        for file in archives.new():
+            if file.filename == filename:
+                return archives.add(file.sha256).root
+    raise NotInStore(f"no file {filename!r} is stored")
+
+
+def ls(args: argparse.Namespace, store: Blockstore, place: Place) -> None:
+    """Print a directory of an archive in the columns of `ls`. Its entries have no CID."""
+    for entry in members.list_directory(store, *place):
+        name = entry.name + "/" * entry.is_directory
+        value = {"Name": name, "Hash": "", "Size": entry.size}
+        print_value(args, value, f"- {entry.size} {printable(name)}")
+
+
+def cat(store: Blockstore, place: Place, start: int, stop: int | None) -> None:
+    """Write a range of a file in an archive to standard output."""
+    at = 0
+    for piece in members.read_file(store, *place):
+        sys.stdout.buffer.write(piece[max(0, start - at) : stop and max(0, stop - at)])
+        at += len(piece)

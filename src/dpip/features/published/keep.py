@@ -1,0 +1,295 @@
+"""What a follower keeps of an index, so that others can install from it when the publisher is gone.
+
+A follower stores the way to each project that it uses: the directories from the root down, both
+pages, and the metadata files. The archives are in the store anyway, and have the same CID in every
+home. So the follower's gateway serves the publisher's own root, under the publisher's signature.
+
+The root has a partial pin, `followed NAME`, which keeps these blocks but no archive: the size limit
+applies to archives as before. There is no list of the projects in use. They are those whose
+directory is stored below a pinned root. When a new head arrives, they are fetched below its root,
+and only then is the old one released.
+
+`dpip index use --keep` stores everything, under an ordinary pin, `kept NAME`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
+from dpip.features.published.snapshot import FILE_LIST
+from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE, put_file
+from dpip.ipfs.blockstore import Block, MemoryBlockstore
+from dpip.ipfs.cid import CID, DAG_PB, inline
+from dpip.ipfs.codecs import dagpb
+from dpip.ipfs.disk.pins import PARTIAL, Pins
+from dpip.ipfs.disk.store import Batch
+from dpip.ipfs.errors import InvalidPath, IpfsError, NoLink, Unavailable, Unwritable
+from dpip.ipfs.unixfs import dag, files, hamt
+from dpip.ipfs.unixfs.nodes import Kind
+from dpip.ipfs.wrappers import BlockstoreWrapper
+from dpip.simple import json_codec
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.ipfs.disk.leaves import ArchiveBlockstore
+    from dpip.simple.model import File
+
+log = logging.getLogger(__name__)
+WHOLE = "kept "
+"""Prefix of the name of the pin of a whole index."""
+IMPORTED = "imported "
+"""The same for an index from a file, which stays for as long as it is followed."""
+AT_ONCE = 8
+"""Blocks that are fetched in parallel."""
+SPARE = 256 * 2**20
+"""Free bytes on the disk below which no more is fetched: an index can be of any size."""
+
+
+class _Storing(BlockstoreWrapper):
+    """Stores the blocks that are read. A full disk is no error for the reader."""
+
+    def __init__(self, source: Blockstore, local: Blockstore) -> None:
+        super().__init__(source)
+        self._local = local
+
+    def get(self, cid: CID) -> bytes:
+        data = self.inner.get(cid)
+        with _unless_unwritable():
+            if not self._local.has(cid):
+                self._local.put([Block(cid, data)])
+        return data
+
+
+class Keeper:
+    """Keeps one followed index. Thread-safe. Methods raise IpfsError.
+
+    `source` reads from the home, else from the `network`, which is None when offline. With
+    `add_archives`, a stored archive gets its blocks at once; otherwise from the next maintenance,
+    which also splits it into chunks.
+    """
+
+    def __init__(
+        self,
+        label: str,
+        local: ArchiveBlockstore,
+        source: Blockstore,
+        network: Blockstore | None,
+        *,
+        add_archives: bool,
+    ) -> None:
+        self._label = label
+        self._archives = local.archives
+        self._pins = Pins(local.archives.store)
+        self._network = network
+        self._add_archives = add_archives
+        self.blocks: Blockstore = _Storing(source, local)
+        """Like `source`, but what is read is stored. Not for the content of archives."""
+
+    def keep_pages(self, root: CID, name: str) -> None:
+        """Store the way to a project, and its pages. Raises NoLink if there is no such project."""
+        self._hold(root)
+        folder = dag.resolve(self.blocks, root, [name]).cid
+        self._keep_file(folder, JSON_PAGE)
+        # Only plain pip needs this one, so the node does without it.
+        with contextlib.suppress(IpfsError):
+            self._keep_file(folder, PAGE)
+
+    def keep_files(self, root: CID, name: str) -> None:
+        """Make a project's stored archives available by their CIDs, with their metadata files."""
+        with contextlib.suppress(NoLink, InvalidPath, DpipError):
+            folder = dag.resolve(self.blocks, root, [name]).cid
+            page = json_codec.decode_project(self._keep_file(folder, JSON_PAGE))
+            for file in page.files:
+                with contextlib.suppress(NoLink):
+                    self._keep_archive(folder, file)
+
+    def missing_file(self, root: CID, name: str) -> CID | None:
+        """Return one of a project's archives that the home has in no form, or None."""
+        folder, archives = dag.resolve(self.blocks, root, [name]).cid, self._archives
+        for file in reversed(json_codec.decode_project(self._keep_file(folder, JSON_PAGE)).files):
+            if not (file.sha256 and archives.files.find(file.sha256, file.filename)):
+                with contextlib.suppress(NoLink):
+                    cid = dag.resolve(self.blocks, folder, [file.filename]).cid
+                    if not archives.store.has(cid):
+                        return cid
+        return None
+
+    def follow(self, root: CID, stop: Callable[[], bool]) -> None:
+        """Store all projects in use below `root`, and then release earlier roots."""
+        self._hold(root)
+        self._keep_file(root, FILE_LIST)
+        done: set[str] = set()
+        while names := self.projects() - done:
+            for name in names:
+                if stop():
+                    return
+                with contextlib.suppress(NoLink, InvalidPath):
+                    self.keep_pages(root, name)
+                self.keep_files(root, name)
+            done |= names
+        if self.roots() != [root]:
+            self._pins.replace(PARTIAL + self._label, root)
+
+    def keep_all(
+        self,
+        root: CID,
+        stop: Callable[[], bool] = lambda: False,
+        progress: Callable[[int, int], object] = lambda _, __: None,
+    ) -> None:
+        """Store the whole index at `root`, pin it, and release the state that was kept before."""
+        before = self._pins.named(WHOLE + self._label)
+        if before != [root]:
+            self._hold(root)
+            base = next(iter(before), None)
+            if fetch_dag(self._archives, self._network, root, base, stop=stop, progress=progress):
+                self._pins.replace(WHOLE + self._label, root)
+
+    def roots(self) -> list[CID]:
+        """Return the roots below which something is kept."""
+        return self._pins.named(PARTIAL + self._label)
+
+    def projects(self) -> set[str]:
+        """Return the projects in use."""
+        store = self._archives.store
+        names = {name for root in self.roots() for name in _stored_entries(store, root)}
+        return names - {PAGE, FILE_LIST}
+
+    def _hold(self, root: CID) -> None:
+        with _unless_unwritable():
+            if root not in self.roots():
+                self._pins.add(root, PARTIAL + self._label)
+
+    def _keep_file(self, folder: CID, filename: str) -> bytes:
+        """Store and return a small file; nothing if there is none, or if it is too large."""
+        with contextlib.suppress(NoLink):
+            cid = dag.resolve(self.blocks, folder, [filename]).cid
+            if files.size(self.blocks, cid) <= MAX_PAGE:
+                return b"".join(files.read(self.blocks, cid))
+        return b""
+
+    def _keep_archive(self, folder: CID, file: File) -> None:
+        archives, sha256 = self._archives, file.sha256 or ""
+        whole = archives.files.find(sha256, file.filename) if sha256 else None
+        if archives.find(sha256) is None:
+            if whole is None:
+                return
+            if self._add_archives:
+                archives.add(sha256, split=False)
+        dag.resolve(self.blocks, folder, [file.filename])
+        if file.core_metadata is None:
+            return
+        wanted = dag.resolve(self.blocks, folder, [f"{file.filename}.metadata"]).cid
+        if whole is not None and not archives.store.has(wanted):
+            # The publisher may be gone by now, and the wheel has the same bytes.
+            with contextlib.suppress(NotAWheel, OSError):
+                data = read_wheel_metadata(file.filename, whole)
+                if put_file(MemoryBlockstore(), data).cid == wanted:
+                    put_file(archives.store, data)
+        self._keep_file(folder, f"{file.filename}.metadata")
+
+
+def release(archives: Archives, label: str, *, only_whole: bool = False) -> None:
+    """Leave what is kept of an index to garbage collection."""
+    for prefix in (WHOLE,) if only_whole else (WHOLE, PARTIAL, IMPORTED):
+        Pins(archives.store).clear(prefix + label)
+
+
+def fetch_dag(
+    archives: Archives,
+    network: Blockstore | None,
+    root: CID,
+    base: CID | None = None,
+    *,
+    stop: Callable[[], bool] = lambda: False,
+    progress: Callable[[int, int], object] = lambda _, __: None,
+) -> bool:
+    """Store all blocks below `root` that the home lacks; return False if `stop` ended that.
+
+    `base` is an earlier version that is stored completely: what it shares with `root` is skipped.
+    `progress` gets the total bytes as the root states them, and those seen so far. What was fetched
+    before an error stays, for the next try. Raises IpfsError.
+    """
+    store, seen, total, done = archives.store, set[CID](), 0, 0
+    stack: list[tuple[CID, CID | None]] = [(root, base)]
+
+    def read(cid: CID) -> tuple[bytes, bool]:
+        # Leaves inside other archives do not count: those may be removed later, or be private.
+        is_stored = inline(cid) is not None or store.has(cid)
+        return dag.get(store if is_stored or network is None else network, cid), is_stored
+
+    with ThreadPoolExecutor(AT_ONCE, "fetch") as threads, contextlib.ExitStack() as ending:
+        batch = Batch(store)
+        ending.callback(batch.flush)
+        while stack and not stop():
+            step: dict[CID, CID | None] = {}
+            while stack and len(step) < 2 * AT_ONCE:
+                cid, old = stack.pop()
+                if archive := archives.published_as(cid):
+                    done += archive.size
+                elif cid not in seen and cid != old:
+                    seen.add(cid)
+                    step[cid] = old
+            for cid, (data, is_stored) in zip(step, threads.map(read, step), strict=True):
+                if not is_stored:
+                    _check_space(archives)
+                    batch.add(Block(cid, data))
+                stack += _pairs(store, cid, data, step[cid])
+                total, done = total or _stated_size(cid, data), done + len(data)
+            progress(total, min(done, total))
+    return not stack
+
+
+def _check_space(archives: Archives) -> None:
+    space = shutil.disk_usage(archives.store.folder)
+    if space.free < min(SPARE, space.total // 10):
+        raise Unwritable(f"the disk is nearly full: {space.free / 2**20:,.0f} MiB are free")
+
+
+def _stated_size(cid: CID, data: bytes) -> int:
+    links = dagpb.decode(data).links if cid.codec == DAG_PB else ()
+    return len(data) + sum(link.tsize for link in links)
+
+
+def _pairs(
+    store: Blockstore, cid: CID, data: bytes, old: CID | None
+) -> Iterable[tuple[CID, CID | None]]:
+    """Return the children of a block, each with the child of the same name in its old version."""
+    if old is None or not cid.codec == old.codec == DAG_PB or not store.has(old):
+        return [(child, None) for child in dag.children(cid, data)]
+    before = {link.name: link.cid for link in dagpb.decode(store.get(old)).links}
+    return [(link.cid, before.get(link.name)) for link in dagpb.decode(data).links]
+
+
+def _stored_entries(store: Blockstore, root: CID) -> Iterator[str]:
+    """Yield the names in a directory whose first block is stored, reading only stored shards."""
+    stack, seen = [root], set[CID]()
+    while stack:
+        cid = stack.pop()
+        if cid in seen:
+            continue
+        seen.add(cid)
+        with contextlib.suppress(IpfsError):
+            entry = dag.load(store, cid)
+            prefix = hamt.digits(hamt.width(entry)) if entry.kind is Kind.HAMT else 0
+            for link in entry.links:
+                if link.name[prefix:] and store.has(link.cid):
+                    yield link.name[prefix:]
+                elif prefix and not link.name[prefix:]:
+                    stack.append(link.cid)
+
+
+@contextlib.contextmanager
+def _unless_unwritable() -> Iterator[None]:
+    try:
+        yield
+    except (Unwritable, Unavailable) as error:
+        log.warning("cannot keep a followed index: %s", error, extra={"cause": "keeping an index"})

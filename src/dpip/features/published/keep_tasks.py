@@ -1,0 +1,98 @@
+"""The background tasks of a node that keep its followed indexes; `keep.py` says what is kept."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from concurrent.futures import Future, wait
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dpip.features.published.indexes import Subscription
+from dpip.features.published.reading import keep_whole
+from dpip.features.published.subscribed import NoHead
+from dpip.ipfs.errors import IpfsError
+from dpip.ipfs.gateway.client import in_thread
+from dpip.simple.repository import UpstreamInvalid
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.features.published.followed import FollowedIndexes
+    from dpip.features.published.keep import Keeper
+    from dpip.ipfs.cid import CID
+    from dpip.store.catalog.file_records import FileRecord
+
+    Current = Callable[[], FollowedIndexes]
+    Stop = Callable[[], bool]
+
+log = logging.getLogger(__name__)
+KEEP_INTERVAL = 0.25
+"""Seconds between checks for new heads and downloads. The publisher may leave at any time."""
+RETRY_INTERVAL = 30.0
+STOP_TIMEOUT = 5.0
+
+
+class Keeping:
+    """Brings what is kept up to date after each new head and each download."""
+
+    def __init__(self) -> None:
+        self._downloaded: set[str] = set()
+        self._done: dict[Keeper, tuple[CID, float]] = {}
+        """The root that was kept last, and when to try again."""
+        self._working: dict[bool, Future[None]] = {}
+        self._is_closed = False
+
+    async def note_download(self, record: FileRecord) -> None:
+        """Take note of a new archive."""
+        if self._done:
+            self._downloaded.add(record.project)
+
+    async def keep_used(self, current: Current) -> None:
+        """Keep the projects that are in use. Failures are logged, and tried again later."""
+        names, self._downloaded = self._downloaded, set()
+        await self._for_each(current, partial(self._keep_used, names=names), whole=False)
+
+    async def keep_whole(self, current: Current) -> None:
+        """Keep the indexes that are to be stored whole. Raises DpipError."""
+        await self._for_each(current, keep_whole, whole=True)
+
+    def close(self) -> None:
+        """Stop, and wait for the current steps unless a silent gateway holds them up."""
+        self._is_closed = True
+        wait(self._working.values(), STOP_TIMEOUT)
+
+    async def _for_each(
+        self, current: Current, keep: Callable[[Keeper, CID, Stop], None], *, whole: bool
+    ) -> None:
+        following = current()
+
+        def stop() -> bool:
+            return self._is_closed or current() is not following
+
+        def work() -> None:
+            for text, index in zip(
+                following.settings.followed_indexes, following.indexes, strict=True
+            ):
+                if index.keeper and not stop() and (not whole or Subscription.parse(text).keep):
+                    with contextlib.suppress(NoHead, UpstreamInvalid):
+                        keep(index.keeper, index.root(), stop)
+
+        self._working[whole] = in_thread(work)
+        await asyncio.wrap_future(self._working[whole])
+
+    def _keep_used(self, keeper: Keeper, root: CID, stop: Stop, names: set[str]) -> None:
+        done, retry_at = self._done.get(keeper, (None, 0.0))
+        try:
+            if done != root or time.monotonic() > retry_at:
+                self._done[keeper] = root, float("inf")
+                keeper.follow(root, stop)
+            elif names:
+                for name in names & keeper.projects():
+                    keeper.keep_files(root, name)
+        except IpfsError as error:
+            self._done[keeper] = root, time.monotonic() + RETRY_INTERVAL
+            extra = {"cause": "keeping an index"}
+            log.warning("cannot keep the index at %s yet: %s", root, error, extra=extra)

@@ -1,0 +1,284 @@
+"""The setting `kubo`: an IPFS daemon (Kubo) holds what the home holds.
+
+That is its archives, its pins, and its published and followed indexes. The daemon never gets
+private packages or those of other indexes, nor anything that links to one, because it shares its
+content with everybody. If upstream needs a login, it gets only the archives of published indexes.
+Commands update it before they report, and a node whenever the home changes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import sys
+import threading
+import time
+from typing import TYPE_CHECKING
+from urllib.parse import unquote
+
+from filelock import FileLock, Timeout
+
+from dpip.base.errors import DpipError, UsageError
+from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.cache.sharing import UpstreamSharing
+from dpip.client.ipc.process import read_record
+from dpip.features.published.indexes import PUBLISHED, UNFINISHED, Subscription, ipns_names
+from dpip.features.published.ipfs_content import keys, records
+from dpip.features.published.keep import WHOLE
+from dpip.home import Home
+from dpip.ipfs.addresses import server_url
+from dpip.ipfs.cid import RAW, inline
+from dpip.ipfs.disk.archives import PIN
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
+from dpip.ipfs.disk.pins import PARTIAL, Pins
+from dpip.ipfs.errors import InvalidArgument, IpfsError, NotFound
+from dpip.ipfs.kubo.blockstore import KuboBlockstore
+from dpip.ipfs.kubo.engine import Holdings, KuboEngine
+from dpip.ipfs.kubo.follow import NameFollower
+from dpip.ipfs.kubo.rpc import Kubo
+from dpip.ipfs.names.keys import parse_name
+from dpip.ipfs.names.keystore import SELF
+from dpip.ipfs.unixfs import dag
+from dpip.ipfs.wrappers import FailoverBlockstore
+from dpip.store.content_store import ipfs_errors, opened
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.settings import Settings
+
+SYNC_INTERVAL = 1.0
+"""Seconds between a node's checks whether the home or the daemon's repository has changed."""
+FULL_INTERVAL = 3600.0
+"""Seconds after which everything is compared anyway, and IPNS records are published again."""
+REST = 5
+"""After a sync, a node rests for this many times its duration, but at most `LONGEST_REST`."""
+LONGEST_REST = 30.0
+_LOGIN = re.compile(r"(?<=://)([^/]*)@")
+
+
+class KuboUnavailable(DpipError):
+    """The IPFS daemon does not answer, or does not accept the content of the home."""
+
+    slug = "kubo-unavailable"
+    side = "theirs"
+    default_hint = (
+        "start the IPFS daemon, or check the setting kubo; a running node then updates it"
+    )
+
+
+def client(settings: Settings) -> Kubo:
+    """Return a client for the daemon. Raises UsageError for an invalid address."""
+    # Not `split_credentials`: a token and a user with an empty password differ by the colon.
+    found = _LOGIN.search(settings.kubo)
+    try:
+        url = server_url(_LOGIN.sub("", settings.kubo)).removesuffix("/api/v0")
+    except InvalidArgument as error:
+        raise UsageError(f"setting kubo: {error}") from None
+    return Kubo(url, authorization=unquote(found[1]) if found else None)
+
+
+def update_daemon(settings: Settings, done: str) -> None:
+    """Bring the daemon up to date after a command, if there is one. The home must not be open.
+
+    `done` says what the command did in the home. Raises KuboUnavailable, unless a node is running
+    and will catch up: then it is a warning.
+    """
+    if not settings.kubo:
+        return
+    with Databases(settings.home) as databases, opened(settings.home) as archives:
+        try:
+            with contextlib.closing(KuboConnection(settings, databases, archives)) as daemon:
+                daemon.sync()
+        except KuboUnavailable as error:
+            error.message = f"{done}, but {error.message}"
+            if read_record(settings.home) is None:
+                raise
+            sys.stderr.write(f"warning: {error.message}; the node keeps trying\n")
+
+
+class KuboConnection:
+    """The connection of a home to the daemon."""
+
+    def __init__(self, settings: Settings, databases: Databases, archives: Archives) -> None:
+        self._settings = settings
+        self._databases = databases
+        self._archives = archives
+        self._kubo = client(settings)
+        self._sharing = UpstreamSharing(settings)
+        with ipfs_errors():
+            owner = keys(settings).get(SELF).name.encode("k")[-12:]
+        self._engine = KuboEngine(self._kubo, ArchiveBlockstore(archives), owner)
+        self._names: list[str] = []
+        self._follower = NameFollower(self._kubo, (), records(settings))
+        self._syncing = threading.Lock()
+        self._is_closed = False
+        self._synced: object = None
+        self._rest_until = self._full_at = 0.0
+
+    def with_fallback(self, blocks: Blockstore) -> Blockstore:
+        """Return a blockstore that also reads from the daemon."""
+        return FailoverBlockstore([blocks, KuboBlockstore(self._kubo)])
+
+    def follow(self, settings: Settings) -> None:
+        """Follow the IPNS names of these settings over PubSub."""
+        self._settings = settings
+        if self._names != (names := ipns_names(settings.followed_indexes)):
+            self._follower.stop()
+            self._names, self._follower = names, NameFollower(self._kubo, names, records(settings))
+            self._follower.start()
+
+    @property
+    def problem(self) -> str:
+        """Why names cannot be followed; empty if they can."""
+        return self._follower.problem
+
+    def sync(self, *, if_due: bool = False) -> None:
+        """Make the daemon hold what the home holds. Raises KuboUnavailable.
+
+        With `if_due`, only if something has changed and no command is at it.
+        """
+        lock = FileLock(Home(self._settings.home).kubo_lock, timeout=0 if if_due else -1)
+        try:
+            with self._syncing, contextlib.suppress(Timeout), lock:
+                if not self._is_closed and (not if_due or self._is_due()):
+                    self._sync()
+        except IpfsError as error:
+            raise KuboUnavailable(f"the IPFS daemon is not up to date: {error}") from None
+
+    def close(self) -> None:
+        """Stop a running sync, and wait for its end."""
+        self._engine.stop()
+        self._follower.stop()
+        with self._syncing:
+            self._is_closed = True
+        self._kubo.close()
+
+    def _is_due(self) -> bool:
+        if time.monotonic() < self._rest_until:
+            return False
+        if not self._engine.is_known() or time.monotonic() > self._full_at:
+            self._engine.forget()
+            self._synced, self._full_at = None, time.monotonic() + FULL_INTERVAL
+        return self._state() != self._synced
+
+    def _sync(self) -> None:
+        began, state = time.monotonic(), self._state()
+        self._engine.sync(self._holdings())
+        self._synced, now = state, time.monotonic()
+        self._rest_until = now + min(LONGEST_REST, REST * (now - began))
+
+    def _state(self) -> object:
+        """Return a value that is cheap to get, and changes whenever the holdings do."""
+        rules = (
+            self._databases.routes(),
+            self._sharing.is_restricted(),
+            self._settings.followed_indexes,
+        )
+        return self._archives.store.version(), self._records(), rules
+
+    def _records(self) -> tuple[dict[str, bytes], dict[str, bytes]]:
+        """Return the valid IPNS records of the home's keys, and of followed indexes."""
+
+        def valid(names: Iterable[str]) -> dict[str, bytes]:
+            found = {}
+            for name in names:
+                with contextlib.suppress(NotFound):
+                    record = records(self._settings).get(parse_name(name))
+                    if record.expires > time.time_ns():
+                        found[name] = record.raw
+            return found
+
+        own = (key.name.encode("k") for _, key in keys(self._settings))
+        return valid(own), valid(ipns_names(self._settings.followed_indexes))
+
+    def _holdings(self) -> Holdings:
+        content = _PublicContent(self._databases, self._archives, self._sharing.is_restricted())
+        pins: list[CID] = []
+        indexes: dict[str, list[CID]] = {}
+        for pin in Pins(self._archives.store):
+            if pin.name == PIN or pin.name.endswith(UNFINISHED):
+                continue
+            if pin.name.startswith(PARTIAL):
+                if content.add_part(pin.cid):
+                    indexes.setdefault(pin.name.removeprefix(PARTIAL), []).append(pin.cid)
+            elif pin.name.startswith(PUBLISHED):
+                # A publication leaves out private packages itself.
+                pins.append(pin.cid)
+                indexes.setdefault(pin.name.removeprefix(PUBLISHED), []).insert(0, pin.cid)
+            elif content.is_shareable(pin.cid):
+                pins.append(pin.cid)
+                if pin.name.startswith(WHOLE):
+                    indexes.setdefault(pin.name.removeprefix(WHOLE), []).append(pin.cid)
+        for followed in map(Subscription.parse, self._settings.followed_indexes):
+            head = followed.path(self._settings.home)
+            indexes.get(followed.label, []).sort(key=lambda root: f"/ipfs/{root}" != head)
+        return Holdings(
+            [*pins, *content.archives()],
+            {name: list(dict.fromkeys(roots)) for name, roots in indexes.items()},
+            content.parts,
+            content.linked,
+            *self._records(),
+        )
+
+
+class _PublicContent:
+    """Selects the content of a home that everybody may have: no archive if `is_restricted`."""
+
+    def __init__(self, databases: Databases, archives: Archives, is_restricted: bool) -> None:
+        self._is_restricted = is_restricted
+        self._archives = archives
+        self._store = archives.store
+        self._private = PrivateFiles.of(databases, archives)
+        self._private.scan_blocks()
+        self.parts: list[CID] = []
+        self.linked: set[CID] = set()
+
+    def archives(self) -> list[CID]:
+        """Return the roots of the public archives."""
+        listing = self._archives.listing()
+        return [one.root for one in listing if not self._is_private(one.sha256)]
+
+    def _is_private(self, sha256: str) -> bool:
+        return self._is_restricted or self._private.is_private(sha256)
+
+    def add_part(self, root: CID) -> bool:
+        """Add the stored blocks below a root, down to the archives; return whether it is stored."""
+        stack = [root]
+        while stack:
+            cid = stack.pop()
+            if cid in self.linked:
+                continue
+            self.linked.add(cid)
+            if self._is_stored(cid) and not self._archives.published_as(cid):
+                self.parts.append(cid)
+                with contextlib.suppress(IpfsError):
+                    stack += self._children(cid)
+        return self._is_stored(root)
+
+    def is_shareable(self, root: CID) -> bool:
+        """Return whether a DAG is complete, and has nothing private."""
+        stack, seen, leaves = [root], set(), ArchiveBlockstore(self._archives)
+        while stack:
+            cid = stack.pop()
+            if cid in seen:
+                continue
+            seen.add(cid)
+            if archive := self._archives.published_as(cid):
+                if self._is_private(archive.sha256):
+                    return False
+            elif self._private.is_private_block(cid) or not (inline(cid) or leaves.has(cid)):
+                return False
+            else:
+                stack += self._children(cid)
+        return True
+
+    def _is_stored(self, cid: CID) -> bool:
+        return self._store.has(cid) and not self._private.is_private_block(cid)
+
+    def _children(self, cid: CID) -> list[CID]:
+        return [] if cid.codec == RAW else dag.children(cid, dag.get(self._store, cid))

@@ -1,0 +1,394 @@
+"""A followed index on top of upstream, so that following it takes nothing away.
+
+A published index lists only the files that its publisher has stored. So its page is merged with
+upstream's: the index decides about the files that it lists, upstream adds the others, and a file
+with two different hashes is refused. A yank by either side counts, or a stale index would bring
+back bad releases. A file on both pages keeps upstream's URL, which is the one for lock files; its
+bytes come from whichever of the two answers.
+
+Either side may be down. An outage must not undo what is known, so the last page of the index and
+the refused files are saved (`SavedListings`), and stand in for the side that does not answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import logging
+import time
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
+from urllib.parse import quote, unquote, urlsplit
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.cache.files.fetchers import FilesByUrl
+from dpip.cache.protocols import FilteringFetcher
+from dpip.features.published.subscribed import SCHEME, NoHead
+from dpip.ipfs.names.records import write_atomically
+from dpip.simple.client.index_client import Fetched
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.model import Project, versions_of
+from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.response import Validators
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.catalog.tombstones import QUARANTINED
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Mapping
+    from pathlib import Path
+
+    from dpip.cache.protocols import FileFetcher, PageFetcher
+    from dpip.features.published.subscribed import PublishedIndex
+    from dpip.simple.client.index_client import FileStream
+    from dpip.simple.model import ProjectEntry
+    from dpip.store.catalog.catalog import Catalog
+
+log = logging.getLogger(__name__)
+PAUSE = 60.0
+"""Seconds for which nobody waits for a publisher after a timeout."""
+MAX_REMEMBERED = 10_000
+CONFLICT = "hash mismatch: "
+_OUTAGE = "upstream is unavailable"
+"""Without a reason, a file that is left out would count as deleted upstream."""
+_MERGED = '"merged/'
+
+
+def merge(
+    listed: Project, upstream: Project, excluded: Mapping[str, str]
+) -> tuple[Project, dict[str, str]]:
+    """Return both pages as one, and the reasons for files left out: `excluded`, and conflicts."""
+    files, left_out = {file.filename: file for file in upstream.files}, dict(excluded)
+    for ours in listed.files:
+        name = ours.filename
+        if left_out.get(name) == _OUTAGE:
+            del left_out[name]
+        elif name in left_out:
+            continue
+        theirs = files.setdefault(name, ours)
+        if conflict := _conflict(ours.hashes, theirs.hashes):
+            del files[name]
+            left_out[name] = conflict
+        else:
+            files[name] = msgspec.structs.replace(
+                theirs,
+                hashes=ours.hashes | theirs.hashes,
+                size=theirs.size or ours.size,
+                requires_python=ours.requires_python,
+                yanked=theirs.yanked if ours.yanked is None else ours.yanked,
+            )
+    versions = dict.fromkeys([*upstream.versions, *versions_of(files.values())])
+    page = replace(upstream, files=tuple(files.values()), versions=tuple(versions))
+    if listed.status == QUARANTINED:
+        page = replace(page, status=listed.status, status_reason=listed.status_reason)
+    return page, left_out
+
+
+def _conflict(ours: Mapping[str, str], theirs: Mapping[str, str]) -> str | None:
+    for algorithm in sorted(ours.keys() & theirs.keys(), reverse=True):
+        listed, upstream = ours[algorithm].lower(), theirs[algorithm].lower()
+        if listed != upstream:
+            return f"{CONFLICT}followed index {listed[:128]!r}, upstream {upstream[:128]!r}"
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class IndexListing:
+    """The page of a followed index, its ETag, and the reasons for its refused files by name."""
+
+    page: Project
+    etag: str
+    refused: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def prefix(self) -> str:
+        """The start of the ETag of pages that were merged with this one; upstream's follows."""
+        return f"{_MERGED}{quote(self.etag, safe='')}/"
+
+
+class SavedListings:
+    """The last known listings of a followed index, one file for each requested project."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+
+    def get(self, name: str) -> IndexListing | None:
+        """Return the listing of a project, or None."""
+        return self._read(self._path(name))
+
+    def put(self, name: str, listing: IndexListing | None) -> None:
+        """Save or remove the listing of a project. A full disk is no error for the client."""
+        try:
+            if listing is None:
+                self._path(name).unlink(missing_ok=True)
+            else:
+                write_atomically(self._path(name), msgspec.json.encode(listing))
+        except OSError as error:
+            log.warning("cannot save the followed page of %s: %s", name, error)
+
+    def refused(self) -> dict[str, str]:
+        """Return the reasons for all refused files, by file name."""
+        listings = filter(None, map(self._read, self._folder.glob("*.json")))
+        return dict(sorted(item for listing in listings for item in listing.refused.items()))
+
+    def _path(self, name: str) -> Path:
+        return self._folder / f"{hashlib.sha256(name.encode()).hexdigest()[:32]}.json"
+
+    def _read(self, path: Path) -> IndexListing | None:
+        try:
+            return msgspec.json.decode(path.read_bytes(), type=IndexListing)
+        except (OSError, msgspec.MsgspecError):
+            return None
+
+
+class PublisherTimeout:
+    """Limits the wait for a publisher, so that a silent one delays one request, not each."""
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self._paused_until = 0.0
+
+    @contextlib.asynccontextmanager
+    async def __call__(self) -> AsyncIterator[None]:
+        """Raises UpstreamUnavailable if the block takes too long, or one did recently."""
+        silent = UpstreamUnavailable("the publisher does not respond")
+        if time.monotonic() < self._paused_until:
+            raise silent
+        try:
+            async with asyncio.timeout(self._seconds):
+                yield
+        except TimeoutError:
+            self._paused_until = time.monotonic() + PAUSE
+            raise silent from None
+
+
+class ClosedPages:
+    """A closed index as a PageFetcher that notices an outage, although its pages are kept here.
+
+    During an outage the node lists only the files that it has, so that installers choose those.
+    """
+
+    def __init__(self, index: PublishedIndex, timeout: PublisherTimeout) -> None:
+        self._index = index
+        self._timeout = timeout
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return a page. Raises UpstreamUnavailable for a known one whose files are cut off."""
+        fetched = await self._index.fetch(name, known)
+        if fetched.project is None and (missing := await self._index.missing_file(name)):
+            async with self._timeout():
+                await self._index.check_reachable(missing)
+        return fetched
+
+    def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the names of the index."""
+        return self._index.projects()
+
+
+class MergedPages:
+    """A PageFetcher: `index` merged with `upstream`, which may contain further followed indexes."""
+
+    def __init__(
+        self,
+        index: PageFetcher,
+        upstream: PageFetcher,
+        saved: SavedListings,
+        catalog: Catalog,
+        timeout: PublisherTimeout,
+    ) -> None:
+        self._index = index
+        self._upstream = upstream
+        self._saved = saved
+        self._catalog = catalog
+        self._timeout = timeout
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return the merged page, or that neither side has changed."""
+        listing = await self._listing_in_time(name)
+        try:
+            fetched = await self._upstream.fetch(name, _upstream_validators(known, listing))
+        except (ProjectNotFound, UpstreamUnavailable) as error:
+            # Only the index can help now, however long it takes.
+            try:
+                listing = listing or await self._listing(name)
+            except NoHead as no_head:
+                error.message += f"; and {no_head.message}"
+                error.hint, error.args = no_head.hint, (error.message,)
+            if listing is None:
+                raise
+            fetched = Fetched(Project(name), Validators())
+            if isinstance(error, UpstreamUnavailable):
+                if _upstream_validators(known, listing) is not None:
+                    # The stored page has this listing, and is served as in any outage.
+                    raise
+                fetched = await asyncio.to_thread(self._available, name, listing)
+        return await self._merged(name, listing, fetched)
+
+    async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
+        """Treat a page from a peer like one from upstream."""
+        if isinstance(self._upstream, FilteringFetcher):
+            fetched = await self._upstream.filter_page(name, fetched)
+        return await self._merged(name, await self._listing_in_time(name), fetched)
+
+    def is_current(self, etag: str | None) -> bool:
+        """Return whether upstream's part of a page was filtered by the current rules."""
+        if etag and etag.startswith(_MERGED):
+            etag = _upstream_etag(etag)
+        return not isinstance(self._upstream, FilteringFetcher) or self._upstream.is_current(etag)
+
+    async def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the names of both sides; a name may appear twice."""
+        with contextlib.suppress(UpstreamUnavailable, UpstreamInvalid):
+            async for entry in self._index.projects():
+                yield entry
+        async for entry in self._upstream.projects():
+            yield entry
+
+    async def _listing_in_time(self, name: str) -> IndexListing | None:
+        try:
+            async with self._timeout():
+                return await self._listing(name)
+        except NoHead:
+            return None
+        except (UpstreamUnavailable, UpstreamInvalid) as error:
+            extra = {"cause": f"followed index: {error.slug}"}
+            log.warning("cannot read %s from a followed index: %s", name, error, extra=extra)
+            return await asyncio.to_thread(self._saved.get, name)
+
+    async def _listing(self, name: str) -> IndexListing | None:
+        """Read and save the page of the index; None if it has no such project. Raises NoHead."""
+        saved, listing = await asyncio.to_thread(self._saved.get, name), None
+        with contextlib.suppress(ProjectNotFound):
+            fetched = await self._index.fetch(name, Validators(saved.etag) if saved else None)
+            if fetched.project is None:
+                return saved
+            refused = saved.refused if saved else {}
+            listing = IndexListing(fetched.project, fetched.validators.etag or "", refused)
+        if listing != saved:
+            await asyncio.to_thread(self._saved.put, name, listing)
+        return listing
+
+    async def _merged(self, name: str, listing: IndexListing | None, fetched: Fetched) -> Fetched:
+        if listing is None:
+            return fetched
+        etag = f'{listing.prefix}{quote(fetched.validators.etag or "", safe="")}"'
+        validators = Validators(etag, sender=fetched.validators.sender)
+        if fetched.project is None:
+            return replace(fetched, validators=validators)
+        page, left_out = merge(listing.page, fetched.project, fetched.left_out)
+        refused = {file: why for file, why in left_out.items() if why.startswith(CONFLICT)}
+        if refused != listing.refused:
+            for filename, reason in refused.items():
+                log.error("%s is refused: %s", filename, reason)
+            await asyncio.to_thread(self._saved.put, name, replace(listing, refused=refused))
+        return replace(fetched, project=page, validators=validators, left_out=left_out)
+
+    def _available(self, name: str, listing: IndexListing) -> Fetched:
+        """Return upstream's files on the stored page that this node or the publisher has."""
+        record, page = self._catalog.page_record(name), self._catalog.project(name)
+        if record is None or record.source != DEFAULT_SOURCE or page is None:
+            return Fetched(Project(name), Validators(), listing.refused, stale=True)
+        listed = {file.filename for file in listing.page.files}
+        stored = self._catalog.stored_keys(file.sha256 for file in page.files if file.sha256)
+        files = tuple(
+            file
+            for file in page.files
+            if (file.filename in listed or file.sha256 in stored)
+            and not file.url.startswith(SCHEME)
+        )
+        hidden = {file.filename for file in page.files} - {file.filename for file in files}
+        left_out = dict.fromkeys(hidden, _OUTAGE) | listing.refused
+        page = replace(page, files=files, versions=(), last_serial=record.serial)
+        return Fetched(page, Validators(sender=record.sender), left_out, stale=True)
+
+
+def _upstream_validators(
+    known: Validators | None, listing: IndexListing | None
+) -> Validators | None:
+    """Return the validators for upstream; None if its whole page is needed for a new merge."""
+    if listing is None:
+        # The ETag of a merged page matches none of upstream's.
+        return known
+    if known is None or not known.etag or not known.etag.startswith(listing.prefix):
+        return None
+    return Validators(_upstream_etag(known.etag), sender=known.sender)
+
+
+def _upstream_etag(merged: str) -> str | None:
+    return unquote(merged.removesuffix('"').rpartition("/")[2]) or None
+
+
+class MergedFiles(FilesByUrl):
+    """A FileFetcher that downloads upstream's files from the publisher if it lists them, too."""
+
+    def __init__(
+        self,
+        index: FileFetcher,
+        upstream: FileFetcher,
+        saved: SavedListings,
+        timeout: PublisherTimeout,
+    ) -> None:
+        self._index = index
+        self._upstream = upstream
+        self._saved = saved
+        self._timeout = timeout
+        self._tried: set[str] = set()
+
+    def fetcher_for_url(self, url: str) -> FileFetcher:
+        """Return upstream: metadata and ranges cannot be checked against the hash of the file."""
+        del url
+        return self._upstream
+
+    @contextlib.asynccontextmanager
+    async def open_file(
+        self, url: str, *, offset: int = 0, known: Validators | None = None
+    ) -> AsyncIterator[FileStream]:
+        """Open a file at the publisher, or else upstream.
+
+        A second request means that the transfer broke off or had wrong bytes, so it goes to
+        upstream first.
+        """
+        copy = await asyncio.to_thread(self.published_url, url)
+        async with contextlib.AsyncExitStack() as stack:
+            enter, stream = stack.enter_async_context, None
+            if copy is not None and self._is_first_try(copy):
+                with contextlib.suppress(DpipError):
+                    async with self._timeout():
+                        stream = await enter(self._index.open_file(copy, offset=offset))
+            if stream is None:
+                try:
+                    stream = await enter(self._upstream.open_file(url, offset=offset, known=known))
+                except DpipError:
+                    if copy is None:
+                        raise
+                    stream = await enter(self._index.open_file(copy, offset=offset))
+            yield stream
+
+    async def available(self, project: str, catalog: Catalog) -> set[str]:
+        """Return the hashes of a project's files that are not stored, if the publisher answers."""
+        listing = await asyncio.to_thread(self._saved.get, project)
+        urls = {f.sha256: f.url for f in listing.page.files if f.sha256} if listing else {}
+        missing = urls.keys() - await asyncio.to_thread(catalog.stored_keys, urls)
+        if missing:
+            with contextlib.suppress(DpipError):
+                async with self._timeout():
+                    await self._index.read_tail(urls[min(missing)], 1)
+                return missing
+        return set()
+
+    def _is_first_try(self, url: str) -> bool:
+        is_first = url not in self._tried
+        if len(self._tried) >= MAX_REMEMBERED:
+            self._tried.clear()
+        self._tried.add(url)
+        return is_first
+
+    def published_url(self, url: str) -> str | None:
+        """Return the publisher's URL for a file of upstream, if it lists the file. Blocks."""
+        filename = unquote(urlsplit(url).path.rpartition("/")[2])
+        listing = self._saved.get(project_from_filename(filename) or "")
+        if listing is None or url.startswith(SCHEME) or filename in listing.refused:
+            return None
+        return next((f.url for f in listing.page.files if f.filename == filename), None)

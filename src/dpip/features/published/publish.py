@@ -1,0 +1,371 @@
+"""Publish an index: changed projects become a new root directory, and a signed head points at it.
+
+`Publisher` stores the state of one published index in an SQLite file: the CID of each project, the
+leaves of the root page, and the head (root, sequence and signed record). It is written *after* the
+blocks are in the store.
+
+Changes are processed in batches, each committed with its cursor and the names that the root lacks.
+A last transaction adds these to the root and signs it. So a killed publication never leaves a
+broken head, and the first publication of a large index can be resumed. Names are added to the root
+in the order of their hash, some thousands at a time: each part of the HAMT is loaded only once, and
+memory does not grow with the index.
+
+The sequence is stored before a record is published, so that no two roots share one. A renewal keeps
+it: a machine that was left running must not undo a later publication on another one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+from dataclasses import dataclass
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from dpip.cache.files.archive_metadata import NotAWheel, read_wheel_metadata
+from dpip.features.published import tree
+from dpip.features.published.tree import PAGE, PROFILE, PublishedFile, RootPage, write_project
+from dpip.home import PUBLISHED_INDEX_FORMAT
+from dpip.ipfs.cid import CID, RAW
+from dpip.ipfs.codecs import dagpb
+from dpip.ipfs.database import DatabaseFormat
+from dpip.ipfs.names import ipns
+from dpip.ipfs.unixfs import hamt
+from dpip.ipfs.unixfs.directory import Directory
+from dpip.ipfs.wrappers import BufferedBlockstore
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.sqlite import open_database
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from pathlib import Path
+
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.codecs.dagpb import Link
+    from dpip.ipfs.disk.archives import Archive, Archives
+    from dpip.ipfs.names.keys import PrivateKey
+    from dpip.simple.model import File, Project
+    from dpip.store.catalog.catalog import Catalog
+
+
+TTL = 60 * ipns.SECOND
+STEP = 1000
+"""Changes per transaction."""
+LOADED = 4096
+"""Names added to the root directory between two writes."""
+
+_DDL = """
+CREATE TABLE IF NOT EXISTS published (
+  name TEXT PRIMARY KEY, cid BLOB NOT NULL, tsize INTEGER NOT NULL, source TEXT NOT NULL
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS pending (
+  name TEXT PRIMARY KEY, listed INTEGER NOT NULL
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS head (
+  one INTEGER PRIMARY KEY CHECK (one = 1), root BLOB, sequence INTEGER NOT NULL, record BLOB,
+  cursor TEXT NOT NULL
+);
+INSERT OR IGNORE INTO head VALUES (1, NULL, 0, NULL, '');
+CREATE TABLE IF NOT EXISTS lifetime (
+  one INTEGER PRIMARY KEY CHECK (one = 1), seconds REAL NOT NULL
+);
+"""
+FORMAT = DatabaseFormat(PUBLISHED_INDEX_FORMAT, lambda: _DDL + tree.DDL)
+
+
+_BY_SLOTS = """
+SELECT pending.name, cid, tsize FROM pending LEFT JOIN published USING (name)
+ORDER BY slots(pending.name)
+"""
+_CAME_OR_WENT = """
+SELECT pending.name FROM pending LEFT JOIN published USING (name)
+WHERE listed != (cid IS NOT NULL) ORDER BY pending.name
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class ProjectChange:
+    """A project to publish; `project` None removes it from the index.
+
+    `state` identifies the published content, so that unchanged projects are skipped.
+    """
+
+    name: str
+    state: str
+    project: Project | None
+    files: Mapping[str, PublishedFile]
+
+
+@dataclass(frozen=True, slots=True)
+class PublishedHead:
+    """The root directory of a published index, and the record that points at it."""
+
+    root: CID
+    record: ipns.Record
+
+
+class Publisher:
+    """Publishes one index. Not for concurrent use: the caller holds the index's lock.
+
+    `pin` is called with each root that garbage collection must keep, before the database refers to
+    it.
+    """
+
+    def __init__(
+        self,
+        state: Path,
+        store: Blockstore,
+        key: PrivateKey,
+        *,
+        pin: Callable[[CID], object] = lambda _: None,
+    ) -> None:
+        self._store = store
+        self._blocks = BufferedBlockstore(store)
+        self._key = key
+        self._pin = pin
+        # If the state is lost, the index is published again from the catalog's first change.
+        self._database, _ = open_database(state, FORMAT)
+        self._database.create_function("slots", 1, _slots, deterministic=True)
+
+    def close(self) -> None:
+        """Close the database."""
+        self._database.close()
+
+    @property
+    def name(self) -> CID:
+        """The IPNS name of the index."""
+        return self._key.name
+
+    def head(self) -> PublishedHead | None:
+        """Return the last published head, or None."""
+        root, record = self._row("SELECT root, record FROM head")
+        if root is None or record is None:
+            return None
+        return PublishedHead(CID(root), ipns.verify(record, self.name))
+
+    @property
+    def lifetime(self) -> int:
+        """Nanoseconds for which a head is valid. Once set, it applies to all later heads."""
+        (seconds,) = self._row("SELECT max(seconds) FROM lifetime")
+        return ipns.DEFAULT_LIFETIME if seconds is None else int(seconds * ipns.SECOND)
+
+    @lifetime.setter
+    def lifetime(self, nanoseconds: int) -> None:
+        self._database.execute("REPLACE INTO lifetime VALUES (1, ?)", (nanoseconds / ipns.SECOND,))
+
+    def cursor(self) -> str:
+        """Return the cursor of the last committed change."""
+        return str(self._row("SELECT cursor FROM head")[0])
+
+    def published_state(self, name: str) -> str | None:
+        """Return the `state` of a published project, or None if it is not published."""
+        row = self._database.execute("SELECT source FROM published WHERE name=?", (name,))
+        found = row.fetchone()
+        return str(found[0]) if found else None
+
+    def publish(
+        self,
+        changes: Iterable[ProjectChange],
+        now: int,
+        *,
+        cursor: Callable[[], str] | None = None,
+        above: int = 0,
+        only_changed: bool = False,
+    ) -> PublishedHead:
+        """Write the changes and sign a head, valid from `now` (nanoseconds since 1970).
+
+        Unchanged projects are skipped; without changes the head is only signed again. `cursor` is
+        called after each batch, and its result stored in the same transaction. `above` is the
+        highest known sequence: another home with the same key may have published. With
+        `only_changed`, an unchanged head is kept until it is due for renewal.
+        """
+        self._blocks = BufferedBlockstore(self._store)
+        steps = iter(changes)
+        while True:
+            with self._transaction():
+                if not self._step(steps, cursor):
+                    return self._finish(now, above, only_changed=only_changed)
+
+    def renew(self, now: int, above: int = 0) -> PublishedHead | None:
+        """Sign the head again if less than half of its lifetime is left, else return None."""
+        head = self.head()
+        if head is None or not ipns.republish_due(head.record, now, self.lifetime):
+            return None
+        # Pending changes of a killed publication wait for the next one.
+        return self._sign(head.root, now, max(head.record.sequence, above))
+
+    def _step(self, changes: Iterator[ProjectChange], cursor: Callable[[], str] | None) -> bool:
+        """Process a batch of changes; return whether there may be more."""
+        taken, part = 0, Directory(self._blocks, PROFILE)
+        for change in islice(changes, STEP):
+            taken += 1
+            link = self._add_change(change)
+            if link is not None:
+                part.set(change.name, link.cid, link.tsize)
+        if cursor is not None:
+            self._database.execute("UPDATE head SET cursor=?", (cursor(),))
+        if taken < STEP:
+            return False
+        self._flush_and_pin(part.write().cid)
+        return True
+
+    def _add_change(self, change: ProjectChange) -> Link | None:
+        """Mark a changed project as pending; return the link to its new directory, if any."""
+        published = self.published_state(change.name)
+        if published == (None if change.project is None else change.state):
+            return None
+        self._database.execute(
+            "INSERT OR IGNORE INTO pending VALUES (?,?)", (change.name, published is not None)
+        )
+        if change.project is None:
+            self._database.execute("DELETE FROM published WHERE name=?", (change.name,))
+            return None
+        link = write_project(self._blocks, change.project, change.files)
+        self._database.execute(
+            "REPLACE INTO published VALUES (?,?,?,?)",
+            (change.name, link.cid.raw, link.tsize, change.state),
+        )
+        return link
+
+    def _finish(self, now: int, above: int, *, only_changed: bool) -> PublishedHead:
+        """Add pending projects to the root, and sign it."""
+        (raw,) = self._row("SELECT root FROM head")
+        pending = self._database.execute("SELECT 1 FROM pending LIMIT 1").fetchone()
+        if raw is not None and pending is None:
+            if only_changed and (head := self.head()):
+                return self.renew(now) or head
+            return self._sign(CID(raw), now, self._next_sequence(now, above))
+        root = self._write_root(CID(raw) if raw is not None else None)
+        self._database.execute("DELETE FROM pending")
+        self._flush_and_pin(root)
+        return self._sign(root, now, self._next_sequence(now, above))
+
+    def _write_root(self, before: CID | None) -> CID:
+        directory = Directory(self._blocks, PROFILE)
+        if before is not None:
+            directory = self._load(before)
+        for number, (name, cid, tsize) in enumerate(self._database.execute(_BY_SLOTS), start=1):
+            if cid is not None:
+                directory.set(name, CID(cid), tsize)
+            elif directory.get(name) is not None:
+                directory.remove(name)
+            if number % LOADED == 0:
+                directory = self._load(directory.write().cid)
+        lines = RootPage(self._database, self._blocks)
+        lines.update(name for (name,) in self._database.execute(_CAME_OR_WENT))
+        page = lines.write()
+        directory.set(PAGE, page.cid, page.tsize)
+        return directory.write().cid
+
+    def _load(self, root: CID) -> Directory:
+        return Directory.load(self._blocks, root, PROFILE)
+
+    def _flush_and_pin(self, root: CID) -> None:
+        self._blocks.flush()
+        self._pin(root)
+
+    def _next_sequence(self, now: int, above: int) -> int:
+        return ipns.next_sequence(max(self._row("SELECT sequence FROM head")[0], above), now)
+
+    def _sign(self, root: CID, now: int, sequence: int) -> PublishedHead:
+        record = ipns.create(
+            self._key, f"/ipfs/{root}", sequence=sequence, expires=now + self.lifetime, ttl=TTL
+        )
+        self._database.execute(
+            "UPDATE head SET root=?, sequence=?, record=?", (root.raw, sequence, record.raw)
+        )
+        return PublishedHead(root, record)
+
+    @contextlib.contextmanager
+    def _transaction(self) -> Iterator[None]:
+        self._database.execute("BEGIN IMMEDIATE")
+        try:
+            yield
+        except BaseException:
+            self._database.execute("ROLLBACK")
+            raise
+        self._database.execute("COMMIT")
+
+    def _row(self, query: str) -> tuple[Any, ...]:
+        row: tuple[Any, ...] = self._database.execute(query).fetchone()
+        return row
+
+    def _rows(self, query: str, *values: str) -> list[tuple[Any, ...]]:
+        return self._database.execute(query, values).fetchall()
+
+
+def _slots(name: str) -> bytes:
+    """Return a sort key that orders names like the root's HAMT."""
+    return hamt.key(name).to_bytes(8, "big")
+
+
+def project_changes(
+    catalog: Catalog, archives: Archives, names: Iterable[str], is_private: Callable[[str], bool]
+) -> Iterator[ProjectChange]:
+    """Yield the current state of projects. Private, routed and empty ones are unpublished.
+
+    Archives are added to the block store first if necessary, to get their CID. Hashes that the
+    index does not give are taken from the catalog. Archives whose hash `is_private` are left out,
+    because a public page can list the hash of any file.
+    """
+    for name in names:
+        record, page = catalog.page_record(name), catalog.page(name)
+        is_removed = (
+            record is None or record.absent or record.source != DEFAULT_SOURCE or page is None
+        )
+        project = None if is_removed else catalog.project(name)
+        files = {} if project is None else _published_files(project, catalog, archives, is_private)
+        state = _identity(page.etag if page else "", files)
+        yield ProjectChange(name, state, project if files else None, files)
+
+
+def _published_files(
+    project: Project, catalog: Catalog, archives: Archives, is_private: Callable[[str], bool]
+) -> dict[str, PublishedFile]:
+    found: dict[str, PublishedFile] = {}
+    for file in project.files:
+        archive = _archive(file.sha256, file.filename, catalog, archives)
+        # In this order, because a private file is marked before it is stored.
+        if archive is not None and not is_private(archive.sha256):
+            metadata = _metadata(file, archive, catalog, archives) if file.is_wheel else None
+            found[file.filename] = PublishedFile(archive.root, tsize(archives, archive), metadata)
+    return found
+
+
+def _metadata(file: File, archive: Archive, catalog: Catalog, archives: Archives) -> bytes | None:
+    """Return a wheel's metadata: the stored one if the index gives a hash, else the wheel's."""
+    whole, stored = archives.whole(archive), catalog.metadata(archive.sha256)
+    if whole is None or (file.core_metadata and stored is not None):
+        return stored
+    try:
+        data = read_wheel_metadata(archive.filename, whole)
+    except NotAWheel:
+        return None
+    is_listed = (file.core_metadata or {}).get("sha256") == hashlib.sha256(data).hexdigest()
+    return data if is_listed or not file.core_metadata else None
+
+
+def _archive(
+    sha256: str | None, filename: str, catalog: Catalog, archives: Archives
+) -> Archive | None:
+    if sha256 is None or not archives.has(sha256):
+        return None
+    known = archives.find(sha256)
+    if known is not None or catalog.archive(sha256) is None:
+        return known
+    return archives.add(sha256) if archives.files.find(sha256, filename) else None
+
+
+def tsize(archives: Archives, archive: Archive) -> int:
+    """Return the total size of the blocks of a published file."""
+    if archive.root.codec == RAW:
+        return archive.size
+    block = archives.store.get(archive.root)
+    return len(block) + sum(link.tsize for link in dagpb.decode(block).links)
+
+
+def _identity(etag: str, files: dict[str, PublishedFile]) -> str:
+    digest = hashlib.sha256(etag.encode())
+    for filename in sorted(files):
+        digest.update(f"\0{filename}\0{files[filename].metadata is not None}".encode())
+    return digest.hexdigest()[:32]

@@ -1,0 +1,163 @@
+"""IPFS content for commands: from the home, else from followed gateways and the IPFS daemon."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.features.published import ipfs_content
+from dpip.features.published.indexes import Subscription
+from dpip.features.published.keep import Keeper, fetch_dag
+from dpip.features.published.refresh_heads import refresh, with_key
+from dpip.features.published.remotes import open_remotes
+from dpip.features.published.subscribed import IndexUnavailable
+from dpip.ipfs.addresses import gateway_url, parse_address
+from dpip.ipfs.errors import ContentMismatch, IpfsError, NotFound, Unavailable
+from dpip.ipfs.gateway.client import GatewayBlockstore
+from dpip.ipfs.gateway.content import ContentSource, resolve_names
+from dpip.ipfs.gateway.request import ContentPath
+from dpip.ipfs.names.dnslink import DnsLinks
+from dpip.ipfs.unixfs import dag
+from dpip.ipfs.wrappers import FailoverBlockstore
+from dpip.store.content_store import ipfs_errors
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.settings import Settings
+
+
+def split_gateways(text: str) -> tuple[str, tuple[str, ...]]:
+    """Return an IPFS address as `/ipfs/…` or `/ipns/…`, and the gateways that it names.
+
+    These follow an `@`, as in `dpip index use`. Raises InvalidPath and InvalidArgument.
+    """
+    given, _, gateways = text.partition("@")
+    if not gateways.startswith(("http://", "https://", "/ip4/", "/ip6/", "/dns")):
+        given, gateways = text, ""
+    address = parse_address(given)
+    urls = map(gateway_url, filter(None, gateways.split("+")))
+    path = f"/{address.kind}/{address.target}/{address.path}".rstrip("/")
+    return path, tuple(filter(None, (address.gateway, *urls)))
+
+
+@contextlib.contextmanager
+def open_network(settings: Settings, address: str) -> Iterator[Blockstore | None]:
+    """Yield the sources of the content at an address; None if there are none."""
+    followed = [url for text in settings.followed_indexes for url in Subscription.parse(text).urls]
+    if not (remotes := open_remotes(settings, [*split_gateways(address)[1], *followed])):
+        yield None
+        return
+    with contextlib.closing(GatewayBlockstore(remotes)) as network:
+        yield network
+
+
+@contextlib.contextmanager
+def opened(settings: Settings, address: str) -> Iterator[Blockstore]:
+    """Open the content of a home for reading an address. What it lacks is fetched, not stored."""
+    with ipfs_content.opened(settings) as local, open_network(settings, address) as network:
+        try:
+            yield local if network is None else FailoverBlockstore([local, network])
+        except Unavailable as error:
+            if network is None:
+                raise
+            raise IndexUnavailable(str(error), hint="") from None
+
+
+def fetch(
+    settings: Settings, archives: Archives, address: str, progress: Callable[[int, int], object]
+) -> CID:
+    """Store all content at an address, and return its CID. Raises IndexUnavailable and NoHead."""
+    local = ipfs_content.Content(archives)
+    with fetch_errors(address.partition("@")[0]), open_network(settings, address) as network:
+        store = local if network is None else FailoverBlockstore([local, network])
+        root = resolve(settings, store, address)
+        fetch_dag(archives, network, root, progress=progress)
+    return root
+
+
+def resolve(settings: Settings, store: Blockstore, address: str) -> CID:
+    """Return the CID at an IPFS address. Raises IpfsError and NoHead."""
+    text, gateways = split_gateways(address)
+    path = ContentPath.parse(text)
+    if path.mutable:
+        look_up(settings, path.root, gateways)
+    dns = None if settings.offline else DnsLinks(settings.dnslink_servers)
+    source = ContentSource(store, ipfs_content.records(settings), time.time_ns, dns)
+    root, segments, _ = resolve_names(source, path)
+    return dag.resolve(store, root, segments).cid
+
+
+def look_up(settings: Settings, name: str, gateways: tuple[str, ...] = ()) -> None:
+    """Store the newest record of an IPNS name or domain, if anybody can be asked for it.
+
+    Raises NoHead, unless a valid record is known.
+    """
+    try:
+        wanted = Subscription.parse(f"/ipns/{name}")
+    except UsageError:
+        return  # the caller says what is wrong with the name
+    followed = [
+        one for one in map(Subscription.parse, settings.followed_indexes) if one.is_same(wanted)
+    ]
+    gateways += tuple(url for one in followed for url in one.urls)
+    is_own = any(key.name.encode("k") == wanted.name for _, key in ipfs_content.keys(settings))
+    if settings.offline or is_own or not (gateways or settings.kubo):
+        return
+    wanted = replace(with_key(settings, wanted), gateways=gateways)
+    failure = refresh(replace(settings, followed_indexes=(str(wanted),))).get(wanted.label)
+    head = wanted.head(settings.home)
+    if failure is not None and (head is None or head.expires <= time.time_ns()):
+        raise failure
+
+
+@contextlib.contextmanager
+def fetch_errors(what: str) -> Iterator[None]:
+    """Convert the errors of fetching content that is to be stored."""
+    with ipfs_errors():
+        try:
+            yield
+        except (NotFound, Unavailable, ContentMismatch) as error:
+            raise IndexUnavailable(
+                f"cannot store all of {what}: {error}",
+                hint="name a gateway that has all of it: ADDRESS@URL",
+            ) from None
+
+
+def check_root(settings: Settings, followed: Subscription) -> None:
+    """Raise IndexUnavailable if neither the home nor a gateway has the known root of an index."""
+    path = followed.path(settings.home)
+    if path is None or not (followed.urls or settings.kubo):
+        return
+    with opened(replace(settings, followed_indexes=(str(followed),)), path) as store:
+        try:
+            dag.get(store, dag.split(path)[0])
+        except IpfsError as error:
+            raise IndexUnavailable(f"cannot read the index {followed.label}: {error}") from None
+
+
+def keep_index(
+    settings: Settings, followed: Subscription, progress: Callable[[int, int], object]
+) -> None:
+    """Store all of an index at its known root. Raises the errors of `keep_whole`."""
+    path = followed.path(settings.home) or ""
+    with ipfs_content.opened(settings) as local, open_network(settings, path) as network:
+        keeper = Keeper(followed.label, local, local, network, add_archives=False)
+        keep_whole(keeper, dag.split(path)[0], progress=progress)
+
+
+def keep_whole(
+    keeper: Keeper,
+    root: CID,
+    stop: Callable[[], bool] = lambda: False,
+    progress: Callable[[int, int], object] = lambda _, __: None,
+) -> None:
+    """Store all of an index. Raises IndexUnavailable, and the errors of the content store."""
+    with fetch_errors(f"the index at {root}"):
+        keeper.keep_all(root, stop, progress)

@@ -1,0 +1,83 @@
+"""Where the blocks and heads of other people's indexes come from: gateways and the IPFS daemon.
+
+Gateways are reached as upstream is: with pip's proxies and certificates, credentials, redirects,
+and another try after a temporary error.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.base.http.pip_config import connection_settings
+from dpip.base.http.transport import Request, Transport
+from dpip.base.http.urls import origin, without_credentials
+from dpip.features.published import kubo
+from dpip.ipfs.errors import Unavailable
+from dpip.ipfs.gateway.client import Answer, GatewayClient
+from dpip.ipfs.kubo.blockstore import KuboBlockstore
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from dpip.ipfs.connections import HttpRequest
+    from dpip.ipfs.gateway.client import Remote
+    from dpip.settings import Settings
+
+TIMEOUT = 20.0
+ATTEMPTS = 2
+"""Fewer than for upstream, because another source may have the same content."""
+
+
+class GatewayHttp:
+    """`Http` with the connection settings of the user's pip, read at the first request."""
+
+    def __init__(self, url: str) -> None:
+        self.url = without_credentials(url)
+        self._given = url
+        self._transport: Transport | None = None
+        self._lock = threading.Lock()
+
+    def send(self, request: HttpRequest, limit: int) -> Answer:
+        """Return the response after redirects. Raises Unavailable."""
+        url, body = self.url + request.target, bytearray()
+        try:
+            with self._opened().send(Request(url, request.headers, request.method)) as response:
+                # A gateway must not make us repeat the errors of a server in our own network.
+                if response.status == 200 or origin(response.url) == origin(url):
+                    for chunk in response.chunks():
+                        body += chunk
+                        if len(body) >= limit:
+                            break
+                return Answer(response.status, response.headers, bytes(body[:limit]))
+        except DpipError as error:
+            raise Unavailable(error.message.replace(url, self.url)) from None
+
+    def close(self) -> None:
+        """Close idle connections."""
+        if self._transport is not None:
+            self._transport.close()
+
+    def _opened(self) -> Transport:
+        with self._lock:
+            if self._transport is None:
+                self._transport = Transport(
+                    [self._given], connection_settings(), timeout=TIMEOUT, attempts=ATTEMPTS
+                )
+            return self._transport
+
+
+def open_remotes(settings: Settings, urls: Iterable[str], *more: Remote) -> list[Remote]:
+    """Return the gateways at some URLs, `more` remotes, and the daemon; none when offline.
+
+    The caller closes them.
+    """
+    if settings.offline:
+        return []
+    daemon = bool(settings.kubo)
+    return [
+        *(GatewayClient(GatewayHttp(url)) for url in dict.fromkeys(urls)),
+        *more,
+        *([KuboBlockstore(kubo.client(settings), offline=False)] if daemon else []),
+    ]

@@ -1,0 +1,177 @@
+"""Snapshots: the files that a project needs, as a published index under one CID.
+
+A snapshot has the layout of any published index (`tree.py`), and a list of its files:
+
+    /_snapshot.sha256      "HASH  project/file" on each line, as `sha256sum --check` reads it
+
+Its CID depends on the names and bytes of the files, and on nothing else. So the pages say only what
+the files themselves say. Upload times, yanks and serials are left out: they differ between mirrors,
+and change over the years. The exception is a project with uv's `exclude-newer`: uv would accept no
+file without an upload time for its builds, so its snapshot has them.
+
+A file with a snapshot is a CAR. If it has private packages, they are a second index, under a second
+root. The blocks of that index never enter the block store, from which peers and gateways read.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass, field
+from itertools import groupby
+from typing import TYPE_CHECKING
+
+from dpip.features.published import tree
+from dpip.features.published.publish import tsize
+from dpip.ipfs import car
+from dpip.ipfs.blockstore import MemoryBlockstore
+from dpip.ipfs.cid import RAW
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
+from dpip.ipfs.disk.pins import Pins
+from dpip.ipfs.errors import NotFound
+from dpip.ipfs.traverse import walk
+from dpip.ipfs.unixfs import dag
+from dpip.ipfs.unixfs.directory import Directory
+from dpip.ipfs.wrappers import BufferedBlockstore, FailoverBlockstore
+from dpip.simple.archive_metadata import read_metadata, requires_python
+from dpip.simple.model import File, Project, versions_of
+from dpip.store.content_store import NotInStore
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterator
+    from typing import BinaryIO
+
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.disk.archives import Archives
+
+    ShowProgress = Callable[[int, int], object]
+    """Gets the total and the finished part, in bytes."""
+
+FILE_LIST = "_snapshot.sha256"
+"""No project can have this name."""
+PIN = "snapshot"
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class SnapshotFile:
+    """A stored archive, and the normalized name of its project. `size` is in bytes."""
+
+    project: str
+    filename: str
+    sha256: str
+    size: int
+    upload_time: str | None = field(default=None, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """The root of the public packages, that of the private ones if any, and all their blocks."""
+
+    root: CID
+    private_root: CID | None
+    blocks: Blockstore
+
+    @property
+    def roots(self) -> list[CID]:
+        """The roots of its CAR file."""
+        return [self.root] if self.private_root is None else [self.root, self.private_root]
+
+
+def make_snapshot(
+    archives: Archives,
+    public: Collection[SnapshotFile],
+    private: Collection[SnapshotFile],
+    progress: ShowProgress,
+) -> Snapshot:
+    """Store and pin the index of the public files, and make that of the private ones in memory.
+
+    Raises the errors of the content store.
+    """
+    total, done = sum(file.size for file in (*public, *private)), 0
+    for file in (*public, *private):
+        progress(total, done)
+        # Splitting saves space, but takes ten times as long.
+        archives.add(file.sha256, split=False)
+        done += file.size
+    buffered, memory = BufferedBlockstore(archives.store), MemoryBlockstore()
+    root = _write_index(buffered, archives, public)
+    buffered.flush()
+    Pins(archives.store).add(root, PIN)
+    private_root = _write_index(memory, archives, private) if private else None
+    return Snapshot(root, private_root, FailoverBlockstore([ArchiveBlockstore(archives), memory]))
+
+
+def _write_index(store: Blockstore, archives: Archives, files: Collection[SnapshotFile]) -> CID:
+    directory, names = Directory(store, tree.PROFILE), list[str]()
+    for name, of_project in groupby(sorted(files), lambda file: file.project):
+        listed, stored = zip(*(_listed(archives, file) for file in of_project), strict=True)
+        page = Project(name, listed, versions_of(listed))
+        by_name = {file.filename: each for file, each in zip(listed, stored, strict=True)}
+        link = tree.write_project(store, page, by_name)
+        directory.set(name, link.cid, link.tsize)
+        names.append(name)
+    lines = (f"{file.sha256}  {file.project}/{file.filename}\n" for file in sorted(files))
+    for name, content in (
+        (tree.PAGE, tree.HEAD + tree.encode_names(names) + tree.TAIL),
+        (FILE_LIST, "".join(lines).encode()),
+    ):
+        link = tree.put_file(store, content)
+        directory.set(name, link.cid, link.tsize)
+    return directory.write().cid
+
+
+def _listed(archives: Archives, file: SnapshotFile) -> tuple[File, tree.PublishedFile]:
+    """Return the entry of a file on its page, and what is stored beside the page."""
+    archive = archives.add(file.sha256, split=False)
+    with archives.open(file.sha256).as_file() as path:
+        metadata = read_metadata(path, file.filename)
+    beside = metadata if metadata and file.filename.endswith(".whl") else None
+    entry = File(
+        file.filename,
+        file.filename,
+        {"sha256": file.sha256},
+        requires_python=requires_python(metadata),
+        size=archive.size,
+        upload_time=file.upload_time,
+        core_metadata=None if beside is None else {"sha256": hashlib.sha256(beside).hexdigest()},
+    )
+    return entry, tree.PublishedFile(archive.root, tsize(archives, archive), beside)
+
+
+def blocks_of(store: Blockstore, root: CID) -> set[bytes]:
+    """Return the multihashes of an earlier snapshot, without reading its archives.
+
+    Raises NotInStore.
+    """
+    try:
+        return {cid.multihash for cid in _cids(store, root, set())}
+    except NotFound:
+        raise NotInStore(
+            f"the snapshot {root} is not stored in this home",
+            hint="import it with `dpip index use FILE.car`, or leave out --since",
+        ) from None
+
+
+def _cids(store: Blockstore, root: CID, known: Collection[bytes]) -> Iterator[CID]:
+    """Yield the CIDs of a DAG once each, except `known` ones and those below them."""
+    seen, stack = set(known), [root]
+    while stack:
+        if (cid := stack.pop()).multihash not in seen:
+            seen.add(cid.multihash)
+            yield cid
+            stack += () if cid.codec == RAW else dag.children(cid, dag.get(store, cid))
+
+
+def write_car(
+    snapshot: Snapshot, file: BinaryIO, known: Collection[bytes], progress: ShowProgress
+) -> int:
+    """Write a snapshot without the `known` blocks; return the number of bytes written."""
+    store, seen = snapshot.blocks, set(known)
+    total = sum(store.size(cid) for root in snapshot.roots for cid in _cids(store, root, known))
+    blocks = (block for root in snapshot.roots for block in walk(store, root, seen))
+    written = 0
+    for piece in car.write(snapshot.roots, blocks):
+        file.write(piece)
+        written += len(piece)
+        progress(total, min(written, total))
+    return written

@@ -1,0 +1,201 @@
+"""Import a snapshot, or any other published index, from a CAR file.
+
+Nothing in the home changes before everything is verified. `verified` reads each archive from the
+file into the scratch folder, and checks all other blocks. Only then does `store_index` move the
+archives in, as if they had been downloaded.
+
+Blocks that the file lacks may be in the home: `--since` leaves out those of an earlier snapshot.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import shutil
+import tempfile
+import time
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DiskFull, DpipError
+from dpip.features.published.keep import IMPORTED
+from dpip.features.published.snapshot import SnapshotFile
+from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
+from dpip.home import disk_errors
+from dpip.ipfs import car
+from dpip.ipfs.disk.archive_store import is_sha256
+from dpip.ipfs.disk.pins import Pins
+from dpip.ipfs.errors import Damaged, IpfsError, NotFound, Unavailable, Unwritable
+from dpip.ipfs.traverse import walk
+from dpip.ipfs.unixfs import dag, files
+from dpip.simple import json_codec
+from dpip.simple.filenames import is_safe_filename
+from dpip.simple.model import is_valid_name
+from dpip.simple.names import normalize
+from dpip.simple.repository import UpstreamInvalid
+from dpip.store.catalog.records import ArchiveRecord
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.cache.files.restricted_files import PrivateFiles
+    from dpip.features.published.snapshot import ShowProgress
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.cid import CID
+    from dpip.ipfs.disk.archives import Archives
+    from dpip.store.catalog.catalog import Catalog
+
+MAX_FILES = 200_000
+ORIGIN = "snapshot"
+
+
+class BadSnapshot(DpipError):
+    """A file with a snapshot is damaged or incomplete, or is not a snapshot."""
+
+    slug = "bad-snapshot"
+    side = "theirs"
+    default_hint = "copy the file again; nothing was imported"
+
+
+@dataclass(frozen=True, slots=True)
+class VerifiedFile:
+    """An archive of the index, its CID there, and its copy in the scratch folder."""
+
+    file: SnapshotFile
+    cid: CID
+    path: Path
+
+
+@dataclass(frozen=True, slots=True)
+class VerifiedIndex:
+    """The verified content of a CAR file."""
+
+    root: CID
+    public: list[VerifiedFile]
+    private: list[VerifiedFile]
+    blocks: Blockstore
+
+
+@contextlib.contextmanager
+def verified(
+    path: Path, archives: Archives, private_files: PrivateFiles, progress: ShowProgress
+) -> Iterator[VerifiedIndex]:
+    """Verify a CAR file, and unpack its archives; those that are left are deleted in the end.
+
+    The home's private files do not stand in for missing blocks, because a file can name any hash.
+    Raises BadSnapshot, DiskFull, HomeNotWritable, and OSError for the file.
+    """
+    scratch = archives.files.scratch
+    stored = private_files.blocks_for_indexes(archives)
+    with path.open("rb") as source, contextlib.ExitStack() as stack:
+        with disk_errors(scratch):
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory("", "import-", scratch)))
+        with _blaming(path, "its header"):
+            blocks = car.FileBlockstore(source, stored)
+        if len(blocks.roots) not in {1, 2}:
+            raise BadSnapshot(
+                f"{path} is not a snapshot: it has {len(blocks.roots)} roots", hint=""
+            )
+        public, *private = (_listed(path, blocks, root, folder) for root in blocks.roots)
+        found = VerifiedIndex(blocks.roots[0].to_v1(), public, next(iter(private), []), blocks)
+        _unpack_all(path, found, folder, progress)
+        with _blaming(path, "a page"):
+            unpacked = {each.cid.multihash for each in (*found.public, *found.private)}
+            for root in blocks.roots:
+                for _ in walk(blocks, root, unpacked):
+                    pass
+        if blocks.damage is not None:
+            raise BadSnapshot(f"{path} is damaged: {blocks.damage}")
+        yield found
+
+
+@contextlib.contextmanager
+def _blaming(path: Path, part: str) -> Iterator[None]:
+    """Raise BadSnapshot, with the name of the part that is being read, for bad content."""
+    try:
+        yield
+    except NotFound:
+        raise BadSnapshot(
+            f"{path} is incomplete: {part} is missing",
+            hint="copy the file again; if it was made with --since, import that snapshot first",
+        ) from None
+    except (Damaged, Unavailable, Unwritable):
+        raise  # errors of the home
+    except (IpfsError, UpstreamInvalid) as error:
+        raise BadSnapshot(f"{path} is damaged: {part}: {error}") from None
+
+
+def _listed(path: Path, blocks: Blockstore, root: CID, folder: Path) -> list[VerifiedFile]:
+    """Return the files on the pages of an index."""
+    with _blaming(path, "the list of projects"):
+        entry = dag.load(blocks, root)
+        links = [] if entry.is_file else list(islice(dag.entries(blocks, entry), MAX_FILES + 1))
+    found: list[VerifiedFile] = []
+    for link in links:
+        if is_valid_name(link.name) and normalize(link.name) == link.name:
+            found += _of_project(path, blocks, link.name, link.cid, folder)
+        if max(len(links), len(found)) > MAX_FILES:
+            raise BadSnapshot(f"{path} has more than {MAX_FILES:,} files", hint="")
+    if not any(link.name == PAGE for link in links):
+        raise BadSnapshot(f"{path} is not a snapshot", hint="use `dpip ipfs car import` for it")
+    return found
+
+
+def _of_project(
+    path: Path, blocks: Blockstore, name: str, directory: CID, folder: Path
+) -> Iterator[VerifiedFile]:
+    with _blaming(path, f"the page of {name}"):
+        cid = dag.resolve(blocks, directory, [JSON_PAGE]).cid
+        page = json_codec.decode_project(b"".join(files.read(blocks, cid, 0, MAX_PAGE)))
+        for file in page.files:
+            if not is_sha256(file.sha256 or "") or not is_safe_filename(file.filename):
+                raise UpstreamInvalid(f"{file.filename!r} has an invalid name or no SHA-256")
+    for file in page.files:
+        with _blaming(path, file.filename):
+            cid, sha256 = dag.resolve(blocks, directory, [file.filename]).cid, file.sha256 or ""
+            listed = SnapshotFile(name, file.filename, sha256, files.size(blocks, cid))
+        yield VerifiedFile(listed, cid, folder / f"{sha256}-{cid}")
+
+
+def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowProgress) -> None:
+    everything = [*index.public, *index.private]
+    total, done = sum(each.file.size for each in everything), 0
+    if total > shutil.disk_usage(folder).free:
+        raise DiskFull(f"no space left in {folder.parent} for the {total / 1e6:.1f} MB of {path}")
+    for each in everything:
+        digest = hashlib.sha256()
+        with _blaming(path, each.file.filename), each.path.open("wb") as target:
+            for piece in files.read(index.blocks, each.cid):
+                digest.update(piece)
+                with disk_errors(folder):
+                    done += target.write(piece)
+                progress(total, done)
+            if digest.hexdigest() != each.file.sha256:
+                raise UpstreamInvalid("its SHA-256 differs from that on its page")
+
+
+def store_archive(archives: Archives, catalog: Catalog, each: VerifiedFile) -> None:
+    """Move a verified archive into the home. Raises DiskFull and HomeNotWritable."""
+    file = each.file
+    if each.path.exists():
+        with disk_errors(each.path):
+            archives.files.put(each.path, file.sha256, file.filename)
+    record = ArchiveRecord(file.sha256, file.filename, file.size, None, ORIGIN, time.time())
+    catalog.put_archive(record).result()
+
+
+def store_index(
+    archives: Archives, catalog: Catalog, index: VerifiedIndex, progress: ShowProgress
+) -> None:
+    """Store and pin the public index of a CAR file. Raises the errors of the content store."""
+    total, done, stored = sum(each.file.size for each in index.public), 0, set[bytes]()
+    for each in index.public:
+        progress(total, done)
+        store_archive(archives, catalog, each)
+        stored.add(archives.add(each.file.sha256, split=False).root.multihash)
+        done += each.file.size
+    # The pages, and the blocks of archives that another program has chunked in its own way.
+    archives.store.put(walk(index.blocks, index.root, stored))
+    Pins(archives.store).add(index.root, f"{IMPORTED}{index.root}")

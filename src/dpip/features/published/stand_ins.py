@@ -1,0 +1,46 @@
+"""Snapshots stand in for a host that cannot be reached.
+
+A lock file names the index of the machine on which it was made, and behind an air gap that index
+does not exist. Whoever uses a snapshot has chosen exactly its files, so they may be served for any
+index. Those of upstream and of other followed indexes may not, although they are on the same page
+here: they can be a stranger's releases of a project with a company's name.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.features.published.snapshot import FILE_LIST
+from dpip.features.published.subscribed import SCHEME
+from dpip.simple.page import PageRequest
+from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
+
+if TYPE_CHECKING:
+    from dpip.node.index import Index
+    from dpip.node.pages import Pages
+    from dpip.simple.model import Project
+
+
+SnapshotFiles = frozenset[tuple[str, str | None]]
+"""Name and SHA-256 of the files with which snapshots stand in for a host."""
+
+
+async def stand_in_files(index: Index, own: Pages, name: str) -> SnapshotFiles:
+    """Return the files that snapshots have of a project.
+
+    The private packages of a snapshot are among the uploads, so these count, too.
+    """
+    source = index.routes().source_of(name)
+    pages: list[Project | None] = []
+    if source == PRIVATE:
+        with contextlib.suppress(DpipError):
+            pages.append(await (await own.of_source(PRIVATE).get(PageRequest(name))).decode())
+    for followed in index.following.indexes if source == DEFAULT_SOURCE else ():
+        with contextlib.suppress(DpipError):
+            # The publisher of an index with a name could add the list, and any project.
+            if followed.label == str(root := followed.root()):
+                await followed.read_range(f"{SCHEME}{root}/{FILE_LIST}", 0, 0)
+                pages.append((await followed.fetch(name)).project)
+    return frozenset((f.filename, f.sha256) for page in pages if page for f in page.files)

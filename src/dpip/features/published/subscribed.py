@@ -1,0 +1,362 @@
+"""A published index on IPFS as a source of pages and files.
+
+The head is an IPNS record signed by the index's key, so it can come from anywhere: a gateway, a
+peer, or the local disk. Everything below the head is addressed by hash. Requests always use the
+current head; `refresh_heads.py` looks for a newer one in the background.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from itertools import islice
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import quote, unquote
+
+from msgspec import structs
+
+from dpip.cache.protocols import FilteringFetcher
+from dpip.features.published.tree import JSON_PAGE, MAX_PAGE, PAGE
+from dpip.ipfs.cid import RAW
+from dpip.ipfs.errors import ContentMismatch, InvalidPath, IpfsError, NoLink, NotFound, Unavailable
+from dpip.ipfs.gateway.client import in_thread
+from dpip.ipfs.unixfs import dag, files
+from dpip.simple import html_codec, json_codec, root
+from dpip.simple.client.index_client import Fetched, FileStream, Range
+from dpip.simple.model import is_valid_name
+from dpip.simple.repository import (
+    FileNotFound,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
+from dpip.simple.response import Validators
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+
+    from dpip.base.errors import DpipError
+    from dpip.base.timeouts import Timeouts
+    from dpip.cache.protocols import PageFetcher
+    from dpip.features.published.keep import Keeper
+    from dpip.ipfs.blockstore import Blockstore
+    from dpip.ipfs.cid import CID
+    from dpip.simple.model import File, ProjectEntry
+
+
+T = TypeVar("T")
+READ_AHEAD = 8
+"""Blocks of a file that are fetched in parallel."""
+HEAD_POLL = 0.05
+MAX_PROJECTS = 5_000_000
+MAX_LEAF_SIZE = 2**21
+MAX_LEAVES = 2**16
+SCHEME = "ipfs://"
+
+
+class NoHead(UpstreamUnavailable):
+    """No signed record of a followed index is known yet."""
+
+    slug = "no-index-head"
+    default_hint = "run `dpip index refresh --wait`"
+
+
+class IndexUnavailable(UpstreamUnavailable):
+    """No gateway, peer or IPFS daemon sends the content of a followed index."""
+
+    slug = "index-unavailable"
+    default_hint = "name a gateway that has it: `dpip index use INDEX@URL`"
+
+
+class PublishedIndex:
+    """A published index as a PageFetcher and FileFetcher.
+
+    `store` reads missing blocks from the network. `target` returns the current path of the root,
+    `/ipfs/…`, or None. `label` names the index in messages. A `keeper` stores the pages that are
+    read.
+    """
+
+    def __init__(
+        self,
+        label: str,
+        store: Blockstore,
+        target: Callable[[], str | None],
+        timeouts: Timeouts,
+        keeper: Keeper | None = None,
+    ) -> None:
+        self.keeper = keeper
+        self.label = label
+        self._store = store
+        self._target = target
+        self._timeouts = timeouts
+        self.first_search: asyncio.Future[Any] | None = None
+        """The first search for a head. Without a head, requests for pages wait for it."""
+        self.search_failure: DpipError | None = None
+        """Why the last search found no head."""
+        self.unreadable: tuple[str, str] | None = None
+        """The project that was requested last and the reason, if its page could not be read."""
+        self.was_missed = False
+        """Whether a page was requested while no head was known."""
+        self._threads = ThreadPoolExecutor(2 * READ_AHEAD, thread_name_prefix="subscribed")
+
+    async def aclose(self) -> None:
+        """Cancel running requests."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    def root(self) -> CID:
+        """Return the current root directory. Raises NoHead and UpstreamInvalid."""
+        target = self._target()
+        if target is None:
+            if why := self.search_failure:
+                raise NoHead(why.message, hint=why.hint, retry_after=0)
+            raise NoHead(f"no record is known for the index {self.label}", retry_after=0)
+        with _map_errors(UpstreamInvalid):
+            cid, segments = dag.split(target)
+        if segments:
+            # Gateways would serve another directory than the one that is read and verified here.
+            raise UpstreamInvalid(f"the record of {self.label} points to a path, not to a CID")
+        return cid
+
+    async def directories(self) -> list[str]:
+        """Return the names of all projects, including those that the root page leaves out."""
+
+        def read() -> list[str]:
+            links = dag.entries(self._store, dag.load(self._store, self.root()))
+            names = [link.name for link in islice(links, MAX_PROJECTS + 1)]
+            if len(names) > MAX_PROJECTS:
+                raise UpstreamInvalid(f"the index has more than {MAX_PROJECTS} projects")
+            return sorted(name for name in names if name != PAGE and is_valid_name(name))
+
+        return await self._run(read)
+
+    async def listed_files(self, name: str) -> list[File]:
+        """Return the files on both pages of a project: nodes read JSON, pip reads HTML."""
+        folder = f"{SCHEME}{self.root()}/{name}"
+        as_json = json_codec.decode_project(await self.read(f"{folder}/{JSON_PAGE}", MAX_PAGE))
+        as_html = html_codec.decode_project(
+            await self.read(f"{folder}/{PAGE}", MAX_PAGE), name=name
+        )
+        return [*as_json.files, *as_html.files]
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return a project's page from the current head."""
+        if await self._run(self._target) is None:
+            try:
+                await self._wait_for_head()
+            finally:
+                self.was_missed = self.was_missed or self._target() is None
+        self.unreadable = None
+        try:
+            return await self._run(lambda: self._page(name, known), missing=ProjectNotFound)
+        except IndexUnavailable as error:
+            self.unreadable = name, error.message
+            raise
+
+    async def missing_file(self, name: str) -> CID | None:
+        """Return the CID of one of a project's files that the home lacks, or None."""
+        keeper = self.keeper
+        return await self._run(lambda: keeper.missing_file(self.root(), name)) if keeper else None
+
+    async def check_reachable(self, cid: CID) -> None:
+        """Raise IndexUnavailable if the sources of a block fail; "not found" is an answer."""
+
+        def ask() -> None:
+            with contextlib.suppress(NotFound):
+                self._store.size(cid)
+
+        with _map_errors():
+            await asyncio.wrap_future(in_thread(ask))
+
+    async def _wait_for_head(self) -> None:
+        """Wait for the first head, not for the slowest gateway."""
+        search, deadline = self.first_search, time.monotonic() + self._timeouts.first_head
+        while search and not search.done() and time.monotonic() < deadline:
+            await asyncio.wait([search], timeout=HEAD_POLL)
+            if await self._run(self._target) is not None:
+                return
+
+    async def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the names on the root page."""
+        reader = root.HtmlListReader()
+        url = f"{SCHEME}{self.root()}/{PAGE}"
+        async with self.open_file(url) as listing:
+            async for chunk in listing.chunks:
+                for entry in reader.feed(chunk):
+                    yield entry
+        for entry in reader.finish():
+            yield entry
+
+    @contextlib.asynccontextmanager
+    async def open_file(
+        self, url: str, *, offset: int = 0, known: Validators | None = None
+    ) -> AsyncIterator[FileStream]:
+        """Open a file of the index at `offset`."""
+        cid = await self._run(lambda: self._resolve(url))
+        size = await self._run(lambda: files.size(self._store, cid))
+        validators = Validators(etag=f'"{cid}"')
+        start = offset if known is None or known.etag in {None, validators.etag} else 0
+        chunks = self._chunks(cid, start)
+        try:
+            yield FileStream(chunks, start, size, validators)
+        finally:
+            await chunks.aclose()
+
+    async def read(self, url: str, limit: int) -> bytes:
+        """Return a small file. Raises UpstreamInvalid if it is larger than `limit`."""
+        cid = await self._run(lambda: self._resolve(url))
+        if await self._run(lambda: files.size(self._store, cid)) > limit:
+            raise UpstreamInvalid(f"{url} is larger than {limit} bytes")
+        store = self.keeper.blocks if self.keeper and url.endswith(".metadata") else self._store
+        return await self._run(lambda: b"".join(files.read(store, cid)))
+
+    async def read_tail(self, url: str, length: int) -> Range:
+        """Return the last bytes of a file."""
+        cid = await self._run(lambda: self._resolve(url))
+        size = await self._run(lambda: files.size(self._store, cid))
+        return await self._range(cid, max(0, size - length), size, size)
+
+    async def read_range(self, url: str, offset: int, length: int) -> Range:
+        """Return a range of a file."""
+        cid = await self._run(lambda: self._resolve(url))
+        size = await self._run(lambda: files.size(self._store, cid))
+        return await self._range(cid, offset, min(size, offset + length), size)
+
+    async def leaves(self, url: str) -> list[files.Extent]:
+        """Return the raw leaves of a file without reading them; none if it has another layout."""
+
+        def read() -> list[files.Extent]:
+            cid, found = self._resolve(url), list[files.Extent]()
+            for leaf in files.extents(self._store, cid) if cid.codec != RAW else ():
+                if leaf.data is not None or leaf.length > MAX_LEAF_SIZE or len(found) > MAX_LEAVES:
+                    return []
+                found.append(leaf)
+            return found
+
+        return await self._run(read)
+
+    async def _range(self, cid: CID, start: int, stop: int, size: int) -> Range:
+        data = await self._run(lambda: b"".join(files.read(self._store, cid, start, stop)))
+        return Range(data, start, size)
+
+    def _page(self, name: str, known: Validators | None) -> Fetched:
+        current = self.root()
+        project_root = f"{current}/{name}"
+        if self.keeper is not None:
+            self.keeper.keep_pages(current, name)
+        cid = self._resolve(f"{SCHEME}{project_root}/{JSON_PAGE}")
+        validators = Validators(etag=f'"{cid}"')
+        if known is not None and known.etag == validators.etag:
+            return Fetched(None, validators)
+        if files.size(self._store, cid) > MAX_PAGE:
+            raise UpstreamInvalid(f"the page of {name!r} is larger than {MAX_PAGE} bytes")
+        raw = b"".join(files.read(self._store, cid))
+        # Absolute links use the CID of the project's directory, so that they stay valid if
+        # a newer head arrives between the requests for the page and the file.
+        folder = self._resolve(f"{SCHEME}{project_root}")
+        page = json_codec.decode_project(raw)
+        absolute = tuple(
+            structs.replace(file, url=f"{SCHEME}{folder}/{quote(file.filename)}")
+            for file in page.files
+        )
+        # Heads have their own order. Compared with upstream's serial, this one could keep a stored
+        # page of either side from ever being replaced.
+        return Fetched(replace(page, files=absolute, last_serial=None), validators)
+
+    def _resolve(self, url: str) -> CID:
+        cid, segments = dag.split(unquote(url.removeprefix(SCHEME)))
+        return dag.resolve(self._store, cid, segments).cid
+
+    async def _chunks(self, cid: CID, start: int) -> AsyncGenerator[bytes, None]:
+        """Yield a file's bytes, fetching some blocks ahead."""
+        extents = files.extents(self._store, cid, start)
+        window: list[asyncio.Future[bytes]] = []
+        loop = asyncio.get_running_loop()
+        try:
+            while True:
+                while len(window) < READ_AHEAD:
+                    extent = await self._run(lambda: next(extents, None))
+                    if extent is None:
+                        break
+                    window.append(
+                        loop.run_in_executor(self._threads, files.content, self._store, extent)
+                    )
+                if not window:
+                    return
+                first = window.pop(0)
+                with _map_errors():
+                    data = await first
+                yield data
+        finally:
+            for future in window:
+                future.cancel()
+
+    async def _run(self, work: Callable[[], T], *, missing: type[DpipError] = FileNotFound) -> T:
+        with _map_errors(missing):
+            return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+
+
+@contextlib.contextmanager
+def _map_errors(missing: type[DpipError] = FileNotFound) -> Iterator[None]:
+    """Map errors of the block store to those of an index."""
+    try:
+        yield
+    except (InvalidPath, NoLink) as error:
+        raise missing(str(error)) from None
+    except (NotFound, Unavailable, ContentMismatch) as error:
+        raise IndexUnavailable(f"a followed index is unavailable: {error}", retry_after=0) from None
+    except IpfsError as error:
+        raise UpstreamInvalid(f"the published index is malformed: {error}") from None
+
+
+class OrderedIndexes:
+    """Several indexes as one PageFetcher: a project comes from the first index that has it.
+
+    The order expresses trust. An unavailable index is not skipped, because an outage must not
+    change the source of a project. That includes an index without a known head: any name may be
+    one of its projects.
+    """
+
+    def __init__(self, sources: Sequence[PageFetcher]) -> None:
+        self._sources = tuple(sources)
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return the page of the first index that has the project."""
+        missing: ProjectNotFound | None = None
+        for source in self._sources:
+            try:
+                return await source.fetch(name, known)
+            except ProjectNotFound as error:
+                missing = error
+        raise missing or ProjectNotFound(f"there is no project {name!r}")
+
+    async def filter_page(self, name: str, fetched: Fetched) -> Fetched:
+        """Return a peer's copy of upstream's page, filtered by the rules of the last index.
+
+        Raises UpstreamUnavailable if the project may belong to an earlier index.
+        """
+        *closed, last = self._sources
+        for source in closed:
+            with contextlib.suppress(ProjectNotFound):
+                with contextlib.suppress(UpstreamInvalid):
+                    await source.fetch(name)
+                raise UpstreamUnavailable(f"{name!r} comes from a closed index")
+        return (
+            await last.filter_page(name, fetched) if isinstance(last, FilteringFetcher) else fetched
+        )
+
+    def is_current(self, etag: str | None) -> bool:
+        """Return whether a page was filtered by upstream's current rules."""
+        last = self._sources[-1]
+        return last.is_current(etag) if isinstance(last, FilteringFetcher) else True
+
+    async def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Stream the names of all indexes; a name may appear several times."""
+        for source in self._sources:
+            try:
+                async for entry in source.projects():
+                    yield entry
+            except NoHead:
+                continue

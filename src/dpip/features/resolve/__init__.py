@@ -1,0 +1,1 @@
+"""`dpip resolve`: the command around the resolver library."""

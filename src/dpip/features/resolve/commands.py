@@ -1,0 +1,449 @@
+"""`dpip resolve`: resolve requirements and write a lock file.
+
+A repeated command line does not get here while its result is fresh: see `command_cache.py`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import time
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from msgspec.structs import replace
+
+from dpip import settings
+from dpip.base import output
+from dpip.base.cache_directory import state
+from dpip.base.errors import UsageError
+from dpip.base.http.urls import without_credentials
+from dpip.base.output import is_stream
+from dpip.base.system.allocator import use_one_heap
+from dpip.base.units import counted, format_duration
+from dpip.cli import arguments
+from dpip.cli.output import Progress
+from dpip.cli.streams import print_summary
+from dpip.features.resolve import command_cache
+from dpip.features.resolve import inputs as resolve_input
+from dpip.features.resolve import steps as resolving
+from dpip.features.resolve.options import ResolveOptions
+from dpip.resolver import dates, download_pins, kept_pins
+from dpip.resolver.formats import earlier_lock, lockfile, portable, pylock, requirement
+from dpip.resolver.formats.cacheable import cacheable_texts, is_changeable
+from dpip.resolver.formats.earlier_lock import EarlierLock
+from dpip.resolver.missing_hashes import with_hashes
+from dpip.resolver.names import normalize
+from dpip.resolver.project.files import decode
+from dpip.resolver.search.request import UserRequirement
+from dpip.resolver.search.result import Impossible
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Callable, Iterator, Sequence
+
+    from dpip.features.resolve.inputs import CommandInputs, DefaultIndex
+    from dpip.resolver.resolve import Resolver
+    from dpip.resolver.search.report import Explanation
+    from dpip.resolver.search.request import ResolveRequest
+    from dpip.resolver.search.result import Solution
+
+FORMATS = ("requirements", "pylock", "json")
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options."""
+    add_question(parser)
+    add, flag, many = _adders(parser)
+    text = "Write to FILE instead of standard output, and keep what it pins"
+    add("-o --output --output-file", "FILE", text)
+    flag("-U --upgrade", "Do not keep the versions, commits and hashes in the output file")
+    text = "Do not keep the pin of one package, or change it to VERSION"
+    many("-P --upgrade-package", "NAME[==VERSION]", text)
+    add("--format", None, "Output format (default: from FILE's extension)", choices=FORMATS)
+    flag("--generate-hashes", "Include the hashes of all files")
+    flag("--no-annotate", "Omit the comments that say what requires a package")
+    flag("--emit-index-url", "Include the index URLs, without credentials, in a requirements file")
+    many("--no-emit-package", "NAME", "Omit a package from the output, but not its dependencies")
+    flag("--only-deps", "Omit the required packages themselves, but not their dependencies")
+    add("-d --dest --download", "DIR", "Also download all files to DIR", dest="download")
+    text = "Say which indexes are asked, and which file is chosen for each package"
+    parser.add_argument("-v", "--verbose", action="count", default=0, help=text)
+    flag("--json", "Print errors as JSON")
+
+
+def add_question(parser: argparse.ArgumentParser, *, several_targets: bool = False) -> None:
+    """Declare the requirements, indexes and rules for versions; `dpip pack` has them too.
+
+    Options that `pip download` has are spelled as there.
+    """
+    add, flag, many = _adders(parser)
+    add("requirement", "REQ", "Requirement such as flask>=3, or a URL or path", nargs="*")
+    text = "Requirements file, script, or the pyproject.toml, setup.cfg or setup.py of a project"
+    many("-r --requirement", "FILE", text, dest="requirements")
+    many("--extra", "NAME", "Include an extra of the project given with -r")
+    flag("--all-extras", "Include all extras of the project given with -r")
+    many("-c --constraint", "FILE", "Limit versions without requiring the package")
+    many("--override", "FILE", "Replace dependencies' version requirements")
+    many("--exclude", "NAME", "Leave out a package, as if it were already installed")
+    many("--group", "[PATH:]NAME", "Dependency group of a pyproject.toml")
+    many("--requirements-from-script", "FILE", "Script with inline metadata (PEP 723)")
+    many("-e --editable", "PATH", "Local project in editable mode")
+    flag("--no-sources", "Ignore where projects say that packages come from, as pip does")
+    flag("--no-deps", "Ignore dependencies")
+    many("--build-constraint", "FILE", "Limit the versions of build requirements")
+    flag("--no-build-isolation", "Build with the packages that are installed")
+    settings = "-C --config-settings --config-setting"
+    many(settings, "KEY=VALUE", "Setting for build backends", dest="config_settings")
+    flag("--require-hashes", "Accept only files whose hash is in a requirements file")
+    add("-i --index-url", "URL", "Index to use")
+    many("--extra-index-url", "URL", "Additional index")
+    many("-f --find-links", "PLACE", "Directory or web page with files")
+    flag("--no-index", "Use only --find-links")
+    many("--trusted-host", "HOST", "Do not verify the certificate of HOST")
+    add("--proxy", "URL", "Proxy for the indexes, as [user:password@]host:port")
+    add("--cert", "FILE", "Also trust the certificate authorities in FILE")
+    _add_choice(parser, several_targets=several_targets)
+    add("--cache-dir", "DIR", "Cache directory")
+    flag("--no-cache --no-cache-dir", "Disable the cache")
+    flag("--refresh", "Check all cached pages with the index")
+    many("--refresh-package", "NAMES", "Like --refresh")
+    flag("--offline", "Use only what is cached or stored in the home")
+    flag("-q --quiet", "Hide progress and warnings")
+    text = "When to show progress; raw prints lines for programs (default: auto, on terminals)"
+    add("--progress-bar", None, text, choices=("auto", "on", "off", "raw"), default="auto")
+
+
+def _add_choice(parser: argparse.ArgumentParser, *, several_targets: bool) -> None:
+    """Declare the target environment, and what versions and files may be chosen."""
+    add, flag, many = _adders(parser)
+    target = many if several_targets else add
+    text = "Resolve for this Python version, such as 3.12"
+    target("--python-version", "VERSION", text, type=arguments.python_version)
+    target("--python-platform", "NAME", "Resolve for linux, macos, windows, or a target triple")
+    many("--platform", "TAG", "Resolve for this wheel platform tag")
+    add("--implementation", "TAG", "Resolve for this Python implementation: cp, pp or py")
+    many("--abi", "TAG", "Resolve for this Python ABI, such as cp312")
+    flag("--ignore-requires-python", "Ignore which Python versions packages require")
+    flag("--universal", "Resolve for all platforms and Python versions")
+    text = "Fail unless wheels exist for this environment as well"
+    many("--required-environment", "MARKER", text)
+    flag("--pre", "Allow pre-releases")
+    many("--all-releases", "NAMES", "Allow pre-releases of these packages, or :all:")
+    many("--only-final", "NAMES", "Exclude pre-releases of these packages, or :all:")
+    many("--only-binary", "NAMES", "Use only wheels for these packages, or :all:")
+    many("--no-binary", "NAMES", "Use only source distributions for these, or :all:")
+    flag("--prefer-binary", "Prefer versions with a wheel to newer ones without")
+    choices = ("highest", "lowest", "lowest-direct")
+    text = "Versions to prefer (default: highest)"
+    add("--resolution", None, text, choices=choices)
+    text = "Ignore files that were uploaded after DATE, or in the last '7 days'"
+    add("--exclude-newer", "DATE", text, type=dates.date)
+    many("--exclude-newer-package", "NAME=DATE", "For one package", type=dates.package_date)
+    text = "Like --exclude-newer, but a date excludes the day itself"
+    add("--uploaded-prior-to", "DATE", text, type=dates.pip_date, dest="exclude_newer")
+
+
+def _adders(parser: argparse.ArgumentParser) -> tuple[Callable[..., None], ...]:
+    """Return functions that add an option with a value, a flag, and an option to repeat."""
+
+    def add(names: str, metavar: str | None, text: str, **options: Any) -> None:
+        parser.add_argument(*names.split(), metavar=metavar, help=text, **options)
+
+    def flag(names: str, text: str) -> None:
+        parser.add_argument(*names.split(), help=text, action="store_true")
+
+    def many(names: str, metavar: str, text: str, **options: Any) -> None:
+        add(names, metavar, text, action="append", default=[], **options)
+
+    return add, flag, many
+
+
+def run(args: argparse.Namespace) -> int:
+    """Print the solution; returns 1 with an explanation if there is none."""
+    began = time.monotonic()
+    if args.output:
+        output.check(args.output)
+    args.format = args.format or _format_of(args.output)
+    args.python_version = args.python_version or resolving.default_python(universal=args.universal)
+    args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
+    options = options_of(args)
+    where = resolve_input.default_index(options)
+    # Before the inputs are read, so that a change in between makes the cached result invalid.
+    cacheable = None if args.verbose else _cacheable_inputs(args, where)
+    earlier = _earlier_lock(args)
+    use_one_heap()
+    words = resolve_input.read(options, where)
+    words = replace(words, places=replace(words.places, commits=earlier.commits()))
+    progress = Progress("resolving", quiet=args.quiet, style=args.progress_bar)
+    with resolving.open_resolver(words, options, progress.show) as engine:
+        with progress:
+            # Making the request takes time, in which the first pages can arrive.
+            engine.facts.prefetch(words.names())
+            request = _request(words, options, earlier, args)
+            outcome = engine.solve(request, on_conflict=partial(_print_conflict, args))
+        if isinstance(outcome, Impossible):
+            _explain(outcome.explanation, args)
+            if reason := resolving.reason_of_node(outcome.explanation, engine, words):
+                sys.stderr.write(f"dpip: {reason}\n")
+            return 1
+        outcome = _as_locked(outcome, earlier, request, engine, args)
+        if args.download:
+            _download(outcome, engine, args)
+    solution = resolving.with_true_indexes(outcome, words)
+    _warn_of_files_on_node(solution, words, args)
+    if args.verbose:
+        _print_details(solution, words)
+    body, lines = rendered(solution, request, words, args)
+    warnings = "".join(f"warning: {line}\n" for line in lines)
+    command_cache.print_result(body, warnings, args.output, quiet=args.quiet)
+    summary = f"Resolved {counted(len({pin.name for pin in solution.pins}), 'package')}"
+    if not args.quiet:
+        done = f"{summary} and downloaded their files" if args.download else summary
+        print_summary(f"{done} in {format_duration(time.monotonic() - began)}")
+    directory = resolving.cache_directory(options)
+    if args.refresh and not args.no_cache:
+        command_cache.clear(str(directory))
+    elif cacheable:
+        command_cache.store(
+            args.words, str(directory), output=args.output, quiet=args.quiet,
+            texts=cacheable.texts, states=cacheable.states,
+            expires_at=float("inf") if options.offline else engine.indexes.fresh_until,
+            warnings=warnings, body=body, summary=summary, kept_pins=bool(earlier.pins),
+        )  # fmt: skip
+    return 0
+
+
+def options_of(args: argparse.Namespace) -> ResolveOptions:
+    """Return the options that `add_question` has declared."""
+    names = set(ResolveOptions.__struct_fields__) - {"warn", "origin"}
+    given = {name: vars(args)[name] for name in names}
+    given["offline"] |= settings.load().offline
+    return ResolveOptions(warn=partial(_warn, args), **given)
+
+
+def _earlier_lock(args: argparse.Namespace) -> EarlierLock:
+    """Return the pins in the output file that are to be kept."""
+    if not args.output or args.upgrade or output.is_stream(args.output):
+        return EarlierLock()
+    try:
+        found = earlier_lock.read(decode(Path(args.output).read_bytes()), args.format, os.environ)
+    except FileNotFoundError:
+        return EarlierLock()
+    except (OSError, ValueError, LookupError) as error:
+        raise UsageError(
+            f"cannot read the versions in {args.output}: {getattr(error, 'strerror', error)}",
+            hint="repair the file, or replace it with --upgrade",
+        ) from None
+    return found.without({requirement.parse(each).name for each in args.upgrade_package})
+
+
+class _CacheableInputs(NamedTuple):
+    """The files that a result depends on, by path."""
+
+    texts: dict[str, str]
+    """Of requirements files."""
+    states: dict[str, str]
+    """Size and times of configuration files and folders."""
+
+
+def _cacheable_inputs(args: argparse.Namespace, where: DefaultIndex) -> _CacheableInputs | None:
+    """Return the files that the result depends on; None if it must not be cached."""
+    # Local paths and URLs may change unnoticed, and projects and scripts depend on other files.
+    is_project = any(path.endswith((".toml", ".cfg", ".py", ".pyw")) for path in args.requirements)
+    if any(map(is_changeable, (*args.requirement, *args.editable))) or is_project:
+        return None
+    if args.group or args.requirements_from_script or args.no_cache or args.download:
+        return None
+    if args.build_constraint or args.config_settings or args.no_build_isolation:
+        return None
+    paths = resolve_input.local_files((*args.find_links, *where.find_links))
+    texts = cacheable_texts([*args.requirements, *args.constraint, *args.override])
+    if paths is None or texts is None:
+        return None
+    paths = [*resolve_input.watched_files(), *paths]
+    return _CacheableInputs(texts, {path: state(path) for path in paths})
+
+
+def _lock_folder(args: argparse.Namespace) -> Path:
+    """Return the folder at which the paths in pylock.toml start."""
+    is_file = args.output and not is_stream(args.output)
+    return Path(os.path.normpath(Path(args.output).absolute().parent)) if is_file else Path.cwd()
+
+
+def _request(
+    words: CommandInputs,
+    options: ResolveOptions,
+    earlier: EarlierLock,
+    args: argparse.Namespace,
+) -> ResolveRequest:
+    """Return the request, with what the output needs and what the output file already pins."""
+    request = resolve_input.request(words, options)
+    upgrades = map(requirement.parse, args.upgrade_package)
+    limits = [UserRequirement(each, "--upgrade-package") for each in upgrades if each.specifier]
+    return replace(
+        request,
+        constraints=(*request.constraints, *limits),
+        preferences=earlier.versions(),
+        all_files=args.generate_hashes or args.universal or args.format == "pylock",
+    )
+
+
+def _print_details(solution: Solution, words: CommandInputs) -> None:
+    lines = [f"index: {without_credentials(url)}" for url in words.places.indexes]
+    lines += [f"{pin.name}: {without_credentials(pin.file.url)}" for pin in solution.pins]
+    sys.stderr.writelines(f"{line}\n" for line in lines)
+
+
+def _warn(args: argparse.Namespace, line: str) -> None:
+    if not args.quiet:
+        sys.stderr.write(f"warning: {line}\n")
+
+
+def _as_locked(
+    solution: Solution,
+    earlier: EarlierLock,
+    request: ResolveRequest,
+    engine: Resolver,
+    args: argparse.Namespace,
+) -> Solution:
+    """Return the solution with the hashes to write, compared with those in the output file."""
+    warnings = (*solution.warnings, *kept_pins.moved_commits(solution, earlier))
+    solution = replace(solution, warnings=warnings)
+    if args.format == "requirements" and not args.generate_hashes:
+        if any(pin.has_hashes for pin in earlier.pins):
+            lost = f"{args.output} loses its hashes; --generate-hashes keeps them"
+            return replace(solution, warnings=(*warnings, lost))
+        return solution
+    # A file that is not written is neither worth a download, nor a reason to fail.
+    if not request.all_files:
+        solution = replace(solution, pins=tuple(replace(x, files=(x.file,)) for x in solution.pins))
+    emitted = _emitted(solution, request, args).pins
+    written = {file for pin in emitted for file in pin.files}
+    earlier = earlier.without({pin.name for pin in solution.pins} - {pin.name for pin in emitted})
+    with Progress("computing hashes", quiet=args.quiet, style=args.progress_bar):
+        solution = with_hashes(solution, engine.downloads, written.__contains__)
+    return kept_pins.with_kept_hashes(solution, earlier, request)
+
+
+def _download(solution: Solution, engine: Resolver, args: argparse.Namespace) -> None:
+    with Progress("downloading", unit="B", quiet=args.quiet, style=args.progress_bar) as bar:
+        download_pins.download(solution.pins, Path(args.download), engine.downloads, bar.show)
+    for pin in solution.pins:
+        if not download_pins.has_file(pin):
+            _warn(args, f"{pin.name} has no file to download")
+
+
+def _warn_of_files_on_node(
+    solution: Solution, words: CommandInputs, args: argparse.Namespace
+) -> None:
+    if words.node is None or args.format != "pylock":
+        return
+    url = words.node.url
+    if local := [pin.name for pin in solution.pins if pin.file.url.startswith(f"{url}/")]:
+        _warn(
+            args,
+            f"the URLs of {', '.join(local)} work only with the node at {url}, as no other index"
+            " has these files; `--format requirements` has no URLs",
+        )
+
+
+def rendered(
+    solution: Solution, request: ResolveRequest, words: CommandInputs, args: argparse.Namespace
+) -> tuple[str, list[str]]:
+    """Return the solution in the requested format, and warnings."""
+    inputs, here = words.inputs, Path.cwd()
+    folder = _lock_folder(args) if args.format == "pylock" else None
+    place = portable.OutputPlace(here, os.environ, folder)
+    solution = portable.portable(_emitted(solution, request, args), inputs, place)
+    warnings = [*solution.warnings, *(_without_hashes(solution) if args.generate_hashes else ())]
+    excluded = ", ".join(sorted(set(inputs.excluded)))
+    header = f"# Excluded: {excluded}\n" if excluded else ""
+    if args.format == "json":
+        return lockfile.as_json(solution, all_files=request.all_files), warnings
+    if args.format == "pylock":
+        python = ".".join(request.target.python.split(".")[:2])
+        body = pylock.render(solution, requires_python=request.requires_python or f">={python}")
+        if "${" in body:
+            warnings.append(
+                "pylock.toml has variables, which pip expands only in requirements files"
+            )
+        return header + body, warnings
+    sourced = sorted({pin.name for pin in solution.pins if pin.written and not pin.url})
+    if sourced and not args.generate_hashes:
+        warnings.append(
+            f"a requirements file cannot tie {', '.join(sourced)} to one index: "
+            "use --generate-hashes or pylock.toml"
+        )
+    # With --index-url, the main index of the files was not used.
+    with_all = args.emit_index_url or (args.index_url and inputs.index_url)
+    options = portable.index_options(solution, inputs, here, _indexes(words) if with_all else ())
+    body = lockfile.requirements(
+        solution,
+        hashes=args.generate_hashes,
+        annotate=not args.no_annotate,
+        constraints=request.constraints,
+        given=request.requirements,
+    )
+    return options + header + body, warnings
+
+
+def _emitted(solution: Solution, request: ResolveRequest, args: argparse.Namespace) -> Solution:
+    """Return the solution without the pins that are not to be written."""
+    left_out = set(map(normalize, args.no_emit_package))
+    for given in request.requirements:
+        url = given.requirement.url
+        if args.only_deps:
+            left_out |= {given.requirement.name, url} - {""}
+        elif given.only_dependencies:
+            # The project itself stays if something else requires it.
+            pins_there = (pin for pin in solution.pins if pin.url == url)
+            left_out |= {
+                pin.name for pin in pins_there if {*pin.wanted_by} <= {given.origin, pin.name}
+            }
+    pins = tuple(pin for pin in solution.pins if left_out.isdisjoint((pin.name, pin.url)))
+    return replace(solution, pins=pins)
+
+
+def _indexes(words: CommandInputs) -> Sequence[str]:
+    """Return all indexes that were used. The last is the main one, or the home's node."""
+    written, node = words.inputs.written, words.node
+    urls = [url if url in written else without_credentials(url) for url in words.places.indexes]
+    if node is not None and words.uses_upstream and node.routes.sources != {DEFAULT_SOURCE}:
+        # With upstream as its index, pip would ask there for private names.
+        urls[-1] = node.index_url
+    return urls
+
+
+def _without_hashes(solution: Solution) -> Iterator[str]:
+    """Yield a warning for each pin without a hash, because pip then refuses the whole file."""
+    for pin in solution.pins:
+        if not any(file.sha256 for file in pin.files):
+            yield f"{pin.name} has no hash: pip refuses a file in which only some packages have one"
+
+
+def _format_of(output: str | None) -> str:
+    suffix = Path(output).suffix if output else ""
+    return {".toml": "pylock", ".json": "json"}.get(suffix, "requirements")
+
+
+def _wants_json(args: argparse.Namespace) -> bool:
+    return bool(args.json or args.format == "json")
+
+
+def _print_conflict(args: argparse.Namespace, first: Explanation) -> None:
+    """Print the first conflict, before hints and further conflicts are looked for."""
+    if not _wants_json(args):
+        sys.stderr.write(first.first_conflict())
+        sys.stderr.flush()
+
+
+def _explain(explanation: Explanation, args: argparse.Namespace) -> None:
+    """Print what `_print_conflict` has not."""
+    if _wants_json(args):
+        sys.stdout.write(json.dumps(explanation.as_dict(), indent=2) + "\n")
+    else:
+        sys.stderr.write(explanation.advice())

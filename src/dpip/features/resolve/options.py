@@ -1,0 +1,76 @@
+"""What a user asks of the resolver, on the command line or through the Python API."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from dpip.resolver.search.request import Resolution
+
+
+class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Requirements, indexes and rules, as the user wrote them.
+
+    But for the first two, each field is the option of `dpip resolve` with that name.
+    """
+
+    warn: Callable[[str], object]
+    """Gets each warning, as one line."""
+    origin: str = "the command line"
+    """Where `requirement` is from, for messages."""
+
+    requirement: Sequence[str] = ()
+    requirements: Sequence[str] = ()
+    """Files, as given with `-r`."""
+    extra: Sequence[str] = ()
+    all_extras: bool = False
+    constraint: Sequence[str] = ()
+    override: Sequence[str] = ()
+    exclude: Sequence[str] = ()
+    group: Sequence[str] = ()
+    requirements_from_script: Sequence[str] = ()
+    editable: Sequence[str] = ()
+    no_sources: bool = False
+    no_deps: bool = False
+    require_hashes: bool = False
+
+    build_constraint: Sequence[str] = ()
+    no_build_isolation: bool = False
+    config_settings: Sequence[str] = ()
+
+    index_url: str | None = None
+    extra_index_url: Sequence[str] = ()
+    find_links: Sequence[str] = ()
+    no_index: bool = False
+    trusted_host: Sequence[str] = ()
+    proxy: str | None = None
+    cert: str | None = None
+
+    python_version: str | None = None
+    python_platform: str | None = None
+    platform: Sequence[str] = ()
+    implementation: str | None = None
+    abi: Sequence[str] = ()
+    ignore_requires_python: bool = False
+    universal: bool = False
+    required_environment: Sequence[str] = ()
+
+    pre: bool = False
+    all_releases: Sequence[str] = ()
+    only_final: Sequence[str] = ()
+    only_binary: Sequence[str] = ()
+    no_binary: Sequence[str] = ()
+    prefer_binary: bool = False
+    resolution: Resolution | None = None
+    exclude_newer: float | None = None
+    """Seconds since the epoch, as in `exclude_newer_package`."""
+    exclude_newer_package: Sequence[tuple[str, float]] = ()
+
+    cache_dir: str | None = None
+    no_cache: bool = False
+    refresh: bool = False
+    offline: bool = False

@@ -1,0 +1,101 @@
+"""The steps of a resolve, which `dpip resolve`, `dpip pack` and the Python API share.
+
+`resolve_input.py` reads what is asked. The functions here answer it, through the home's node if it
+has something to offer, and leave the output to their caller.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.base.cache_directory import FILE_NAME, default_directory
+from dpip.base.http.errors import HttpFailure
+from dpip.client.target_environment import target_version
+from dpip.resolver.fetch.cache import ResolveCache
+from dpip.resolver.resolve import Resolver
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from dpip.features.resolve.inputs import CommandInputs
+    from dpip.features.resolve.options import ResolveOptions
+    from dpip.resolver.search.facts import CandidateFile
+    from dpip.resolver.search.report import Explanation
+    from dpip.resolver.search.result import Pin, Solution
+
+
+def default_python(*, universal: bool = False) -> str | None:
+    """Return the Python version of the user's environment, or None for dpip's own."""
+    version = target_version(os.environ)
+    # A universal lock file must not depend on the patch version of one machine.
+    return version.rpartition(".")[0] if version and universal else version
+
+
+def cache_directory(options: ResolveOptions) -> Path:
+    """Return the directory of the resolver's cache."""
+    return Path(options.cache_dir or default_directory()).expanduser()
+
+
+@contextmanager
+def open_resolver(
+    words: CommandInputs,
+    options: ResolveOptions,
+    progress: Callable[[int, int], object] = lambda _requested, _received: None,
+) -> Iterator[Resolver]:
+    """Yield a resolver for the indexes of `words`, behind the command's proxy if there is a node.
+
+    If an index fails, the error gets the reason that the node knows as its hint.
+    """
+    places, directory, began = words.places, cache_directory(options), time.time()
+    with ExitStack() as stack:
+        if words.node is not None:
+            from dpip.client.own_proxy import own_proxy  # noqa: PLC0415 - slow
+
+            assert places.connection is not None, "`resolve_input` has set it"
+            indexes = [*places.indexes, *(source.index for source in words.inputs.sources)]
+            proxy = own_proxy(words.node, places.connection, indexes, offline=places.offline)
+            places = replace(places, connection=stack.enter_context(proxy).connection)
+        cache = ResolveCache(None if options.no_cache else directory / FILE_NAME, warn=options.warn)
+        try:
+            yield stack.enter_context(closing(Resolver(places, cache, directory, began, progress)))
+        except HttpFailure as error:
+            if words.node is not None:
+                from dpip.client.failure import failure_reason  # noqa: PLC0415 - rarely needed
+
+                error.hint = failure_reason((), began) or error.hint
+            raise
+
+
+def with_true_indexes(solution: Solution, words: CommandInputs) -> Solution:
+    """Return a solution whose files name the index they are from, not the one that was asked."""
+    node = words.node
+    if node is None:
+        return solution
+
+    def corrected(pin: Pin, file: CandidateFile) -> CandidateFile:
+        return replace(file, index=node.index_of(pin.name, file)) if file.index else file
+
+    pins = (
+        replace(
+            pin,
+            file=corrected(pin, pin.file),
+            files=tuple(corrected(pin, file) for file in pin.files),
+        )
+        for pin in solution.pins
+    )
+    return replace(solution, pins=tuple(pins))
+
+
+def reason_of_node(explanation: Explanation, resolver: Resolver, words: CommandInputs) -> str:
+    """Return why the home's node lacks or withholds what a failed resolve needs; may be empty."""
+    if words.node is None:
+        return ""
+    from dpip.client.failure import no_solution_reason  # noqa: PLC0415 - rarely needed
+
+    return no_solution_reason(explanation.text(), resolver.now)

@@ -1,0 +1,232 @@
+"""A member's connection to its team's node. All requests go out from the member.
+
+A laptop moves, and in another network the name of the team's node may lead to a stranger. So the
+token, and the names of packages, go only to an address that has just shown the team's key.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from functools import partial
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.base.http.async_transport import AsyncPool, AsyncTransport
+from dpip.base.http.credentials import FixedLogin
+from dpip.base.http.pip_config import connection_settings
+from dpip.features.team import protocol
+from dpip.simple.client.index_client import IndexClient
+from dpip.simple.client.transport import ask, body
+from dpip.simple.repository import NodeRefused, UpstreamUnavailable
+
+if TYPE_CHECKING:
+    from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.base.invitation import Invitation
+    from dpip.settings import Settings
+
+LONGEST_ANSWER = 120.0
+"""Seconds for a whole answer."""
+PROOF_AGE = 30.0
+"""Seconds for which a signed answer shows who is at the address."""
+MAX_HELLO = 4096
+
+
+class TeamError(UpstreamUnavailable):
+    """The team's node cannot be used at the moment."""
+
+    slug = "team-error"
+    exit_code = 6
+    default_hint = "run `dpip status` on the team's node"
+
+
+class TeamUnreachable(TeamError):
+    """The team's node does not answer."""
+
+    slug = "team-unreachable"
+    default_hint = "check the network or the VPN, and that the team's node runs"
+
+
+class NotTheTeam(TeamError):
+    """The answer from the address in the invitation is not signed with the team's key."""
+
+    slug = "not-the-team"
+    default_hint = (
+        "in this network, the address may lead elsewhere; if the team's node has a new key, ask"
+        " for a new invitation"
+    )
+
+
+class InvitationRefused(TeamError, NodeRefused):
+    """The token in the invitation is wrong, has expired or was revoked."""
+
+    slug = "invitation-refused"
+    default_hint = "ask for a new invitation, and run `dpip join` with it"
+
+
+class TeamClient:
+    """Asks the team's node, by default with pip's `connection`. Close it with `aclose`."""
+
+    def __init__(
+        self,
+        invitation: Invitation,
+        settings: Settings,
+        connection: ConnectionSettings | None = None,
+    ) -> None:
+        self.invitation = invitation
+        self._settings = settings
+        self._pool = AsyncPool()
+        self._connection = connection
+        self._login = {"Authorization": f"Bearer {invitation.token}"}
+        self._files: IndexClient | None = None
+        self._proven_at = 0.0
+        self._clock_offset = _clock_offset()
+        self._has_dead_connections = False
+        self.problem: TeamError | None = None
+        """Why the last question was not answered."""
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether the team's node has answered a moment ago."""
+        is_recent = 0 <= time.time() - self._proven_at < PROOF_AGE
+        return self.problem is None and is_recent and not self.has_slept
+
+    @property
+    def has_slept(self) -> bool:
+        """Whether the machine was asleep since the last call of `notice_sleep`."""
+        return abs(_clock_offset() - self._clock_offset) > 1
+
+    def notice_sleep(self) -> bool:
+        """Return `has_slept`; if so, the next question connects anew and asks for the key."""
+        if not self.has_slept:
+            return False
+        self._clock_offset, self._proven_at = _clock_offset(), 0.0
+        self._has_dead_connections = True
+        return True
+
+    async def ask(self, question: protocol.Question) -> protocol.Answer:
+        """Return the node's verified answer. Raises TeamError."""
+        url = self.invitation.url
+        try:
+            if self._settings.offline:
+                raise TeamUnreachable(
+                    f"the team's node {url} is not asked, because dpip is offline",
+                    hint="turn off the setting offline",
+                )
+            if self._has_dead_connections:
+                self._has_dead_connections = False
+                await self._pool.disconnect()
+            if not self.is_connected:
+                await self._exchange(protocol.AskKey(), {}, MAX_HELLO)
+            answer = await self._exchange(question, self._login, self._settings.page_size_limit)
+            if isinstance(answer, protocol.TokenRefused):
+                raise InvitationRefused(
+                    f"the team's node {url} refuses the invitation: it is wrong, has expired or"
+                    " was revoked"
+                )
+        except TeamError as error:
+            self.problem = error
+            raise
+        self.problem, self._proven_at = None, time.time()
+        if isinstance(answer, protocol.CannotAnswer):
+            raise TeamError(f"the team's node {url} cannot answer: {answer.message}")
+        return answer
+
+    async def await_news(self, question: protocol.AwaitNews) -> protocol.Answer | None:
+        """Return the verified answer, or None if the node does not hold the question.
+
+        A failure is no `problem`: a proxy may have ended a connection that was silent.
+        """
+        if not self.is_connected:
+            return None
+        try:
+            answer = await self._exchange_once(
+                question, self._login, self._settings.page_size_limit
+            )
+        except TeamError:
+            return None
+        if self.is_connected:
+            self._proven_at = time.time()
+        return None if isinstance(answer, protocol.CannotAnswer) else answer
+
+    def files(self) -> IndexClient:
+        """Return the client for files, which sends the token. Raises TeamError unless connected."""
+        if self._files is None or not self.is_connected:
+            raise self.why_not()
+        return self._files
+
+    def why_not(self) -> TeamError:
+        """Return why the team's node is not connected."""
+        if (problem := self.problem) is not None:
+            return type(problem)(problem.message, hint=problem.hint)
+        return TeamUnreachable(f"the team's node {self.invitation.url} does not answer in time")
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        await self._pool.aclose()
+
+    async def _exchange(
+        self, question: protocol.Question, headers: dict[str, str], limit: int
+    ) -> protocol.Answer:
+        began = time.monotonic()
+        try:
+            return await self._exchange_once(question, headers, limit)
+        except TeamUnreachable:
+            # The server may have closed an idle connection, and aiohttp does not repeat a POST.
+            if time.monotonic() - began > 1:
+                raise
+        return await self._exchange_once(question, headers, limit)
+
+    async def _exchange_once(
+        self, question: protocol.Question, headers: dict[str, str], limit: int
+    ) -> protocol.Answer:
+        base, received = self.invitation.url, bytearray()
+        url = base + protocol.PATH
+        request = msgspec.json.encode(protocol.TeamRequest(secrets.token_hex(16), question))
+        try:
+            transport = await self._open(is_held=isinstance(question, protocol.AwaitNews))
+            async with (
+                asyncio.timeout(LONGEST_ANSWER),
+                ask(transport, url, headers, data=request) as response,
+            ):
+                async for piece in body(response, url):
+                    received += piece
+                    if len(received) > limit:
+                        break
+        except (DpipError, TimeoutError) as error:
+            reason = str(error).removeprefix(f"{url} ").removeprefix("cannot be fetched: ")
+            message = f"the team's node {base} cannot be reached: {reason or 'timed out'}"
+            raise TeamUnreachable(message) from None
+        if response.status != 200:
+            hint = "add this name to the setting allowed_hosts of the team's node"
+            raise TeamUnreachable(
+                f"{base} answers with the status {response.status}, not as the team's node",
+                hint=hint if response.status == 421 else None,
+            )
+        if len(received) > limit:
+            raise NotTheTeam(f"the answer from {base} is larger than {limit:,} bytes")
+        answer = protocol.verify(request, bytes(received), self.invitation.key)
+        if answer is None:
+            raise NotTheTeam(f"the answer from {base} is not signed with the team's key")
+        return answer
+
+    async def _open(self, *, is_held: bool) -> AsyncTransport:
+        """Return a transport for one question."""
+        if self._connection is None:
+            self._connection = await asyncio.to_thread(connection_settings)
+        url = self.invitation.url
+        transport = partial(AsyncTransport, url, self._connection, pool=self._pool)
+        if self._files is None:
+            login = FixedLogin(url, self._login["Authorization"])
+            with_token = transport(timeout=self._settings.upstream_timeout, login=login)
+            self._files = IndexClient(url, transport=with_token)
+        timeout = self._settings.timeouts.team_response + (protocol.HOLD if is_held else 0)
+        return transport(timeout=timeout, login=FixedLogin(url, None))
+
+
+def _clock_offset() -> float:
+    # The monotonic clock stands still while a laptop sleeps.
+    return time.time() - time.monotonic()

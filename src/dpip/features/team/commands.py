@@ -1,0 +1,208 @@
+"""`dpip invite` on a team's node; `dpip join` and `dpip leave` on its members.
+
+To be a member is to have the setting `team`. `join` tests the invitation before it sets that, and
+also does what `dpip setup` does, so that the rules hold for plain pip and uv.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import sys
+from contextlib import aclosing, suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from dpip import settings
+from dpip.base.errors import DpipError, UsageError
+from dpip.base.http.addresses import parse_address
+from dpip.base.http.pip_config import upstream_of
+from dpip.base.http.urls import index_root
+from dpip.base.invitation import Invitation
+from dpip.base.units import format_days
+from dpip.cli.arguments import add_home, add_json
+from dpip.cli.commands import config, setup
+from dpip.cli.output import print_result
+from dpip.client import control
+from dpip.features.guard.rules import Action, short_line
+from dpip.features.private.commands import add_token, period
+from dpip.features.team.client import TeamClient, TeamError
+from dpip.features.team.membership import keep_rules
+from dpip.features.team.protocol import AskRules, RulesAnswer, index_id
+from dpip.features.team.status import overridden_lines
+from dpip.features.team.stored_rules import Teams
+from dpip.home import Home
+from dpip.simple.routing import TEAM
+from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    import argparse
+
+    from dpip.features.guard.team_rules import TeamRules
+    from dpip.settings import Settings
+
+VARIABLE = "DPIP_TEAM"
+Result = tuple[dict[str, Any], list[str]]
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Declare the options of the command that the parser is for."""
+    command, add = parser.prog.rpartition(" ")[2], parser.add_argument
+    parser.set_defaults(command=command)
+    if command == "invite":
+        add("name", nargs="?", default="team", help="Who is invited, such as alice or ci")
+        text = "End the invitation after this time, such as 12h, 30d or 8w"
+        add("--expires", type=period, metavar="DURATION", help=text)
+        add("--url", help="URL at which members reach this node (default: from its settings)")
+    elif command == "join":
+        text = f"The line that `dpip invite` has printed (default: ${VARIABLE})"
+        add("invitation", nargs="?", help=text)
+        add("--no-setup", action="store_true", help="Do not make plain pip and uv use the node")
+        add("--no-service", action="store_true", help="Do not start the node at each login")
+    add_home(parser)
+    add_json(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run one command; returns the exit code. Raises TeamError, NotRunning and UsageError."""
+    answer, lines = {"invite": _invite, "join": _join, "leave": _leave}[args.command](args)
+    print_result(answer, *lines, as_json=args.json, is_prose=True)
+    return 0
+
+
+def _invite(args: argparse.Namespace) -> Result:
+    loaded = settings.load()
+    admin = control.admin(loaded.home)
+    url, key = (args.url or _own_url(loaded, admin.node.url)).rstrip("/"), admin.get("key")
+    try:
+        Invitation.parse(Invitation(url, key, f"dpip-{'x' * 43}").text)
+    except UsageError:
+        hint = "use --url with one such as https://packages.example"
+        raise UsageError("the URL of this node is not valid", hint=hint) from None
+    token = add_token(loaded.home, args.name, [], args.expires)
+    notes = [
+        f"Run `dpip join` with this secret line on each machine, or set {VARIABLE} to it.",
+        f"To revoke it: dpip private token remove {token['id']}",
+    ]
+    if _is_local(url):
+        notes.append("warning: only this machine reaches the node: see the setting host, or --url")
+    elif url.startswith("http:"):
+        notes.append("warning: without HTTPS, the network can read the token and private packages")
+    sys.stderr.writelines(f"{note}\n" for note in notes)
+    text = Invitation(url, key, token["secret"]).text
+    return {"invitation": text, "id": token["id"], "expires": token["expires"]}, [text]
+
+
+def _own_url(loaded: Settings, listening: str) -> str:
+    """Return the URL at which other machines most likely reach a node."""
+    if loaded.public_url:
+        return loaded.public_url
+    is_everywhere = loaded.host in {"0.0.0.0", "::"}
+    host = socket.gethostname().partition(".")[0] if is_everywhere else loaded.host
+    named = replace(loaded, host=next(iter(loaded.allowed_hosts), host))
+    if loaded.tls_files:
+        return replace(named, port=loaded.tls_port).url.replace("http", "https", 1)
+    return replace(named, port=urlsplit(listening).port or 80).url
+
+
+def _is_local(url: str) -> bool:
+    host = urlsplit(url).hostname or ""
+    return host == "localhost" or bool((found := parse_address(host)) and found.is_loopback)
+
+
+def _join(args: argparse.Namespace) -> Result:
+    invitation = Invitation.parse(args.invitation or os.environ.get(VARIABLE, ""))
+    # The node that is started below must not take it from here: `leave` could not undo that.
+    os.environ.pop(VARIABLE, None)
+    loaded = settings.load()
+    _check_new_member(loaded, invitation)
+    answer = asyncio.run(_ask_rules(invitation, loaded))
+    record = setup.SetupRecord.of(loaded.home)
+    wants_setup = not (args.no_setup or (record.port and "user" in record.files.values()))
+    if wants_setup:
+        setup.set_up(loaded, record, dry_run=True)
+    has_same_index = index_id(index_root(upstream_of(loaded).index_url) or "") == answer.index
+    with Databases(loaded.home) as databases:
+        rules = keep_rules(Teams(databases.state), invitation, answer)
+        overridden = databases.state.overridden()
+    sys.stderr.writelines(f"warning: {line}\n" for line in overridden_lines(overridden))
+    config.apply(loaded.home, "team", config.change(loaded.home, "team", invitation.text))
+    lines = [
+        f"joined:  {short_line(rules.name)} at {invitation.url}",
+        f"rules:   {_summary(rules)}",
+    ]
+    lines.append(f"changed: {Home(loaded.home).config} (the setting team)")
+    done = None
+    if wants_setup:
+        record.is_for_team = True
+        done = setup.set_up(settings.load(), record, as_service=not args.no_service)
+        lines += setup.describe(done, dry_run=False)
+    if not has_same_index:
+        lines.append("The team's node uses another index, so public pages come from your own.")
+    lines.append(
+        "The team's node sees this machine's name and address, and which packages you ask for. It"
+        " can also ask in which folders a package is installed."
+    )
+    lines.append("Public pages come from it too, so you trust it as you trust your index.")
+    lines.append("To undo this: dpip leave")
+    return {
+        "url": invitation.url,
+        "name": rules.name,
+        "setup": done,
+        "overridden": overridden,
+    }, lines
+
+
+def _check_new_member(loaded: Settings, invitation: Invitation) -> None:
+    """Raise UsageError if a home has another team, or is the team's node itself."""
+    if loaded.team and (joined := Invitation.parse(loaded.team)).key != invitation.key:
+        message = f"this home is a member of another team, at {joined.url}"
+        raise UsageError(message, hint="run `dpip leave` first")
+    with suppress(OSError):
+        if invitation.key in Home(loaded.home).koi_identity.read_text("utf-8"):
+            raise UsageError("this home is the team's node itself", hint="join on another machine")
+
+
+async def _ask_rules(invitation: Invitation, loaded: Settings) -> RulesAnswer:
+    async with aclosing(TeamClient(invitation, loaded)) as client:
+        answer = await client.ask(AskRules())
+    if not isinstance(answer, RulesAnswer):
+        raise TeamError(f"the team's node {invitation.url} has sent no rules")
+    return answer
+
+
+def _summary(rules: TeamRules) -> str:
+    names = sum(source == TEAM for source in rules.routes.values())
+    blocks = sum(ruling.action is Action.BLOCK for ruling in rules.rulings)
+    counts = {"private names": names, "blocks": blocks, "known malware": len(rules.malicious)}
+    parts = [f"{what}: {count:,}" for what, count in counts.items() if count]
+    if rules.cooldown:
+        parts.append(f"cooldown: {format_days(rules.cooldown)}")
+    return ", ".join(parts) or "none yet"
+
+
+def _leave(_: argparse.Namespace) -> Result:
+    home = settings.find_home()
+    if os.environ.get(VARIABLE):
+        raise UsageError(f"{VARIABLE} makes this home a member", hint="unset it first")
+    # The settings are not loaded, so that an invalid invitation can be removed.
+    if not (text := settings.from_file(Home(home).config).get("team")):
+        return {"url": None, "restored": []}, ["This home is not a member of a team"]
+    url = "the team"
+    with suppress(DpipError):
+        url = Invitation.parse(str(text)).url
+    record = setup.SetupRecord.of(home)
+    restored = [name for name, scope in record.files.items() if scope == "user"]
+    restored = restored if record.is_for_team else []
+    if record.is_for_team:
+        record.is_for_team = False
+        setup.undo(home, record, restored)
+    config.apply(home, "team", config.change(home, "team", None))
+    with Databases(home) as databases:
+        Teams(databases.state).forget()
+        forget_senders(databases.catalog, lambda name: not name.startswith(TEAM_SENDER)).result()
+    lines = [f"Left {url}: its rules no longer hold, and its names may come from the public index"]
+    return {"url": url, "restored": restored}, [*lines, *(f"Restored {n}" for n in restored)]

@@ -1,0 +1,123 @@
+"""The members that a team's node has heard from, and its questions to them.
+
+Nothing can reach a member. So a question waits until the member next asks for the rules; the
+node makes it do so by answering the `AwaitNews` that the member has left open.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+import msgspec
+from cachetools import LRUCache
+
+from dpip.base.errors import DpipError
+from dpip.features.guard.rules import DAY, moment
+from dpip.features.team.membership import INTERVAL
+from dpip.features.team.protocol import HOLD
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.features.guard.watch import Holding
+    from dpip.store.catalog.catalog import Catalog
+
+MAX_MEMBERS = 10_000
+MAX_AGE = 30 * DAY
+"""Seconds after which a silent member is forgotten at the next start."""
+SAVE_INTERVAL = 60.0
+_MARK = "members"
+PATIENCE = INTERVAL + 10
+"""Seconds in which a member that is connected asks for the rules."""
+CHECK_INTERVAL = 0.1
+"""Seconds between comparisons of the rules, which have many sources, while members wait."""
+
+
+@dataclass(eq=False)
+class _Question:
+    subject: str
+    waiting: set[str]
+    answers: dict[str, list[Holding]] = field(default_factory=dict)
+    is_answered: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class Members:
+    """Members by a label with the name of their invitation, which they cannot choose.
+
+    They are kept in the catalog, so that those who are away are still missed after a restart.
+    `stop` ends all waiting, for which a server that stops would wait.
+    """
+
+    def __init__(self, catalog: Catalog, stop: asyncio.Event) -> None:
+        self._stop = stop
+        self._catalog = catalog
+        self._seen: LRUCache[str, float] = LRUCache(MAX_MEMBERS)
+        self._questions: list[_Question] = []
+        self._watching: asyncio.Task[None] | None = None
+        self.waiting = 0
+        """The number of members in `await_change`."""
+        self._is_saved = True
+        with contextlib.suppress(DpipError, msgspec.DecodeError):
+            kept = msgspec.json.decode(catalog.get_mark(_MARK) or "{}", type=dict[str, float])
+            self._seen.update({name: at for name, at in kept.items() if at > time.time() - MAX_AGE})
+
+    async def save(self) -> None:
+        """Store who was seen when, unless nobody was since the last time."""
+        if not self._is_saved:
+            self._is_saved = True
+            text = msgspec.json.encode(dict(self._seen)).decode()
+            with contextlib.suppress(DpipError):  # as on a full disk; the next question tries again
+                await asyncio.wrap_future(self._catalog.set_mark(_MARK, text))
+
+    async def await_change(self, version: Callable[[], object]) -> None:
+        """Return when `version()` changes, at a new question, or after HOLD seconds."""
+        # One task serves all who wait.
+        if self._watching is None or self._watching.done():
+            self._watching = asyncio.create_task(self._watch(version, self._state(version)))
+        self.waiting += 1
+        try:
+            await asyncio.wait([self._watching], timeout=HOLD)
+        finally:
+            self.waiting -= 1
+
+    async def _watch(self, version: Callable[[], object], known: object) -> None:
+        with contextlib.suppress(DpipError):
+            while self.waiting and not self._stop.is_set():
+                if self._state(version) != known:
+                    return
+                await asyncio.sleep(CHECK_INTERVAL)
+
+    def _state(self, version: Callable[[], object]) -> object:
+        return version(), *self._questions
+
+    def wanted_from(self, member: str) -> list[str]:
+        """Note that a member is connected; return the subjects that it has to report on."""
+        self._seen[member], self._is_saved = time.time(), False
+        return [each.subject for each in self._questions if member not in each.answers]
+
+    def report(self, member: str, subject: str, copies: list[Holding]) -> None:
+        """Take a member's answer."""
+        for question in self._questions:
+            if question.subject == subject:
+                question.answers[member] = copies
+                question.waiting.discard(member)
+                if not question.waiting:
+                    question.is_answered.set()
+
+    async def who_has(self, subject: str) -> dict[str, list[Holding] | str]:
+        """Return each member's copies of a subject, or a text that says why it did not answer."""
+        recent = time.time() - PATIENCE
+        question = _Question(subject, {name for name, at in self._seen.items() if at > recent})
+        self._questions.append(question)
+        try:
+            if question.waiting:
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(question.is_answered.wait(), PATIENCE)
+        finally:
+            self._questions.remove(question)
+        silent = {name: f"last seen {moment(at)}" for name, at in self._seen.items()}
+        return {**silent, **question.answers}

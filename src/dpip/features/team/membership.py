@@ -1,0 +1,195 @@
+"""A member keeps the rules of its team current.
+
+It asks before it serves packages, unless it has just done so. So a laptop that was asleep has the
+rules before its first install, and nothing has to reach it. In the background it leaves a question
+open, which the team's node answers when the rules change: so they are recent when the network is
+gone. The last rules hold until newer ones arrive.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.base.errors import DpipError, UsageError
+from dpip.features.guard.rules import Subject
+from dpip.features.guard.team_rules import TeamRules, decode_rules
+from dpip.features.team.client import InvitationRefused, TeamError
+from dpip.features.team.protocol import (
+    MAX_COPIES,
+    AskRules,
+    AwaitNews,
+    CopiesReport,
+    CopiesWanted,
+    RulesAnswer,
+)
+from dpip.features.team.stored_rules import KeptRules
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from dpip.base.invitation import Invitation
+    from dpip.base.timeouts import Timeouts
+    from dpip.features.guard.watch import Holding
+    from dpip.features.team.client import TeamClient
+    from dpip.features.team.protocol import Answer
+    from dpip.features.team.stored_rules import Teams
+
+log = logging.getLogger(__name__)
+MAX_AGE = 2.0
+"""Seconds for which packages are served without asking for the rules again."""
+INTERVAL = 15.0
+"""Seconds between questions in the background, unless the team's node says when to ask."""
+PAUSE = 0.25
+"""Seconds between an answer and the next open question, so that many changes cost few requests."""
+SAVE_INTERVAL = 300.0
+"""Seconds after which a confirmation is written to disk again."""
+
+
+class OlderRules(TeamError):
+    """The team's node has sent rules that are older than those of this member."""
+
+    slug = "older-team-rules"
+    default_hint = "if the team's node was restored from a backup, repeat the lost changes there"
+
+
+def keep_rules(teams: Teams, invitation: Invitation, answer: RulesAnswer) -> TeamRules:
+    """Store the rules in a verified answer, and return them. Raises TeamError."""
+    try:
+        rules = decode_rules(answer.rules)
+        if not Routes.from_patterns(rules.routes).sources <= {TEAM, DEFAULT_SOURCE}:
+            raise UsageError("unknown source of a route")
+    except (msgspec.DecodeError, UsageError) as error:
+        message = f"cannot read the rules of the team's node {invitation.url}: {error}"
+        raise TeamError(message, hint="update dpip") from None
+    if not teams.keep(invitation.key, answer.serial, rules.routes, answer.rules, time.time()):
+        raise OlderRules(f"the team's node {invitation.url} has older rules than this machine")
+    return rules
+
+
+class Membership:
+    """`apply` puts the rules in `teams` in force. `copies` answers the team's `who-has`."""
+
+    def __init__(
+        self,
+        client: TeamClient,
+        teams: Teams,
+        apply: Callable[[], Awaitable[None]],
+        copies: Callable[[Subject], Awaitable[list[Holding]]],
+        machine: str,
+        *,
+        timeouts: Timeouts,
+    ) -> None:
+        self._timeouts = timeouts
+        self._copies = copies
+        self._machine = machine
+        self._client = client
+        self._teams = teams
+        self._apply = apply
+        self._kept = teams.kept()
+        self._saved_at = self._asked_at = 0.0
+        self._asking: asyncio.Task[None] | None = None
+        self._problem: DpipError | None = None
+        self._is_silent = False
+
+    async def require_rules(self) -> None:
+        """Return when the rules are current, or cannot be had. Raises TeamError without any."""
+        max_age = INTERVAL if self._is_silent else MAX_AGE
+        if self._client.has_slept or not 0 <= time.time() - self._asked_at < max_age:
+            await self.refresh()
+        if self._kept is None:
+            problem = self._problem or self._client.why_not()
+            message = f"the rules of the team are not known yet: {problem.message}"
+            kind = InvitationRefused if isinstance(problem, InvitationRefused) else TeamError
+            raise kind(message, hint=problem.hint)
+
+    async def refresh(self, news: RulesAnswer | None = None) -> None:
+        """Ask for the rules, and wait a while for them. Concurrent callers share one question.
+
+        `news` are rules that have just arrived, which then need not be asked for.
+        """
+        if self._client.notice_sleep():
+            # The machine may be in another network now.
+            self._is_silent, self._asked_at, news = False, 0.0, None
+            if self._asking is not None:
+                self._asking.cancel()
+            self._asking = None
+        if self._asking is None or self._asking.done():
+            self._asking = asyncio.create_task(self._ask(news))
+        asking, is_brief = self._asking, self._is_silent and self._kept is not None
+        seconds = self._timeouts.team_rules_after_silence if is_brief else self._timeouts.team_rules
+        await asyncio.wait([asking], timeout=seconds)
+        if not asking.done():
+            self._is_silent, self._asked_at = True, time.time()
+
+    async def follow(self) -> None:
+        """Keep the rules current, until this is cancelled."""
+        news = None
+        while True:
+            await self.refresh(news if isinstance(news, RulesAnswer) else None)
+            news, next_time = None, time.monotonic() + INTERVAL
+            await asyncio.sleep(PAUSE)
+            if self._kept is not None and self._problem is None:
+                news = await self._client.await_news(AwaitNews(self._kept.serial, self._machine))
+            if news is None:
+                await asyncio.sleep(next_time - time.monotonic())
+
+    async def status(self) -> dict[str, Any]:
+        """Ask the team's node, and return what `describe` does."""
+        await self.refresh()
+        return self.describe()
+
+    def describe(self) -> dict[str, Any]:
+        """Return the `url`, the `age` of the rules in seconds or None, and a `problem` or None."""
+        problem = self._problem or (self._client.why_not() if self._is_silent else None)
+        return {
+            "url": self._client.invitation.url,
+            "age": self._kept and max(0.0, time.time() - self._kept.confirmed_at),
+            "problem": problem and problem.as_dict(),
+        }
+
+    async def aclose(self) -> None:
+        """Stop asking, and save the time of the last confirmation."""
+        if self._asking is not None:
+            self._asking.cancel()
+            await asyncio.wait([self._asking])
+        if self._kept is not None and self._kept.confirmed_at > self._saved_at > 0:
+            with contextlib.suppress(DpipError):
+                await asyncio.to_thread(self._teams.confirm, self._kept.confirmed_at)
+
+    async def _ask(self, news: RulesAnswer | None) -> None:
+        began = time.monotonic()
+        try:
+            await self._update(news)
+        except DpipError as error:
+            if self._problem is None or self._problem.slug != error.slug:
+                log.warning("%s", error.message)
+            self._problem = error
+        else:
+            self._problem = None
+        was_slow = time.monotonic() - began > self._timeouts.team_rules_after_silence
+        self._is_silent, self._asked_at = was_slow and not self._client.is_connected, time.time()
+
+    async def _update(self, news: RulesAnswer | None) -> None:
+        kept, now = self._kept, time.time()
+        answer: Answer | None = news
+        if news is None or kept is None or news.serial <= kept.serial:
+            answer = await self._client.ask(AskRules(kept.serial if kept else None, self._machine))
+        if isinstance(answer, RulesAnswer):
+            await asyncio.to_thread(keep_rules, self._teams, self._client.invitation, answer)
+            await self._apply()
+            self._kept, self._saved_at = KeptRules(answer.serial, now), now
+        elif kept is not None:
+            self._kept = KeptRules(kept.serial, now)
+            if abs(now - self._saved_at) > SAVE_INTERVAL:
+                self._saved_at = now
+                await asyncio.to_thread(self._teams.confirm, now)
+        for subject in answer.subjects if isinstance(answer, CopiesWanted) else ():
+            copies = await self._copies(Subject.parse(subject))
+            await self._client.ask(CopiesReport(self._machine, subject, copies[:MAX_COPIES]))

@@ -1,0 +1,171 @@
+"""What a member asks its team's node, and how it knows that the answer is the node's.
+
+A member posts a question to `/team/`, with a random nonce. The node signs its answer together with
+the hash of that request, with its KOI-net key. So an answer fits one request only: it cannot be
+forged, replayed or given for another question, whatever carries it, and no clock is involved.
+"""
+
+from __future__ import annotations
+
+import zlib
+from functools import lru_cache
+from hashlib import sha256
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.features.guard.watch import Holding  # noqa: TC001 - msgspec reads the type
+from dpip.simple.response import PageResponse  # noqa: TC001 - msgspec reads the type
+from koinode.signing import key_id, verifies
+
+if TYPE_CHECKING:
+    from koinode.signing import PrivateKey
+
+PATH = "/team/"
+MAX_REQUEST = 2**18
+MAX_COPIES = 200
+"""Copies in a `CopiesReport`, so that it fits into a request."""
+HOLD = 15.0
+"""Seconds for which `AwaitNews` is held. Proxies and NAT drop silent connections in the end."""
+MAX_UNPACKED = 2**28
+"""Bytes of an answer after decompression."""
+_PURPOSE = b"dpip-team\n"
+
+
+class AskKey(msgspec.Struct, tag=True):
+    """Asked without a token, which goes only to a node that has shown its key. Gets `Nothing`."""
+
+
+class AskRules(msgspec.Struct, tag=True):
+    """Gets `RulesAnswer`, or if their serial is `known`, `CopiesWanted` or `Nothing`.
+
+    A member's node names its `machine`, for `dpip rules who-has`.
+    """
+
+    known: int | None = None
+    machine: str = ""
+
+
+class AwaitNews(msgspec.Struct, tag=True):
+    """Gets `RulesAnswer` when the rules change; `Nothing` if copies are wanted, or after `HOLD`.
+
+    A node that holds too many questions already sends `CannotAnswer`.
+    """
+
+    known: int
+    machine: str
+
+
+class CopiesReport(msgspec.Struct, tag=True):
+    """A member's copies of a subject that was `CopiesWanted`. Gets `Nothing`."""
+
+    machine: str
+    subject: str
+    copies: list[Holding]
+
+
+class AskPage(msgspec.Struct, tag=True):
+    """Gets a `PageAnswer`, or `Nothing` if the node has none.
+
+    With `index`, it is the response of the public index at that URL, with the status 304 if `etag`
+    is current. Without, it is the node's own page of one of the team's names.
+    """
+
+    name: str
+    index: str = ""
+    etag: str | None = None
+
+
+class Nothing(msgspec.Struct, tag=True):
+    """There is nothing, or nothing new."""
+
+
+class RulesAnswer(msgspec.Struct, tag=True, frozen=True):
+    """`TeamRules` as JSON. A higher `serial` is newer. `index` is `index_id` of upstream."""
+
+    serial: int
+    rules: bytes
+    index: str
+
+
+class CopiesWanted(msgspec.Struct, tag=True):
+    """The rules are current, and `who-has` waits for a `CopiesReport` about each of these."""
+
+    subjects: list[str]
+
+
+class PageAnswer(msgspec.Struct, tag=True):
+    """The page of a project. With `has_login`, the node keeps its upstream for readers."""
+
+    response: PageResponse
+
+
+class TokenRefused(msgspec.Struct, tag=True):
+    """The token is unknown, revoked or expired."""
+
+
+class CannotAnswer(msgspec.Struct, tag=True):
+    """The node cannot answer this question."""
+
+    message: str
+
+
+Question = AskKey | AskRules | AwaitNews | AskPage | CopiesReport
+Answer = Nothing | RulesAnswer | CopiesWanted | PageAnswer | TokenRefused | CannotAnswer
+
+
+class TeamRequest(msgspec.Struct):
+    """The body of a request, as JSON."""
+
+    nonce: str
+    question: Question
+
+
+class _Signed(msgspec.Struct):
+    answer: bytes
+    public_key: str
+    signature: str
+
+
+def index_id(url: str) -> str:
+    """Return by what a member can compare an index with its own. The URL may have a token."""
+    return sha256(url.encode()).hexdigest()
+
+
+def sign(request: bytes, answer: Answer, key: PrivateKey) -> bytes:
+    """Return the body of the response to a request."""
+    packed = _packed_rules(answer) if isinstance(answer, RulesAnswer) else _packed(answer)
+    signature = key.sign(_message(request, packed))
+    return msgspec.msgpack.encode(_Signed(packed, key.public_text, signature))
+
+
+def verify(request: bytes, response: bytes, key_hash: str) -> Answer | None:
+    """Return the answer in a response; None unless this key has signed it for this request."""
+    try:
+        signed = msgspec.msgpack.decode(response, type=_Signed)
+        message = _message(request, signed.answer)
+        is_same_key = key_id(signed.public_key) == key_hash
+        if not (is_same_key and verifies(signed.public_key, message, signed.signature)):
+            return None
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return None
+    try:
+        unpacked = zlib.decompressobj().decompress(signed.answer, MAX_UNPACKED)
+        answer: Answer = msgspec.msgpack.decode(unpacked, type=Answer)
+    except (msgspec.DecodeError, zlib.error):
+        return CannotAnswer("it has another version of dpip")
+    return answer
+
+
+def _packed(answer: Answer) -> bytes:
+    return zlib.compress(msgspec.msgpack.encode(answer), 1)
+
+
+@lru_cache(maxsize=1)
+def _packed_rules(answer: RulesAnswer) -> bytes:
+    # After a change, all members ask for the same rules at once.
+    return _packed(answer)
+
+
+def _message(request: bytes, answer: bytes) -> bytes:
+    return _PURPOSE + sha256(request).digest() + answer

@@ -1,0 +1,134 @@
+"""The team's node as a source of pages and files.
+
+The team's names have no other source. For public packages it is only the nearer one: whatever goes
+wrong with it, the index itself is asked.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.cache.files.fetchers import FilesByUrl
+from dpip.cache.files.sources import BlobReader, OriginSource
+from dpip.features.team.protocol import AskPage, PageAnswer
+from dpip.simple.client.index_client import Fetched, decoded
+from dpip.simple.repository import (
+    FileNotFound,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
+from dpip.store.catalog.file_records import OWN_INDEX
+from dpip.store.catalog.senders import TEAM_SENDER
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from dpip.cache.files.sources import FileRequest, Sink, StoredCopy
+    from dpip.cache.protocols import FileFetcher
+    from dpip.features.team.client import TeamClient
+    from dpip.simple.model import ProjectEntry
+    from dpip.simple.response import PageResponse, Validators
+
+log = logging.getLogger(__name__)
+
+
+class TeamIndex(FilesByUrl):
+    """The PageFetcher and FileFetcher of the team's names; also has copies of public pages."""
+
+    def __init__(self, client: TeamClient) -> None:
+        self.client = client
+        self.url = client.invitation.index_url
+
+    async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
+        """Return the page of one of the team's names. Raises TeamError and ProjectNotFound."""
+        if not self.client.is_connected:
+            raise self.client.why_not()
+        answer = await self.client.ask(AskPage(name, etag=known.etag if known else None))
+        if not isinstance(answer, PageAnswer):
+            raise ProjectNotFound(f"{name} is a name of the team, whose node has no such project")
+        if answer.response.status == 304 and known is not None:
+            return Fetched(None, known, index_url=self.url)
+        # Its links are relative, and only the member knows by which URL it reaches the node.
+        # It needs no `sender`: the page is stored under the source "team", and counts only there.
+        response = msgspec.structs.replace(answer.response, url=f"{self.url}{name}/", sender="")
+        return await decoded(response, name, self.url)
+
+    def projects(self) -> AsyncIterator[ProjectEntry]:
+        """Raise, so that the stored projects are listed."""
+        raise UpstreamUnavailable("the projects of the team's node are not listed here")
+
+    async def copy_of(self, index: str, name: str, known: Validators | None) -> PageResponse | None:
+        """Return the response of a public index for a page, if the team's node has it."""
+        if not self.client.is_connected:
+            return None
+        sender = TEAM_SENDER + self.client.invitation.key
+        # The team's node can vouch for its own copy and for the index's page, but not for a peer's.
+        etag = known.etag if known and known.sender in {"", sender} else None
+        try:
+            answer = await self.client.ask(AskPage(name, index, etag))
+        except DpipError as error:
+            log.info("asking the index for %s: %s", name, error.message)
+            return None
+        if not isinstance(answer, PageAnswer):
+            return None
+        is_page = answer.response.status == 200 or (answer.response.status == 304 and etag)
+        return msgspec.structs.replace(answer.response, sender=sender) if is_page else None
+
+    def fetcher_for_url(self, url: str) -> FileFetcher:
+        """Return the client that has the token. Raises TeamError."""
+        del url
+        return self.client.files()
+
+    def path_of(self, url: str) -> str | None:
+        """Return the path of a URL of the team's index, below `/simple/` or `/files/`."""
+        path = url.removeprefix(self.client.invitation.url)
+        return path if path.startswith(("/simple/", "/files/")) else None
+
+
+class TeamSource:
+    """The BlobSource for public files. `is_private` says which projects have another source."""
+
+    def __init__(self, index: TeamIndex, is_private: Callable[[str], bool]) -> None:
+        self._index = index
+        self._is_private = is_private
+
+    def open(self, request: FileRequest) -> BlobReader | None:
+        """Return a reader for a public file whose hash is known, if the node is connected."""
+        record, client = request.record, self._index.client
+        is_public = request.shareable and record.index_url == OWN_INDEX
+        if not (is_public and record.sha256 and client.is_connected):
+            return None
+        if self._is_private(record.project):
+            return None
+        url = f"{client.invitation.url}/files/{record.sha256}/{quote(record.filename)}"
+        there = replace(request, record=record._replace(url=url), origin=None, origin_error=None)
+        return _TeamReader(OriginSource(self._index).open(there))
+
+
+class _TeamReader(BlobReader):
+    name = "team"
+    is_trusted = False
+    """Files are not signed, and the connection may be plain HTTP."""
+
+    def __init__(self, reader: BlobReader) -> None:
+        self._reader: BlobReader | None = reader
+
+    async def read(self, sink: Sink, *, last_resort: bool) -> bool | StoredCopy:
+        if self._reader is None:
+            return False
+        try:
+            return await self._reader.read(sink, last_resort=last_resort)
+        except (FileNotFound, UpstreamInvalid, UpstreamUnavailable) as error:
+            log.info("a file does not come from the team's node: %s", error.message)
+            self._reader = None
+            return False
+
+    def reject(self) -> None:
+        self._reader = None

@@ -1,0 +1,73 @@
+"""What commands say about the team of a home."""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, Any
+
+from dpip.base.errors import DpipError
+from dpip.client import control
+from dpip.client.ipc.admin import Admin
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from dpip.client.ipc.process import RunningNode
+    from dpip.settings import Settings
+
+MAX_NAMED = 10
+OLD_RULES = 86400.0
+"""Seconds after which each install mentions that the team's node cannot be reached."""
+
+
+class NoTeamRules(DpipError):
+    """The home belongs to a team, but has never received its rules."""
+
+    slug = "no-team-rules"
+    exit_code = 6
+
+
+def ensure_current(settings: Settings) -> RunningNode:
+    """Return the node as `control.ensure_running` does; on a member, after it has asked for rules.
+
+    Warns if they cannot be had. Raises NoTeamRules, and the errors of `ensure_running`.
+    """
+    node = control.ensure_running(settings)
+    team = Admin(settings.home, node).get("team") if settings.team else None
+    if team is None or (problem := team["problem"]) is None:
+        return node
+    if team["age"] is None:
+        message = f"the rules of the team are not known yet: {problem['message']}"
+        raise NoTeamRules(message, hint=problem["hint"])
+    # To be away is normal.
+    if problem["error"] != "team-unreachable" or team["age"] > OLD_RULES:
+        sys.stderr.write(f"dpip: warning: {problem['message']}; {rules_age(team)}\n")
+    return node
+
+
+def team_lines(team: dict[str, Any]) -> list[str]:
+    """Return the team's node, the age of its rules and any problem, for `status` and `doctor`."""
+    lines = [f"team: {team['url']} ({rules_age(team)})"]
+    if problem := team["problem"]:
+        lines += [f"  {problem['message']}", f"    hint: {problem['hint']}"]
+    return lines + [f"  {line}" for line in overridden_lines(team["overridden"])]
+
+
+def overridden_lines(names: Sequence[str]) -> list[str]:
+    """Return a line about own uploads and routes that the team's names replace, if any."""
+    if not names:
+        return []
+    shown = ", ".join(names[:MAX_NAMED]) + (", …" if len(names) > MAX_NAMED else "")
+    return [f"{shown}: these come from the team, not from this home's own uploads or routes"]
+
+
+def rules_age(team: dict[str, Any]) -> str:
+    """Return how old a member's rules are, in words."""
+    if (age := team["age"]) is None:
+        return "its rules are not known, so nothing is installed"
+    if team["problem"] is None:
+        return "its rules are current"
+    units = (("day", 86400), ("hour", 3600), ("minute", 60))
+    unit, seconds = next((each for each in units if age >= each[1]), ("second", 1))
+    count = int(age // seconds)
+    return f"its rules of {count} {unit}{'' if count == 1 else 's'} ago still hold"

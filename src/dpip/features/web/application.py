@@ -1,0 +1,223 @@
+"""HTTP for the web page: paths, headers, templates and server-sent events.
+
+Every page is complete HTML and works without JavaScript. A live page has no second implementation:
+`/events/PATH` renders the page at `/PATH` again, with the same permissions, and sends it when it
+differs. The script replaces the elements that are marked `data-live`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import gzip
+import hashlib
+from importlib.resources import files
+from typing import TYPE_CHECKING
+from urllib.parse import parse_qsl
+
+import jinja2
+from starlette.responses import Response
+
+from dpip import __version__
+from dpip.base.errors import DpipError
+from dpip.base.http.urls import without_urls
+from dpip.features.web.display import FILTERS
+from dpip.features.web.views import Views
+from dpip.features.web.visitors import SignInRequired
+from dpip.simple.repository import FileNotFound
+from dpip.simple.server.requests import base_path, header, resources
+from dpip.simple.server.responses import StreamedResponse, status_of
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator
+
+    from starlette.requests import Request
+
+    from dpip.features.web.site import WebSite
+    from dpip.features.web.views import View
+    from dpip.features.web.visitors import Visitor
+
+POLICY = (
+    "default-src 'none'; script-src '{script}'; style-src '{style}'; img-src 'self';"
+    " connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+PROTECTION = {
+    "x-content-type-options": "nosniff",
+    # The URL of a page may contain a private name, and READMEs link to other sites.
+    "referrer-policy": "no-referrer",
+    "cross-origin-resource-policy": "same-origin",
+}
+NO_STORE = {"cache-control": "no-store"}
+STATIC = {"app.js": "text/javascript", "icon.svg": "image/svg+xml"}
+LIVE_PAGES = frozenset({"", "network", "mirror"})
+UPDATE_INTERVAL = 2.0
+MAX_STREAMS = 16
+"""Event streams for readers; everybody else has as many, and cannot use up those of readers."""
+
+
+class WebPages:
+    """Answers the requests of browsers."""
+
+    def __init__(self, site: WebSite) -> None:
+        self._site = site
+        self._views = Views(site)
+        self._streams = {True: 0, False: 0}
+        folder = files(__package__) / "static"
+        self._static = {name: (folder / name).read_bytes() for name in STATIC}
+        style = (folder / "app.css").read_text("utf-8")
+        self._templates = jinja2.Environment(
+            loader=jinja2.PackageLoader(__package__),
+            autoescape=True,
+            undefined=jinja2.StrictUndefined,
+            trim_blocks=True,
+            lstrip_blocks=True,
+            auto_reload=False,
+        )
+        # 'self' would also allow scripts under /ipfs, which anybody may have written.
+        script_hash = _integrity(self._static["app.js"])
+        policy = POLICY.format(script=script_hash, style=_integrity(style.encode()))
+        self._headers = {"content-security-policy": policy, **PROTECTION}
+        self._templates.filters.update(FILTERS, without_urls=without_urls)
+        self._templates.globals.update(
+            settings=site.settings,
+            dpip_version=__version__,
+            script_hash=script_hash,
+            style=style,
+            static_version=hashlib.sha256(b"".join(self._static.values())).hexdigest()[:8],
+        )
+
+    async def aclose(self) -> None:
+        """Stop the work in the background."""
+        await self._views.aclose()
+
+    async def answer(self, request: Request) -> Response:
+        """Answer one request. What is the visitor's own mistake gets a page, too."""
+        visitor = self._site.identify(request)
+        status, headers = 200, NO_STORE
+        path = [part for part in request["path"].split("/") if part]
+        match path:
+            case ["static", name] if name in STATIC:
+                caching = {"cache-control": "max-age=86400"}
+                return self._response(request, 200, caching, self._static[name], kind=STATIC[name])
+            case ["uv.toml"]:
+                body = await self._views.uv_file(self._own_url(request))
+                return self._response(request, 200, headers, body, kind="text/plain")
+            case ["sign-in"] if visitor.is_reader:
+                return self._response(request, 303, headers | {"location": "/"}, b"")
+        is_stream = path[:1] == ["events"] and "".join(path[1:2]) in LIVE_PAGES
+        try:
+            html = await self._page(request, visitor, path[1:] if is_stream else path)
+        except DpipError as error:
+            status = status_of(error)
+            if status >= 500:
+                raise
+            if path == ["sign-in"]:
+                status, headers = 401, headers | {"www-authenticate": 'Basic realm="dpip"'}
+            view = "error", {"error": error, "status": status}
+            html = await self._render(request, visitor, view)
+        if is_stream and status == 200 and request.method == "GET":
+            return self._stream(request, path[1:], html)
+        return self._response(request, status, headers, html.encode())
+
+    async def _page(self, request: Request, visitor: Visitor, path: list[str]) -> str:
+        views = self._views
+        query = dict(parse_qsl(request["query_string"].decode("latin-1")))
+        match path:
+            case []:
+                view = await views.overview(visitor, self._own_url(request))
+            case ["search"]:
+                view = await views.search(visitor, query.get("q", ""), query.get("page", ""))
+            case ["project", name, *version] if len(version) <= 1:
+                view = await views.project(visitor, self._own_url(request), name, *version)
+            case ["network", *peer] if len(peer) <= 1:
+                view = await views.network(visitor, *peer)
+            case ["mirror"]:
+                view = await views.mirror(visitor)
+            case ["sign-in"]:
+                raise SignInRequired("sign in with a token")
+            case _:
+                raise FileNotFound("there is no such page")
+        return await self._render(request, visitor, view)
+
+    async def _render(self, request: Request, visitor: Visitor, view: View) -> str:
+        name, values = view
+        template = self._templates.get_template(f"{name}.html")
+        common = {"visitor": visitor, "view": name, "root": base_path(request)}
+        return await self._views.run(template.render, values | common)
+
+    def _own_url(self, request: Request) -> str:
+        """Return the URL for the visitor's tools. Access control has checked the host."""
+        settings, host = self._site.settings, header(request, b"host")
+        is_secure = "https" in {request.get("scheme"), header(request, b"x-forwarded-proto")}
+        requested = f"{'https' if is_secure else 'http'}://{host}" if host else settings.url
+        return (settings.public_url or requested).rstrip("/")
+
+    def _stream(self, request: Request, path: list[str], html: str) -> Response:
+        """Return the event stream of a page, which begins with `html`."""
+        visitor = self._site.identify(request)
+        headers = {"content-type": "text/event-stream", "x-accel-buffering": "no"}
+        headers |= NO_STORE | self._headers
+        if self._streams[visitor.is_reader] >= MAX_STREAMS:
+            # The browser connects again by itself, which makes this polling.
+            return Response(b"retry: 30000\n" + _event(html), 200, headers)
+
+        def make_room() -> None:
+            self._streams[visitor.is_reader] -= 1
+
+        self._streams[visitor.is_reader] += 1
+        resources(request).callback(make_room)
+        return StreamedResponse(self._events(request, visitor, path, html), 200, headers)
+
+    async def _events(
+        self, request: Request, visitor: Visitor, path: list[str], html: str
+    ) -> AsyncGenerator[bytes]:
+        """Yield a page whenever it changes, until the visitor leaves or loses permissions."""
+        ends = [asyncio.create_task(_disconnect(request)), asyncio.create_task(self._stopped())]
+        try:
+            sent = ""
+            while True:
+                # A comment keeps proxies from closing the connection.
+                yield b":\n\n" if html == sent else _event(html)
+                sent = html
+                ended, _ = await asyncio.wait(
+                    ends, timeout=UPDATE_INTERVAL, return_when=asyncio.FIRST_COMPLETED
+                )
+                if ended or self._site.identify(request) != visitor:
+                    return
+                html = await self._page(request, visitor, path)
+        finally:
+            for task in ends:
+                task.cancel()
+            await asyncio.gather(*ends, return_exceptions=True)
+
+    async def _stopped(self) -> None:
+        await self._site.stop.wait()
+
+    def _response(
+        self,
+        request: Request,
+        status: int,
+        headers: dict[str, str],
+        body: bytes,
+        *,
+        kind: str = "text/html",
+    ) -> Response:
+        headers = headers | self._headers | {"vary": "accept-encoding"}
+        if "gzip" in (header(request, b"accept-encoding") or ""):
+            body = gzip.compress(body, 6, mtime=0)
+            headers["content-encoding"] = "gzip"
+        headers["content-type"] = f"{kind}; charset=utf-8"
+        return Response(body, status, headers)
+
+
+def _integrity(content: bytes) -> str:
+    return "sha256-" + base64.b64encode(hashlib.sha256(content).digest()).decode()
+
+
+def _event(html: str) -> bytes:
+    return b"".join(b"data: %b\n" % line for line in html.encode().splitlines()) + b"\n"
+
+
+async def _disconnect(request: Request) -> None:
+    while (await request.receive())["type"] != "http.disconnect":
+        pass

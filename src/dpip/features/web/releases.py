@@ -1,0 +1,197 @@
+"""A release as its web page shows it, from the catalog and the stored archives."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+from packaging.requirements import Requirement
+from packaging.version import Version
+
+from dpip.base.errors import DpipError
+from dpip.cache.files.archive_metadata import read_pkg_info, read_wheel_metadata
+from dpip.simple.archive_metadata import parse_metadata
+from dpip.simple.json_codec import decode_project
+from dpip.simple.model import version_in
+from dpip.simple.names import normalize
+from dpip.simple.provenance import Provenance
+from dpip.simple.render import file_key
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from packaging.metadata import RawMetadata
+
+    from dpip.simple.model import File, Project
+    from dpip.store.catalog.records import ArchiveRecord
+    from dpip.store.stores import Stores
+
+MAX_METADATA = 256 * 1024
+MAX_ITEMS = 300
+"""Files and requirements that are shown for a release."""
+MAX_SDIST = 8 * 2**20
+"""Larger source distributions are not unpacked for the sake of a README."""
+
+
+class VersionRow(NamedTuple):
+    """A version in the list of a project."""
+
+    version: str
+    date: str
+    is_stored: bool
+    is_yanked: bool
+
+
+class DependencyRow(NamedTuple):
+    """A requirement of a release."""
+
+    name: str
+    specifier: str
+    marker: str
+
+    @property
+    def is_optional(self) -> bool:
+        """Whether only an extra needs it."""
+        return "extra ==" in self.marker
+
+
+@dataclass(frozen=True, slots=True)
+class ReleaseView:
+    """One version of a project. All texts come from its author or its index."""
+
+    name: str
+    source: str
+    project: Project
+    version: str
+    versions: list[VersionRow]
+    files: list[tuple[File, ArchiveRecord | None]]
+    metadata: RawMetadata
+    needs: list[DependencyRow]
+
+    @property
+    def requirement(self) -> str:
+        """The argument for `pip install`; empty if pip cannot request this version."""
+        try:
+            return f"{self.name}=={Version(self.version)}"
+        except ValueError:
+            return ""
+
+    @property
+    def readme(self) -> str:
+        """The source text of the description."""
+        return self.metadata.get("description", "")
+
+    @property
+    def readme_type(self) -> str:
+        """Its content type; the default is that of the core metadata specification."""
+        return self.metadata.get("description_content_type", "text/x-rst")
+
+    @property
+    def warnings(self) -> list[str]:
+        """What the index says against the release."""
+        reasons = {file.yanked for file, _ in self.files if file.yanked is not None}
+        found = [f"Yanked: {reason or 'no reason given'}" for reason in sorted(reasons)[:3]]
+        if (project := self.project).status != "active":
+            found.append(f"This project is {project.status}. {project.status_reason or ''}")
+        return found
+
+    @property
+    def links(self) -> list[tuple[str, str]]:
+        """Labels and URLs of the project's web sites."""
+        urls = {"Homepage": self.metadata.get("home_page", "")}
+        urls |= self.metadata.get("project_urls", {})
+        return [link for link in urls.items() if link[1].startswith(("https://", "http://"))][:10]
+
+
+class ReleaseReader:
+    """Reads releases; all methods block. `may_describe` takes a source and a file key."""
+
+    def __init__(self, stored: Stores, may_describe: Callable[[str, str], bool]) -> None:
+        self._stored = stored
+        self._catalog = stored.catalog
+        self._may_describe = may_describe
+
+    def read(self, name: str, version: str = "") -> ReleaseView | None:
+        """Return a release, or None. Without a version, the newest one that is stored."""
+        record, page = self._catalog.page_record(name), self._catalog.page(name)
+        if record is None or page is None:
+            return None
+        project = decode_project(page.json)
+        keys = {k for k in map(file_key, project.files) if self._may_describe(record.source, k)}
+        stored = self._catalog.stored_keys(keys)
+        releases: dict[str, list[File]] = {}
+        for file in project.files:
+            releases.setdefault(version_in(file.filename) or "other", []).append(file)
+        if version and version not in releases:
+            return None
+        versions = [
+            VersionRow(
+                number,
+                (releases[number][0].upload_time or "")[:10],
+                any(file_key(file) in stored for file in releases[number]),
+                all(file.yanked is not None for file in releases[number]),
+            )
+            for number in sorted(releases, key=_order, reverse=True)
+        ]
+        if versions and not version:
+            version = max(versions, key=_preference).version
+        files = sorted(
+            releases.get(version, []), key=lambda f: (file_key(f) not in stored, not f.is_wheel)
+        )[:MAX_ITEMS]
+        archives = [
+            (file, self._catalog.archive(file_key(file)) if file_key(file) in stored else None)
+            for file in files
+        ]
+        body = self._metadata([file for file in files if file_key(file) in keys])
+        metadata = parse_metadata(body[:MAX_METADATA].decode(errors="replace").encode())
+        needs = list(_needs(metadata))
+        return ReleaseView(
+            name, record.source, project, version, versions, archives, metadata, needs
+        )
+
+    def publishers(self, release: ReleaseView) -> dict[str, str]:
+        """Return the publishers that the stored provenance claims, by file name."""
+        found = {}
+        for file, archive in release.files:
+            if archive and (body := self._catalog.provenance(archive.sha256, file.filename)):
+                for bundle in msgspec.json.decode(body, type=Provenance).attestation_bundles[:1]:
+                    claims = map(bundle.publisher.get, ("kind", "repository", "workflow", "email"))
+                    found[file.filename] = " ".join(str(claim) for claim in claims if claim)
+        return found
+
+    def _metadata(self, files: list[File]) -> bytes:
+        for key in map(file_key, files):
+            if body := self._catalog.metadata(key):
+                return body
+        for file in files[:1]:
+            archive = self._stored.contents.files.find(file_key(file), file.filename)
+            # An archive in an object store would have to be downloaded.
+            if archive is not None and archive.path is not None:
+                with suppress(DpipError):
+                    if file.is_wheel:
+                        return read_wheel_metadata(file.filename, archive)
+                    if archive.size <= MAX_SDIST:
+                        return read_pkg_info(archive)
+        return b""
+
+
+def _order(version: str) -> Version:
+    try:
+        return Version(version)
+    except ValueError:
+        return Version("0.dev0")
+
+
+def _preference(row: VersionRow) -> tuple[bool, ...]:
+    return row.is_stored, not row.is_yanked, not _order(row.version).is_prerelease
+
+
+def _needs(metadata: RawMetadata) -> Iterator[DependencyRow]:
+    for line in metadata.get("requires_dist", [])[:MAX_ITEMS]:
+        with suppress(ValueError, RecursionError):
+            need = Requirement(line)
+            # An escape sequence in a marker can be a surrogate, which UTF-8 cannot encode.
+            if (marker := str(need.marker or "")).isprintable():
+                yield DependencyRow(normalize(need.name), str(need.specifier), marker)

@@ -1,0 +1,41 @@
+"""The parts of the node that the web page shows."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable
+
+    from starlette.requests import Request
+
+    from dpip.cache.files.traffic import Traffic
+    from dpip.features.guard.service import Guarding
+    from dpip.features.peers.peer import PeerStatus
+    from dpip.features.team.membership import Membership
+    from dpip.features.web.visitors import Visitor
+    from dpip.node.index import Index
+    from dpip.node.maintenance.schedule import StoreUse
+    from dpip.node.monitoring.status import Readiness
+    from dpip.settings import Settings
+    from dpip.store.stores import Stores
+
+
+@dataclass(slots=True)
+class WebSite:
+    """The data sources of the web page."""
+
+    settings: Settings
+    stored: Stores
+    index: Index
+    readiness: Readiness
+    guarding: Guarding
+    traffic: Traffic
+    peers: Callable[[], list[PeerStatus]]
+    identify: Callable[[Request], Visitor]
+    store_use: Callable[[], StoreUse]
+    stop: asyncio.Event
+    """Ends the event streams, for which a server that stops would wait."""
+    membership: Membership | None = None

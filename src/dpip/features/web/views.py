@@ -1,0 +1,226 @@
+"""The values that each page shows. Only stored data is read: a visit never asks upstream."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import urlsplit
+
+from dpip.base.errors import DpipError
+from dpip.base.http.pip_config import PipMissing
+from dpip.client.plain_tools import FIRST_UV_TEXT
+from dpip.client.setup import uv_values
+from dpip.features.guard.service import WITHHELD
+from dpip.features.mirror.sync import queue
+from dpip.features.team.status import rules_age
+from dpip.features.web.display import plot_week
+from dpip.features.web.network import PeerView, arrange, read_peers
+from dpip.features.web.readme import ReadmeRenderer
+from dpip.features.web.releases import ReleaseReader
+from dpip.features.web.search import SearchIndex
+from dpip.features.web.visitors import may_describe
+from dpip.home import Home
+from dpip.simple.names import normalize
+from dpip.simple.repository import FileNotFound, ProjectNotFound
+from dpip.store.catalog.totals import totals
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.features.web.search import IsVisible
+    from dpip.features.web.site import WebSite
+    from dpip.features.web.visitors import Visitor
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+View = tuple[str, dict[str, Any]]
+"""The name of a template, and its values."""
+PAGE_SIZE = 40
+MAX_QUERY = 100
+COUNT_PAUSE = 50
+"""Counting a mirror's files scans the catalog; the result is kept this many times as long."""
+
+
+class Views:
+    """Collects the values of the pages."""
+
+    def __init__(self, site: WebSite) -> None:
+        self._site = site
+        self._catalog = site.stored.catalog
+        self._releases = ReleaseReader(site.stored, partial(may_describe, site.index))
+        self._search = SearchIndex(self._catalog, self._releases.read)
+        self._timeouts = site.settings.timeouts
+        self._readmes = ReadmeRenderer(self._timeouts.web_readme)
+        self._thread = ThreadPoolExecutor(1, "web")
+        self._indexing: asyncio.Task[None] | None = None
+        self._coverage: tuple[float, queue.Coverage] | None = None
+
+    async def run(self, work: Callable[..., T], *arguments: Any) -> T:
+        """Run blocking work in the page's one thread, so that visitors never delay downloads."""
+        return await asyncio.wrap_future(self._thread.submit(work, *arguments))
+
+    async def aclose(self) -> None:
+        """Stop indexing, and delete the search index."""
+        if self._indexing is not None:
+            self._indexing.cancel()
+        await self.run(self._search.close)
+        self._thread.shutdown()
+
+    async def overview(self, visitor: Visitor, url: str) -> View:
+        """Show health and how to use the node; to readers also its activity."""
+        site = self._site
+        health = await site.readiness.describe(detailed=visitor.is_owner)
+        problems = health.get("problems", [])
+        values = {"problems": problems, **_address(url)}
+        values["uv_settings"] = await self.run(_uv_settings, url)
+        if visitor.is_reader:
+            recent, alarms = [], []
+            team = site.membership.describe() if site.membership else None
+            # The page must also open on a damaged home: it says what is wrong.
+            with suppress(DpipError):
+                alarms = await self.run(site.guarding.watch.alarms)
+            with suppress(DpipError):
+                await self._update_index(self._timeouts.web_search / 20)
+                recent = await self.run(self._search.recent, self._visible(visitor), 6)
+            values |= {
+                "recent": recent,
+                "alarms": alarms,
+                "team": team and {**team, "rules": rules_age(team)},
+                "week": plot_week(site.traffic.hours, time.time()),
+                "savings": site.traffic.summary(time.time()),
+                "totals": await self.run(totals, self._catalog),
+                "store": await self.run(site.store_use),
+                "peers": await self._peers(),
+            }
+        return "overview", values
+
+    async def uv_file(self, url: str) -> bytes:
+        """Return the `uv.toml` with which uv uses this node, for image builds."""
+        if not (text := await self.run(_uv_settings, url)):
+            raise FileNotFound("this node has no pip, so it does not know the public index")
+        return f"{text}\n".encode()
+
+    async def search(self, visitor: Visitor, text: str, page: str) -> View:
+        """Show the projects that match a text; all of them without one."""
+        text = text[:MAX_QUERY].strip()
+        number = max(1, int(page[:4])) if page.isdecimal() else 1
+        is_complete = await self._update_index(self._timeouts.web_search)
+        found = await self.run(
+            self._search.find, self._visible(visitor), text, PAGE_SIZE + 1, (number - 1) * PAGE_SIZE
+        )
+        return "search", {
+            "query": text,
+            "results": found[:PAGE_SIZE],
+            "page": number,
+            "has_more": len(found) > PAGE_SIZE,
+            "is_complete": is_complete,
+        }
+
+    async def project(self, visitor: Visitor, url: str, name: str, version: str = "") -> View:
+        """Show a release. A hidden project is answered like one that is not stored."""
+        name, visible = normalize(name), self._visible(visitor)
+        record = await self.run(self._catalog.page_record, name)
+        release = None
+        if record is not None and visible(name, record.source):
+            release = await self.run(self._releases.read, name, version)
+        if release is None:
+            raise ProjectNotFound(
+                f"this node does not have {name} {version}"[:200].strip(),
+                hint="a project appears here after its first install through the node",
+            )
+        readme, is_complete = await asyncio.gather(
+            self._readmes.render(release.readme, release.readme_type),
+            self._update_index(self._timeouts.web_search / 5),
+        )
+        notices = await self.run(self._site.guarding.guard.notices, name)
+        needs = [need.name for need in release.needs]
+        return "project", {
+            "release": release,
+            "readme": readme,
+            "is_complete": is_complete,
+            "warnings": release.warnings,
+            "notices": [notice for notice in notices if visitor.may_see_notice(notice.kind)],
+            "withheld": {one.version: one.kind for one in notices if one.kind in WITHHELD},
+            "publishers": await self.run(self._releases.publishers, release),
+            "known": await self.run(self._search.known, visible, needs),
+            "needed_by": await self.run(self._search.needed_by, visible, name, PAGE_SIZE),
+            **_address(url),
+        }
+
+    async def network(self, visitor: Visitor, key: str = "") -> View:
+        """Show all peers, or one."""
+        visitor.require_reader()
+        peers, site = await self._peers(), self._site
+        if key:
+            for peer in peers:
+                if peer.key == key:
+                    return "peer", {"peer": peer}
+            raise FileNotFound("this node does not know that peer")
+        return "network", {
+            "peers": peers,
+            "picture": arrange(peers),
+            "upstream": site.index.upstream.url if visitor.is_owner else "",
+            "upstream_fails": site.index.upstream.health.failure is not None,
+            "week": plot_week(site.traffic.hours, time.time()),
+        }
+
+    async def mirror(self, visitor: Visitor) -> View:
+        """Show how complete the mirror is, and what fails."""
+        visitor.require_reader()
+        return "mirror", await self.run(self._mirror)
+
+    def _mirror(self) -> dict[str, Any]:
+        if not Home(self._site.settings.home).mirror_config.exists():
+            return {"coverage": None}
+        began = time.monotonic()
+        if self._coverage is None or self._coverage[0] < began:
+            counted = queue.coverage(self._catalog)
+            self._coverage = began + (time.monotonic() - began) * COUNT_PAUSE, counted
+        return {"coverage": self._coverage[1], "failing": queue.failing(self._catalog, PAGE_SIZE)}
+
+    async def _peers(self) -> list[PeerView]:
+        return await self.run(read_peers, self._site.settings, self._site.peers())
+
+    def _visible(self, visitor: Visitor) -> IsVisible:
+        return partial(visitor.may_see, self._site.index.routes())
+
+    async def _update_index(self, max_wait: float) -> bool:
+        """Return whether the search index became current in time. If not, the work goes on."""
+        if self._indexing is None or self._indexing.done():
+            self._indexing = asyncio.create_task(self._index_changes())
+        done, _ = await asyncio.wait([self._indexing], timeout=max_wait)
+        return bool(done)
+
+    async def _index_changes(self) -> None:
+        try:
+            while await self.run(self._search.update):
+                pass
+        except DpipError as error:
+            log.warning("cannot update the search index: %s", error.message)
+
+
+_uv_values = lru_cache(maxsize=8)(uv_values)
+
+
+def _uv_settings(url: str) -> str:
+    """Return a `uv.toml` for the node at a URL; empty if the public index is not known."""
+    try:
+        lines = [f"{key} = {value}" for key, value in _uv_values(url, "node").items()]
+    except PipMissing:
+        return ""
+    # An older uv shows the line at which it stops.
+    lines[0] += f"  # needs uv {FIRST_UV_TEXT} or later"
+    return "\n".join(lines)
+
+
+def _address(url: str) -> dict[str, Any]:
+    """Return the node's URL, and its host if pip would refuse it for the lack of HTTPS."""
+    parts = urlsplit(url)
+    is_local = parts.hostname in {"localhost", "127.0.0.1", "::1"}
+    insecure_host = "" if is_local or parts.scheme == "https" else parts.netloc
+    return {"url": url, "is_local": is_local, "insecure_host": insecure_host}

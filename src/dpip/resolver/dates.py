@@ -1,0 +1,56 @@
+"""Reads limits on the upload time of files: dates, times and ages."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from dpip import settings
+from dpip.base.errors import UsageError
+from dpip.simple.names import normalize
+
+
+def date(text: str) -> float:
+    """Read a date, a time or an age such as `7 days`.
+
+    Returns seconds since the epoch. A date means the end of that day; without a time zone it is in
+    UTC. Raises UsageError.
+    """
+    if (moment := _before_now(text)) is not None:
+        return moment
+    found = _parsed(text)
+    return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp() + (
+        86400 if len(text) <= len("2026-11-20") else 0
+    )
+
+
+def pip_date(text: str) -> float:
+    """Read a time as pip does: a date means its first moment, in this machine's time zone."""
+    moment = _before_now(text)
+    return _parsed(text).timestamp() if moment is None else moment
+
+
+def _parsed(text: str) -> datetime:
+    try:
+        return datetime.fromisoformat(text)
+    except ValueError:
+        hint = "use a date such as 2026-11-20 or 2026-11-20T08:00:00Z, or an age such as '7 days'"
+        raise UsageError(f"invalid date: {text!r}", hint=hint) from None
+
+
+def _before_now(text: str) -> float | None:
+    try:
+        age = settings.parse_duration(text)
+    except UsageError:
+        return None
+    # Whole hours, so that a repeated command gets the same result from the cache.
+    return max(0.0, datetime.now(UTC).timestamp() - age) // 3600 * 3600 if age else None
+
+
+NEVER = 1e12
+"""A time that no upload reaches. JSON has no infinity."""
+
+
+def package_date(text: str) -> tuple[str, float]:
+    """Read `NAME=DATE`; `false` stands for no limit."""
+    name, _, limit = text.partition("=")
+    return normalize(name), NEVER if limit == "false" else date(limit)

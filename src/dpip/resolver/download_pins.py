@@ -1,0 +1,102 @@
+"""Downloads the files of pins in parallel, and verifies them.
+
+Resolving uses metadata files only. After the download, the METADATA in the wheel must match them;
+otherwise the index served inconsistent data and the solution may be wrong. Archives that different
+programs would read differently are rejected.
+"""
+
+from __future__ import annotations
+
+import threading
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from dpip.resolver.errors import BadMetadata, CannotWrite, MetadataDiffers
+from dpip.resolver.fetch.downloads import MAX_TRANSFERS
+from dpip.resolver.fetcher import in_parallel
+from dpip.resolver.metadata import local_archives, sources
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from pathlib import Path
+
+    from dpip.resolver.fetch.downloads import Downloads
+    from dpip.resolver.search.result import Pin
+
+
+def download(
+    pins: Sequence[Pin],
+    directory: Path,
+    downloads: Downloads,
+    progress: Callable[[int, int, str], Any] = lambda _total, _done, _name: None,
+) -> list[Path]:
+    """Download the files of pins into `directory`; return their paths in order of the pins.
+
+    Pins without an archive are skipped. Existing files with the right hash are kept, and
+    interrupted downloads are resumed. `progress` is called with the total number of bytes, those
+    done, and the package. Raises DpipError; files that were verified before stay.
+    """
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise CannotWrite.because(error, directory) from None
+    chosen = [pin for pin in pins if has_file(pin)]
+    meter = _Meter(sum(pin.file.size or 0 for pin in chosen), progress)
+    return in_parallel(
+        [partial(_download_pin, pin, directory, downloads, meter) for pin in chosen], MAX_TRANSFERS
+    )
+
+
+def has_file(pin: Pin) -> bool:
+    """Return whether a pin has an archive, as opposed to a directory or a repository."""
+    return not pin.url or pin.file.sha256 is not None
+
+
+def verify(pin: Pin, path: Path) -> None:
+    """Compare a downloaded file with the metadata that was used to resolve.
+
+    Raises MetadataDiffers, or BadMetadata for a zip archive that different programs would read
+    differently.
+    """
+    if pin.file.kind != "wheel":
+        local_archives.check_source(path, pin.file.filename)
+        return
+    text = local_archives.wheel_metadata(path, pin.file.filename)
+    if pin.read_from.kind != "wheel":
+        return
+    found = sources.parse_checked(text, pin.file)
+    if pin.read_from.url == pin.file.url and found != pin.record:
+        was, now = set(map(str, pin.record.requires)), set(map(str, found.requires))
+        change = ", ".join(sorted(now ^ was)) or "its fields"
+        raise MetadataDiffers(
+            f"{pin.file.filename} has other metadata than the index served: {change} differ"
+        )
+
+
+def _download_pin(pin: Pin, directory: Path, downloads: Downloads, meter: _Meter) -> Path:
+    target = directory / pin.file.filename
+    try:
+        downloads.copy_to(pin.file, target, partial(meter.add, pin.name))
+    except OSError as error:
+        raise CannotWrite.because(error, target) from None
+    try:
+        verify(pin, target)
+    except (MetadataDiffers, BadMetadata):
+        target.unlink()
+        raise
+    return target
+
+
+class _Meter:
+    """Sums the bytes downloaded by several threads."""
+
+    def __init__(self, total: int, progress: Callable[[int, int, str], Any]) -> None:
+        self._total = total
+        self._done = 0
+        self._progress = progress
+        self._lock = threading.Lock()
+
+    def add(self, name: str, amount: int) -> None:
+        with self._lock:
+            self._done += amount
+            self._progress(max(self._total, self._done), self._done, name)

@@ -1,0 +1,54 @@
+"""Errors of resolving: unreachable indexes, invalid responses, failed builds."""
+
+from __future__ import annotations
+
+from dpip.base.errors import DpipError
+
+
+class HashMismatch(DpipError):
+    """A file does not have the hash given by the index, the lock file or the cache."""
+
+    slug = "hash-mismatch"
+    side = "theirs"
+    default_hint = "the file was changed, or damaged during the download; it was not kept"
+
+
+class BadMetadata(DpipError):
+    """Core metadata is invalid, or belongs to another project."""
+
+    slug = "bad-metadata"
+    side = "theirs"
+
+
+class MetadataDiffers(DpipError):
+    """The metadata in a downloaded wheel differs from the metadata used to resolve."""
+
+    slug = "metadata-differs"
+    side = "theirs"
+    default_hint = (
+        "the index served wrong metadata for this wheel; report it to the index's operator"
+    )
+
+
+class BuildFailed(DpipError):
+    """Building the metadata or the wheel of a source distribution failed."""
+
+    slug = "build-failed"
+    side = "theirs"
+    is_repeatable = False
+    """Whether the same archive would fail again on this machine."""
+
+
+class CannotWrite(DpipError):
+    """A file cannot be written: the disk is full, or the directory is not writable."""
+
+    slug = "cannot-write"
+    default_hint = (
+        "free disk space, or use another directory with --cache-dir, --download or TMPDIR"
+    )
+
+    @classmethod
+    def because(cls, error: OSError, place: object = None) -> CannotWrite:
+        """Return the error for an OSError; `place` names the file if the OSError does not."""
+        where = place or error.filename2 or error.filename or "a file"
+        return cls(f"cannot write {where}: {error.strerror or error}")

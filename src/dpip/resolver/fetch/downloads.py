@@ -1,0 +1,251 @@
+"""Downloads: verified, resumed after interruptions, and cached by hash.
+
+A file is written to `<target>.part` and renamed when its hash is verified, so `<target>` is always
+complete. An interrupted download continues with a range request, or starts over if the server does
+not send the rest. If several processes need the same file, one downloads it and the others wait.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from hashlib import file_digest, sha256
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.base.http.errors import HttpFailure, NotOffline, Unreachable
+from dpip.base.http.transport import CHUNK, Request
+from dpip.base.http.urls import without_credentials
+from dpip.base.system.files import replace
+from dpip.base.system.locks import writing
+from dpip.base.system.names import is_plain_name
+from dpip.resolver.errors import HashMismatch
+from dpip.resolver.fetch.find_links import local_path
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+    from pathlib import Path
+
+    from dpip.base.http.transport import Response, Transport
+    from dpip.resolver.search.facts import CandidateFile
+
+ATTEMPTS = 4
+"""Number of attempts for an interrupted download."""
+MAX_TRANSFERS = 8
+"""Limit of concurrent downloads, which are limited by bandwidth and not by latency."""
+
+
+class Downloads:
+    """Downloads files and caches them in `directory` as `<sha256>/<filename>`."""
+
+    def __init__(self, directory: Path, transport: Transport, *, offline: bool = False) -> None:
+        self._directory = directory
+        self._transport = transport
+        self._offline = offline
+
+    def cached(self, digest: str | None, filename: str) -> Path | None:
+        """Return the path of a cached file, or None."""
+        if digest is None:
+            return None
+        path = self.path(digest, filename)
+        return path if path.is_file() else None
+
+    def path(self, digest: str, filename: str) -> Path:
+        """Return the path at which a file is cached, whether it exists or not."""
+        _check_name(filename)
+        return self._directory / digest / filename
+
+    def add(self, downloaded: Path, filename: str) -> tuple[Path, str]:
+        """Move a downloaded file into the cache; return its new path and hash."""
+        digest = hash_of(downloaded)
+        target = self.path(digest, filename)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        replace(downloaded, target)
+        return target, digest
+
+    def copy_to(
+        self, file: CandidateFile, target: Path, progress: Callable[[int], Any] = lambda _: None
+    ) -> None:
+        """Copy a file from the cache to `target`, or download it there."""
+        _check_name(file.filename)
+        digest = file.sha256
+        if digest is not None and target.is_file() and hash_of(target) == digest:
+            progress(target.stat().st_size)
+            return
+        cached = self.cached(digest, file.filename)
+        if cached is not None or file.url.startswith("file:") or self._offline:
+            source, _ = self.get(file.url, file.filename, digest)
+            part = target.with_name(target.name + ".part")
+            shutil.copyfile(source, part)
+            replace(part, target)
+            progress(target.stat().st_size)
+            return
+        fetch(self._transport, file.url.partition("#")[0], target, digest, progress)
+
+    def get(self, url: str, filename: str, digest: str | None) -> tuple[Path, str]:
+        """Return (path, sha256) of a file, downloaded if it is not cached.
+
+        Raises HashMismatch, HttpFailure, Unreachable, or NotOffline.
+        """
+        if url.startswith("file:"):
+            return self._local(url, digest)
+        cached = self.cached(digest, filename)
+        if cached is not None and digest is not None:
+            return cached, digest
+        if digest is None:
+            return self.add(self._fetch_unknown(url, filename), filename)
+        self._check_online(filename)
+        target = self.path(digest, filename)
+        fetch(self._transport, url, target, digest)
+        return target, digest
+
+    def hashed(self, file: CandidateFile, *, keep: bool) -> CandidateFile:
+        """Return a file with its SHA-256 and size. With `keep`, a download stays in the cache.
+
+        Raises the errors of `get`.
+        """
+        is_kept = keep or file.url.startswith("file:")
+        if is_kept:
+            path, digest = self.get(file.url, file.filename, None)
+        else:
+            path = self._fetch_unknown(file.url, file.filename)
+            digest = hash_of(path)
+        try:
+            check_hashes(path, dict(file.other_hashes), without_credentials(file.url))
+            return msgspec.structs.replace(file, sha256=digest, size=path.stat().st_size)
+        finally:
+            if not is_kept:
+                discard(path)
+
+    def _fetch_unknown(self, url: str, filename: str) -> Path:
+        """Download a file whose hash is not known, under a temporary name."""
+        self._check_online(filename)
+        part = self._directory / f"{os.urandom(8).hex()}.part"
+        fetch(self._transport, url, part, None)
+        return part
+
+    def _check_online(self, filename: str) -> None:
+        if self._offline and not self._transport.only_cached:
+            raise NotOffline(f"{filename} is not in the cache, and dpip is offline")
+
+    def _local(self, url: str, digest: str | None) -> tuple[Path, str]:
+        path = local_path(url)
+        if not path.is_file():
+            raise Unreachable(f"{path}: no such file", permanent=True)
+        found = hash_of(path)
+        if digest is not None and found != digest:
+            raise HashMismatch(f"{path}: sha256 is {found}, not {digest}")
+        return path, found
+
+
+def _check_name(filename: str) -> None:
+    if not is_plain_name(filename):
+        raise Unreachable(f"{filename!r} is not a file name on this system", permanent=True)
+
+
+def fetch(
+    transport: Transport,
+    url: str,
+    target: Path,
+    digest: str | None,
+    progress: Callable[[int], Any] = lambda _: None,
+) -> None:
+    """Download `url` to `target`. `progress` is called with the size of each chunk.
+
+    Raises HashMismatch if the SHA-256 is not `digest`.
+    """
+    target.parent.mkdir(parents=True, exist_ok=True)
+    part = target.with_name(target.name + ".part")
+    with _lock(part):
+        if digest is not None and target.is_file() and hash_of(target) == digest:
+            discard(part)
+            progress(target.stat().st_size)
+            return
+        resumed = part.exists() and part.stat().st_size > 0
+        if digest is None and resumed:
+            # Without a hash we cannot verify that the partial file belongs to this URL.
+            os.truncate(part, 0)
+        found = _download(transport, url, part, progress)
+        if digest is not None and found != digest and resumed:
+            # The partial file may have belonged to another URL.
+            discard(part)
+            found = _download(transport, url, part, progress)
+        if digest is not None and found != digest:
+            discard(part)
+            raise HashMismatch(f"{without_credentials(url)}: sha256 is {found}, not {digest}")
+        replace(part, target)
+
+
+def _download(transport: Transport, url: str, part: Path, progress: Callable[[int], Any]) -> str:
+    """Complete `part`, with retries, and return its SHA-256."""
+    for attempt in range(ATTEMPTS):
+        try:
+            _resume(transport, url, part, progress)
+            break
+        except Unreachable as error:
+            if error.permanent or attempt == ATTEMPTS - 1:
+                raise
+    return hash_of(part)
+
+
+@contextlib.contextmanager
+def _lock(part: Path) -> Iterator[None]:
+    """Lock `part` against other processes and threads. Delete it at the end if it is empty."""
+    with writing(part):
+        try:
+            yield
+        finally:
+            with contextlib.suppress(OSError):
+                if part.stat().st_size == 0:
+                    part.unlink()
+
+
+def _resume(transport: Transport, url: str, part: Path, progress: Callable[[int], Any]) -> None:
+    """Download the rest of the file into `part`."""
+    have = part.stat().st_size if part.exists() else 0
+    headers = {"Accept-Encoding": "identity"}
+    if have:
+        headers["Range"] = f"bytes={have}-"
+    with transport.send(Request(url, headers)) as response:
+        if response.status == 416 and have:
+            # `part` is already complete, or belongs to another file: the hash check decides.
+            return
+        if response.status not in {200, 206}:
+            raise HttpFailure(without_credentials(response.url), response.status)
+        resumed = have > 0 and _resumes(response, have)
+        progress(have if resumed else 0)
+        with part.open("ab" if resumed else "wb") as out:
+            for chunk in response.chunks():
+                out.write(chunk)
+                progress(len(chunk))
+
+
+def _resumes(response: Response, have: int) -> bool:
+    stands = response.headers.get("content-range", "").lower().replace("=", " ")
+    return response.status == 206 and stands.startswith(f"bytes {have}-")
+
+
+def hash_of(path: Path) -> str:
+    """Return the SHA-256 of a file in hexadecimal."""
+    found = sha256()
+    with path.open("rb") as file:
+        while chunk := file.read(4 * CHUNK):
+            found.update(chunk)
+    return found.hexdigest()
+
+
+def check_hashes(path: Path, hashes: Mapping[str, str], where: str) -> None:
+    """Raise HashMismatch unless all hashes match. They are given by the name of their algorithm."""
+    for name, expected in hashes.items():
+        with path.open("rb") as file:
+            found = file_digest(file, name).hexdigest()
+        if found != expected.lower():
+            raise HashMismatch(f"{where}: {name} is {found}, not {expected}")
+
+
+def discard(path: Path) -> None:
+    """Delete a file if it is there."""
+    with contextlib.suppress(OSError):
+        path.unlink()

@@ -1,0 +1,97 @@
+"""--find-links: files from directories, single archives and flat HTML pages."""
+
+from __future__ import annotations
+
+import threading
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import unquote, urlsplit
+
+from dpip.base.errors import UsageError
+from dpip.base.http.transport import get
+from dpip.base.http.urls import without_credentials
+from dpip.resolver.fetch import page_parser
+from dpip.resolver.fetch.page_parser import FileRow
+from dpip.resolver.locations import path_of
+from dpip.resolver.names import sdist_version, wheel_name
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from dpip.base.http.transport import Transport
+    from dpip.resolver.fetch.page_parser import ParsedPage
+    from dpip.resolver.search.facts import CandidateFile
+
+
+class FindLinks:
+    """Files from --find-links. Each location is read once per run, on first use."""
+
+    def __init__(self, places: Iterable[str], transport: Transport) -> None:
+        self._places = tuple(places)
+        self._transport = transport
+        self._lock = threading.Lock()
+        self._rows: list[FileRow] | None = None
+
+    def add_to(self, page: ParsedPage | None, name: str) -> ParsedPage | None:
+        """Return `page` with the files for `name` added, or None if there are no files at all.
+
+        If the index lists a file with the same name, that one is kept.
+        """
+        local = [row for row in self._all() if _is_of(row.filename, name)]
+        if not local:
+            return page
+        if page is None:
+            return page_parser.group(local, name, "", "")
+        listed = list(page_parser.rows(page))
+        known = {row.filename for row in listed}
+        absolute = [page_parser.absolute(row, page.base) for row in listed]
+        added = [row for row in local if row.filename not in known]
+        return page_parser.group(absolute + added, name, page.base, page.index)
+
+    def _all(self) -> list[FileRow]:
+        with self._lock:
+            if self._rows is None:
+                self._rows = [row for place in self._places for row in self._read(place)]
+            return self._rows
+
+    def _read(self, place: str) -> list[FileRow]:
+        if place.startswith(("http://", "https://")):
+            return self._read_page(place)
+        path = local_path(place)
+        if path.is_dir():
+            files = sorted(entry for entry in path.iterdir() if entry.is_file())
+            return [FileRow(file.name, file.as_uri()) for file in files]
+        if path.suffix in {".html", ".htm"} and path.is_file():
+            return _from_html(path.read_bytes(), path.as_uri())
+        if path.is_file():
+            return [FileRow(path.name, path.as_uri())]
+        raise UsageError(f"--find-links {place}: no such file or directory")
+
+    def _read_page(self, url: str) -> list[FileRow]:
+        name = unquote(urlsplit(url).path.rpartition("/")[2])
+        if name.endswith((".whl", ".tar.gz", ".zip")):
+            return [FileRow(name, url)]
+        accepted = {"Accept": "text/html", "Accept-Encoding": "gzip"}
+        return _from_html(
+            get(self._transport, url, accepted, page_parser.MAX_PAGE), without_credentials(url)
+        )
+
+
+def is_on_disk(file: CandidateFile) -> bool:
+    """Return whether a listed file is on this machine."""
+    return file.url.startswith("file:") and local_path(file.url).is_file()
+
+
+def local_path(place: str) -> Path:
+    """Return the path for a file URL or a plain path."""
+    return path_of(place) if place.startswith("file:") else Path(place).expanduser().absolute()
+
+
+def _from_html(body: bytes, url: str) -> list[FileRow]:
+    rows, base = page_parser.read_rows(body, url, is_json=False)
+    return [page_parser.absolute(row, base) for row in rows]
+
+
+def _is_of(filename: str, name: str) -> bool:
+    wheel = wheel_name(filename)
+    return wheel.name == name if wheel else sdist_version(filename, name) is not None

@@ -1,0 +1,231 @@
+"""Project pages in the form that the solver reads and the cache stores.
+
+Pages are most of the data that a resolve reads, because they list every file ever uploaded. The
+codecs of `simple/` decode them. Here the files are grouped by version, and those of a version stay
+encoded until they are needed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, overload
+
+import msgspec
+
+from dpip.base.http.errors import BadAnswer
+from dpip.resolver.names import file_version
+from dpip.resolver.search.facts import OTHER_HASHES, CandidateFile, ProjectPage
+from dpip.simple.json_codec import decode_files
+from dpip.simple.repository import UpstreamInvalid
+from dpip.simple.urls import join_url
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from packaging.version import Version
+
+    from dpip.simple.model import File
+
+
+class FileRow(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
+    """A file as it is cached. `upload_time` is parsed only if it is needed."""
+
+    filename: str
+    url: str
+    sha256: str | None = None
+    size: int | None = None
+    requires_python: str = ""
+    yanked: str | None = None
+    upload_time: str | None = None
+    metadata_sha256: str | None = None
+    other_hashes: tuple[tuple[str, str], ...] = ()
+
+
+def absolute_url(base: str, url: str) -> str:
+    """Return a URL resolved against a base URL. An invalid URL is returned unchanged."""
+    try:
+        return join_url(base, url)
+    except ValueError:
+        return url
+
+
+def sha256_of(digest: str | None) -> str | None:
+    """Return a SHA-256 in lower case, or None if it is invalid."""
+    if digest is None or len(digest) != 64:
+        return None
+    return digest.lower()
+
+
+MAX_PAGE = 256 * 2**20
+"""Maximum size of a decoded page in bytes. The largest real ones stay below 100 MB."""
+
+
+class ParsedPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A project page. `files[i]` are the encoded rows of `versions[i]`, newest first."""
+
+    name: str
+    base: str
+    """Base URL for relative URLs in the rows, without credentials."""
+    index: str
+    versions: list[str]
+    files: list[msgspec.Raw]
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_rows = msgspec.msgpack.Decoder(list[FileRow]).decode
+_decode_page = msgspec.msgpack.Decoder(ParsedPage).decode
+
+
+def parse(body: bytes, content_type: str, name: str, url: str, index: str) -> ParsedPage:
+    """Parse a page in JSON or HTML. Raises BadAnswer."""
+    is_json = "json" in content_type.lower()
+    if not is_json and body.lstrip()[:1] != b"<" and b"<a" not in body:
+        raise BadAnswer(f"{url}: the project page is neither JSON nor HTML")
+    found, base = read_rows(body, url, is_json=is_json)
+    return group(found, name, base, index)
+
+
+def read_rows(body: bytes, url: str, *, is_json: bool) -> tuple[list[FileRow], str]:
+    """Return the files of the page at `url`, and the base of their URLs. Raises BadAnswer."""
+    try:
+        if is_json:
+            return [_row(file) for file in decode_files(body)], url
+        from dpip.simple.html_codec import HtmlPage  # noqa: PLC0415 - rarely needed
+
+        page = HtmlPage(body.decode("utf-8", "replace"))
+    except UpstreamInvalid as error:
+        raise BadAnswer(f"{url}: {error.message}") from None
+    return [_row(file) for file in page.files], absolute_url(url, page.base or "")
+
+
+def _row(file: File) -> FileRow:
+    metadata, digest = file.core_metadata, sha256_of(file.hashes.get("sha256"))
+    return FileRow(
+        file.filename,
+        file.url,
+        digest,
+        file.size,
+        file.requires_python or "",
+        file.yanked,
+        file.upload_time,
+        None if metadata is None else sha256_of(metadata.get("sha256")) or "",
+        () if digest else tuple(each for each in file.hashes.items() if each[0] in OTHER_HASHES),
+    )
+
+
+def encode(page: ParsedPage) -> bytes:
+    """Return a page in the form that is cached."""
+    return _encode(page)
+
+
+def decode(data: bytes) -> ParsedPage:
+    """Read a cached page. Raises msgspec.DecodeError."""
+    return _decode_page(data)
+
+
+def project(page: ParsedPage) -> ProjectPage:
+    """Return a page in the form that the solver reads."""
+    return ProjectPage(page.name, tuple(page.versions), PageFiles(page))
+
+
+class PageFiles(Sequence["tuple[CandidateFile, ...]"]):
+    """The files of a page, decoded one version at a time."""
+
+    __slots__ = ("_count", "_kept", "_page")
+
+    def __init__(self, page: ParsedPage) -> None:
+        self._page = page
+        self._count = len(page.files)
+        self._kept: dict[int, tuple[CandidateFile, ...]] = {}
+
+    def __len__(self) -> int:
+        return self._count
+
+    @overload
+    def __getitem__(self, at: int) -> tuple[CandidateFile, ...]: ...
+
+    @overload
+    def __getitem__(self, at: slice) -> list[tuple[CandidateFile, ...]]: ...
+
+    def __getitem__(
+        self, at: int | slice
+    ) -> tuple[CandidateFile, ...] | list[tuple[CandidateFile, ...]]:
+        if isinstance(at, slice):
+            return [self[number] for number in range(*at.indices(self._count))]
+        found = self._kept.get(at)
+        if found is None:
+            number = at if at >= 0 else at + self._count
+            if not 0 <= number < self._count:
+                raise IndexError(at)
+            found = self._kept[number] = self._read(number)
+        return found
+
+    def _read(self, number: int) -> tuple[CandidateFile, ...]:
+        """Decode the rows of one version."""
+        rows = _decode_rows(self._page.files[number])
+        return tuple(candidate(row, self._page) for row in rows)
+
+
+def candidate(row: FileRow, page: ParsedPage) -> CandidateFile:
+    """Return a row in the form that the solver reads."""
+    return CandidateFile(
+        filename=row.filename,
+        url=absolute_url(page.base, row.url),
+        kind="wheel" if row.filename.endswith(".whl") else "sdist",
+        sha256=row.sha256,
+        size=row.size,
+        requires_python=row.requires_python,
+        yanked=row.yanked,
+        upload_time=_seconds(row.upload_time),
+        metadata_sha256=row.metadata_sha256,
+        index=page.index,
+        other_hashes=row.other_hashes,
+    )
+
+
+def rows(page: ParsedPage) -> Iterator[FileRow]:
+    """Yield all rows of a page."""
+    for same in page.files:
+        yield from _decode_rows(same)
+
+
+def absolute(row: FileRow, base: str) -> FileRow:
+    """Return the row with an absolute URL."""
+    return msgspec.structs.replace(row, url=absolute_url(base, row.url))
+
+
+def _seconds(text: str | None) -> float | None:
+    if not text:
+        return None
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        return None
+    return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
+
+
+def moment(seconds: float) -> str:
+    """Return a time in seconds since the epoch as it is written on a page."""
+    return datetime.fromtimestamp(seconds, UTC).isoformat()
+
+
+def group(rows: Iterable[FileRow], name: str, base: str, index: str) -> ParsedPage:
+    """Group rows by version, newest first. Files with an invalid name are left out.
+
+    Each version is parsed once, although it may have dozens of files.
+    """
+    by_text: dict[str, list[FileRow]] = {}
+    for row in rows:
+        # The tags of a wheel do not affect its version.
+        key = row.filename.rsplit("-", 3)[0] + "/" if row.filename[-4:] == ".whl" else row.filename
+        by_text.setdefault(key, []).append(row)
+    by_version: dict[Version, list[FileRow]] = {}
+    for same in by_text.values():
+        version = file_version(same[0].filename, name)
+        if version is not None:
+            by_version.setdefault(version, []).extend(same)
+    newest_first = sorted(by_version, reverse=True)
+    versions = [str(version) for version in newest_first]
+    files = [msgspec.Raw(_encode(by_version[version])) for version in newest_first]
+    return ParsedPage(name, base, index, versions, files)

@@ -1,0 +1,278 @@
+"""Index client: reads project pages from the cache while they are fresh, else from the index.
+
+Freshness follows the server's Cache-Control (RFC 9111); without it, each run revalidates the page.
+With several indexes, a project belongs to the first index that has it, extra indexes before the
+main one. So nobody can replace a private package by publishing its name elsewhere (dependency
+confusion). Names that a routing table routes elsewhere are not requested at all. Files from
+--find-links are added. A `page_key` with an index is looked up there, and nowhere else.
+"""
+
+from __future__ import annotations
+
+import enum
+import threading
+from hashlib import sha256
+from math import inf
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+from dpip.base.cache_directory import MAX_LIFETIME, is_fresh
+from dpip.base.http.errors import HttpFailure, NotOffline
+from dpip.base.http.transport import Request
+from dpip.base.http.urls import DENIES_UNKNOWN_NAMES, without_credentials
+from dpip.resolver.fetch import page_parser
+from dpip.resolver.fetch.cache import CachedPage
+from dpip.resolver.fetch.page_parser import absolute_url
+from dpip.resolver.search.facts import ProjectPage, UnavailableFact, split_page_key
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from dpip.base.http.transport import Response, Transport
+    from dpip.resolver.fetch.cache import ResolveCache
+    from dpip.resolver.fetch.find_links import FindLinks
+    from dpip.simple.routing import Routes
+
+_HEADERS = {
+    "Accept": "application/vnd.pypi.simple.v1+json, "
+    "application/vnd.pypi.simple.v1+html;q=0.2, text/html;q=0.01",
+    "Accept-Encoding": "gzip",
+}
+"""Headers of a request for a project page."""
+_PARSING = threading.Semaphore(1)
+"""Pages are decompressed and parsed one at a time: threads would only use more memory."""
+NOT_FOUND = b""
+"""Digest and record of a page that does not exist, which is cached too."""
+_ABSENT = CachedPage(None, None, 0, NOT_FOUND, NOT_FOUND)
+PRIVATE = "it is private, or routed to another index"
+
+
+class ProxyKind(enum.Enum):
+    """What the proxy between the resolver and the indexes does."""
+
+    PLAIN = "there is none, or it only forwards"
+    CACHE = "it keeps pages and files, and has them offline"
+    FILTER = "it is a cache that also withholds releases, so only its own pages count"
+
+
+class ProjectPages:
+    """Reads project pages from all indexes. Thread-safe.
+
+    `urls` are in order of priority and may contain credentials. `now` is used as the current time
+    for the whole run, in seconds since the epoch.
+    """
+
+    def __init__(
+        self,
+        urls: Iterable[str],
+        transport: Transport,
+        cache: ResolveCache,
+        *,
+        now: float,
+        find_links: FindLinks | None = None,
+        offline: bool = False,
+        refresh: bool = False,
+        routes: Routes | None = None,
+        proxy: ProxyKind = ProxyKind.PLAIN,
+    ) -> None:
+        self._urls = tuple(url if url.endswith("/") else url + "/" for url in urls)
+        self._transport = transport
+        self._cache = cache
+        self._now = now
+        self._find_links = find_links
+        self._offline = offline
+        self._refresh = refresh
+        self._proxy = proxy
+        self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if refresh else _HEADERS
+        self._routes = routes
+        self._lock = threading.Lock()
+        self.fresh_until = inf
+        """When the first of the pages that were read expires, in seconds since the epoch."""
+
+    def cached(self, key: str) -> ProjectPage | UnavailableFact | None:
+        """Return a project if all pages that it depends on are fresh in the cache, else None."""
+        if self._refresh or self._proxy is not ProxyKind.PLAIN:
+            return None
+        name, source = split_page_key(key)
+        for index in self._indexes_for(name, source):
+            cached = self._cache.page(without_credentials(page_url(index, name)))
+            if cached is None or not (self._offline or is_fresh(cached.fresh_until, self._now)):
+                return None
+            self._note_expiry(cached)
+            if cached.record != NOT_FOUND:
+                return self._fact(name, source, cached.record)
+        return self._fact(name, source, NOT_FOUND)
+
+    def project(self, key: str) -> ProjectPage | UnavailableFact:
+        """Return a project from the first index that has it, by requests if needed.
+
+        Raises Unreachable, HttpFailure or BadAnswer if an index fails. It does not continue with
+        the next index then, because an outage must not change the result.
+        """
+        name, source = split_page_key(key)
+        for index in self._indexes_for(name, source):
+            cached = self._current(index, name)
+            if isinstance(cached, UnavailableFact):
+                return cached
+            if cached.record != NOT_FOUND:
+                return self._fact(name, source, cached.record)
+        return self._fact(name, source, NOT_FOUND)
+
+    def _indexes_for(self, name: str, source: str) -> tuple[str, ...]:
+        if self._is_routed_elsewhere(name):
+            return ()
+        return (f"{source.rstrip('/')}/",) if source else self._urls
+
+    def _is_routed_elsewhere(self, name: str) -> bool:
+        return self._routes is not None and self._routes.source_of(name) != DEFAULT_SOURCE
+
+    def _fact(self, name: str, source: str, record: bytes) -> ProjectPage | UnavailableFact:
+        page = page_parser.decode(record) if record != NOT_FOUND else None
+        if page is not None and b"file:" in record.lower():
+            page = _without_local(page)
+        if self._find_links is not None and not source:
+            page = self._find_links.add_to(page, name)
+        if page is None:
+            if self._is_routed_elsewhere(name):
+                return UnavailableFact("refused", PRIVATE)
+            if self._offline:
+                return UnavailableFact("offline", "it is not in the cache, and dpip is offline")
+            if source:
+                return UnavailableFact("refused", "the index that is its source does not have it")
+            return UnavailableFact("not-found", f"no index has a project {name}")
+        return page_parser.project(page)
+
+    def _current(self, index: str, name: str) -> CachedPage | UnavailableFact:
+        if self._proxy is not ProxyKind.PLAIN:
+            return self._from_proxy(index, name)
+        key = without_credentials(page_url(index, name))
+        cached = self._cache.page(key)
+        if self._offline:
+            if cached is None:
+                return _ABSENT
+        elif cached is None or self._refresh or not is_fresh(cached.fresh_until, self._now):
+            fetched = self._request(index, name, key, cached)
+            if isinstance(fetched, UnavailableFact):
+                return fetched
+            cached = fetched
+        self._note_expiry(cached)
+        return cached
+
+    def _from_proxy(self, index: str, name: str) -> CachedPage | UnavailableFact:
+        """Return a page as the proxy has it now: what it withholds may change at any moment."""
+        self.fresh_until = 0.0
+        url = without_credentials(page_url(index, name))
+        # The proxy's page may differ from that of the index, so a run without it must not get it.
+        key = f"proxy {url}"
+        try:
+            found = self._request(index, name, key, self._cache.page(key))
+        except NotOffline:
+            found = _ABSENT
+        is_absent = isinstance(found, CachedPage) and found.record == NOT_FOUND
+        if is_absent and self._offline and self._proxy is ProxyKind.CACHE:
+            # An earlier run may have read the index without the proxy.
+            return self._cache.page(url) or found
+        return found
+
+    def _request(
+        self, index: str, name: str, key: str, cached: CachedPage | None
+    ) -> CachedPage | UnavailableFact:
+        """Request a page, and cache it under `key`."""
+        url = page_url(index, name)
+        bare = without_credentials(url)
+        with self._transport.send(
+            Request(url, {**self._headers, **_validators(cached)})
+        ) as response:
+            until = self._now + min(max_age(response.headers), MAX_LIFETIME)
+            if response.status == 304 and cached is not None:
+                self._cache.refresh_page(key, until)
+                return cached._replace(fresh_until=until)
+            is_denied = response.status == 403 and bare.startswith(DENIES_UNKNOWN_NAMES)
+            if response.status in {404, 410} or is_denied:
+                fresh = CachedPage(None, None, until, NOT_FOUND, NOT_FOUND)
+            elif response.status in {401, 403}:
+                return UnavailableFact("refused", f"{bare} responded with status {response.status}")
+            elif response.status != 200:
+                raise HttpFailure(bare, response.status)
+            else:
+                fresh = _read(response, index, name, until, cached)
+        self._cache.put_page(key, fresh)
+        return fresh
+
+    def _note_expiry(self, cached: CachedPage) -> None:
+        with self._lock:
+            self.fresh_until = min(self.fresh_until, cached.fresh_until)
+
+
+def _without_local(page: page_parser.ParsedPage) -> page_parser.ParsedPage:
+    """Remove `file:` URLs: an index must not refer to files on this machine."""
+    kept = [
+        row for row in page_parser.rows(page) if not _is_local(absolute_url(page.base, row.url))
+    ]
+    return page_parser.group(kept, page.name, page.base, page.index)
+
+
+def _is_local(url: str) -> bool:
+    return url.lstrip().lower().startswith("file:")
+
+
+def _validators(cached: CachedPage | None) -> dict[str, str]:
+    if cached is not None and cached.etag:
+        return {"If-None-Match": cached.etag}
+    return {"If-Modified-Since": cached.modified} if cached is not None and cached.modified else {}
+
+
+def _read(
+    response: Response, index: str, name: str, until: float, cached: CachedPage | None
+) -> CachedPage:
+    received, headers = response.receive(page_parser.MAX_PAGE), response.headers
+    with _PARSING:
+        body = response.decode(received, page_parser.MAX_PAGE)
+        digest = sha256(body).digest()[:16]
+        if cached is not None and cached.digest == digest:
+            record = cached.record
+        else:
+            kind = headers.get("content-type", "")
+            base, listed = without_credentials(response.url), without_credentials(index)
+            record = page_parser.encode(page_parser.parse(body, kind, name, base, listed))
+    return CachedPage(headers.get("etag"), headers.get("last-modified"), until, digest, record)
+
+
+def page_url(index: str, name: str) -> str:
+    """Return the URL of a project's page (PEP 503)."""
+    return f"{index}{quote(name)}/"
+
+
+def max_age(headers: Mapping[str, str]) -> float:
+    """Return for how many seconds a response is fresh (RFC 9111)."""
+    age = 0.0
+    for part in headers.get("cache-control", "").lower().split(","):
+        directive, _, value = part.strip().partition("=")
+        if directive in {"no-cache", "no-store"}:
+            return 0.0
+        if directive == "max-age" and value.strip('"').isdigit():
+            age = float(value.strip('"'))
+    spent = headers.get("age", "")
+    return max(0.0, age - (float(spent) if spent.isdigit() else 0.0))
+
+
+class SharedPages:
+    """Project pages, cached in memory for all builds of a run."""
+
+    def __init__(self, pages: ProjectPages) -> None:
+        self._pages = pages
+        self._kept: dict[str, ProjectPage | UnavailableFact] = {}
+        self._lock = threading.Lock()
+
+    def cached(self, name: str) -> ProjectPage | UnavailableFact | None:
+        """Return a page without any request, or None."""
+        with self._lock:
+            found = self._kept.get(name)
+        return found or self._pages.cached(name)
+
+    def project(self, name: str) -> ProjectPage | UnavailableFact:
+        """Return a page, and request it if needed."""
+        found = self._pages.project(name)
+        with self._lock:
+            return self._kept.setdefault(name, found)

@@ -1,0 +1,306 @@
+"""Fact fetcher: gives the solver facts from the cache, and fetches the others in parallel.
+
+The solver's thread reads facts that are in memory or in the cache. For missing ones it returns a
+`FactRequest`; `fetch` starts all its requests at once and waits for a fact that the solver needs.
+Prefetching continues in the background: the order in which facts arrive affects how long a run
+takes, but not its result.
+"""
+
+from __future__ import annotations
+
+import threading
+from contextlib import suppress
+from functools import partial
+from queue import SimpleQueue
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from dpip.base.errors import DpipError
+from dpip.resolver.errors import CannotWrite
+from dpip.resolver.names import normalize, version, wheel_name
+from dpip.resolver.search.facts import (
+    Dependencies,
+)
+from dpip.resolver.search.requirement_chain import PROJECT_KEY
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Hashable, Iterable, Sequence
+
+    from dpip.resolver.fetch.project_pages import ProjectPages, SharedPages
+    from dpip.resolver.metadata.direct_url import DirectUrlReader
+    from dpip.resolver.metadata.sources import MetadataReader
+    from dpip.resolver.search.facts import (
+        CandidateFile,
+        DirectReference,
+        FactRequest,
+        FollowUp,
+        ProjectPage,
+        UnavailableFact,
+    )
+
+
+Result = TypeVar("Result")
+BATCH_DELAY = 0.002
+"""Seconds to wait for further facts before the solver runs again, which takes about as long."""
+
+
+class FactFetcher:
+    """The `Facts` of one run, read by one thread and written by many.
+
+    `metadata` and `direct_urls` return readers that are created on first use.
+    """
+
+    def __init__(
+        self,
+        pages: ProjectPages | SharedPages,
+        metadata: Callable[[], MetadataReader],
+        direct_urls: Callable[[], DirectUrlReader],
+        *,
+        progress: Callable[[int, int], Any] = lambda _requested, _received: None,
+    ) -> None:
+        self._pages = pages
+        self._metadata = metadata
+        self._direct_urls = direct_urls
+        self._workers = WorkerPool()
+        self._progress = progress
+        self._facts: dict[Hashable, Any] = {}
+        self._failed: dict[Hashable, DpipError] = {}
+        self._pending: set[Hashable] = set()
+        self._checked_cache: set[Hashable] = set()
+        self._changed = threading.Condition()
+
+    def close(self) -> None:
+        """Stop fetching."""
+        self._workers.close()
+
+    def project(self, name: str) -> ProjectPage | UnavailableFact | None:
+        """Return the page of a normalized project name, if it was fetched or is cached."""
+        found: ProjectPage | UnavailableFact | None = self._lookup(
+            ("page", name), lambda: self._pages.cached(name)
+        )
+        return found
+
+    def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:
+        """Return the dependencies of a listed file, if they were fetched or are cached."""
+        found: Dependencies | UnavailableFact | None = self._lookup(
+            ("file", file.url), lambda: self._metadata().cached(file)
+        )
+        return found
+
+    def direct(self, url: str) -> DirectReference | UnavailableFact | None:
+        """Return the package that a direct reference points to, if it was read."""
+        found: DirectReference | UnavailableFact | None = self._lookup(
+            ("direct", url), lambda: None
+        )
+        return found
+
+    def prefetch(self, names: Iterable[str]) -> None:
+        """Start to fetch pages that will be needed."""
+        for name in names:
+            if self.project(name) is None:
+                self._fetch_page(name)
+
+    def records(self) -> list[Dependencies]:
+        """Return all dependency records fetched so far, newest versions first."""
+        with self._changed:
+            found = [each for each in self._facts.values() if isinstance(each, Dependencies)]
+        return sorted(found, key=lambda each: version(each.version), reverse=True)
+
+    def fetch(self, request: FactRequest, timeout: float | None = None) -> None:
+        """Fetch facts; return when any of them, `request.ahead` aside, has arrived or time is up.
+
+        The solver then runs again: it may get further, and its next requests are sent while the
+        rest of this round is still pending. Raises the error of the first request that failed,
+        in the order of the request.
+        """
+        needed = [self._fetch_direct(url) for url in request.direct]
+        needed += [self._fetch_page(name, request.follow_up) for name in request.projects]
+        needed += [self._fetch_file(file, request.follow_up) for file in request.metadata]
+        for file in request.ahead:
+            self._fetch_file(file)
+        self._wait_for_any(needed, timeout)
+
+    def _fetch_page(self, name: str, follow_up: FollowUp | None = None) -> Hashable:
+        def then(_page: Any) -> None:
+            file = follow_up.next_file(name) if follow_up else None
+            if file is not None:
+                self._fetch_file(file, follow_up)
+
+        project = name.partition(" ")[0]  # See `page_key`.
+        return self._start(("page", name), lambda: self._pages.project(name), project, then)
+
+    def _fetch_file(self, file: CandidateFile, follow_up: FollowUp | None = None) -> Hashable:
+        def then(record: Any) -> None:
+            for name in follow_up.next_projects(record) if follow_up else ():
+                self._fetch_page(name, follow_up)
+
+        read = partial(self._metadata().read, file)
+        return self._start(("file", file.url), read, _project_of(file.filename), then)
+
+    def _fetch_direct(self, url: str) -> Hashable:
+        return self._start(("direct", url), partial(self._direct_urls().read, url))
+
+    def _lookup(self, key: Hashable, load: Callable[[], Any]) -> Any:
+        found = self._facts.get(key)
+        if found is None and key not in self._checked_cache:
+            # The cache is read once: facts that arrive later are added to `_facts`.
+            self._checked_cache.add(key)
+            found = load()
+            if found is not None:
+                with self._changed:
+                    found = self._facts.setdefault(key, found)
+        return found
+
+    def _start(
+        self,
+        key: Hashable,
+        read: Callable[[], Any],
+        project: str = "",
+        then: Callable[[Any], None] = lambda _found: None,
+    ) -> Hashable:
+        """Run `read` in a worker thread, which then calls `then` with the result."""
+        with self._changed:
+            if key in self._facts or key in self._pending:
+                return key
+            self._pending.add(key)
+        self._workers.submit(lambda: self._run(key, read, project, then))
+        return key
+
+    def _run(
+        self,
+        key: Hashable,
+        read: Callable[[], Any],
+        project: str,
+        then: Callable[[Any], None],
+    ) -> None:
+        try:
+            found = read()
+        except DpipError as error:
+            if project:
+                error.context[PROJECT_KEY] = project
+            self._finish(key, None, error)
+        except OSError as error:
+            self._finish(key, None, CannotWrite.because(error))
+        except BaseException as error:  # noqa: BLE001 - re-raised in the waiting thread
+            self._finish(key, None, _WorkerCrashed(error))
+        else:
+            self._finish(key, found, None)
+            # The solver will meet the same error and report it with its context.
+            with suppress(DpipError):
+                then(found)
+
+    def _finish(self, key: Hashable, found: Any, error: DpipError | None) -> None:
+        with self._changed:
+            self._pending.discard(key)
+            if error is None:
+                self._facts.setdefault(key, found)
+            else:
+                self._failed[key] = error
+            self._changed.notify_all()
+
+    def _wait_for_any(self, needed: Sequence[Hashable], timeout: float | None) -> None:
+        """Wait for one of `needed`, and a moment longer for others that arrive together with it."""
+        with self._changed:
+            pending = self._count_pending(needed)
+            while pending and pending == self._count_pending(needed):
+                if not self._changed.wait(timeout):
+                    return
+            self._changed.wait_for(lambda: not self._count_pending(needed), timeout=BATCH_DELAY)
+            for key in needed:
+                if key in self._failed:
+                    raise self._failed[key]
+            self._progress(len(self._facts) + len(self._pending), len(self._facts))
+
+    def _count_pending(self, keys: Iterable[Hashable]) -> int:
+        return sum(key in self._pending for key in keys)
+
+
+def _project_of(filename: str) -> str:
+    wheel = wheel_name(filename)
+    return wheel.name if wheel else normalize(filename.rpartition("-")[0])
+
+
+def in_parallel(calls: Iterable[Callable[[], Result]], limit: int) -> list[Result]:
+    """Run calls in up to `limit` threads; return their results in order, or raise the first error.
+
+    The first error is that of the earliest call in `calls`. All calls have ended by then.
+    """
+    workers = WorkerPool(limit)
+    results: dict[int, Result] = {}
+    errors: dict[int, BaseException] = {}
+    ended = threading.Semaphore(0)
+
+    def make(number: int, call: Callable[[], Result]) -> None:
+        try:
+            results[number] = call()
+        except BaseException as error:  # noqa: BLE001 - re-raised below
+            errors[number] = error
+        ended.release()
+
+    count = 0
+    for number, call in enumerate(calls):
+        workers.submit(partial(make, number, call))
+        count += 1
+    for _ in range(count):
+        ended.acquire()
+    workers.close()
+    if errors:
+        raise errors[min(errors)]
+    return [results[number] for number in range(count)]
+
+
+class _WorkerCrashed(DpipError):
+    """An unexpected exception in a worker thread, re-raised in the waiting thread."""
+
+    def __init__(self, error: BaseException) -> None:
+        super().__init__(f"{type(error).__name__}: {error}")
+        self.__cause__ = error
+
+
+MAX_CONCURRENT = 50
+"""Limit of concurrent requests."""
+
+
+class WorkerPool:
+    """Runs jobs in order, in up to `limit` threads that start on demand.
+
+    The threads are daemons, so a run that ends does not wait for prefetches.
+    """
+
+    def __init__(self, limit: int = MAX_CONCURRENT) -> None:
+        self._limit = limit
+        self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._lock = threading.Lock()
+        self._threads = 0
+        self._idle = 0
+        self._closed = False
+
+    def submit(self, job: Callable[[], None]) -> None:
+        """Queue `job`, which must not raise."""
+        with self._lock:
+            if self._closed:
+                return
+            self._jobs.put(job)
+            if self._idle > 0:
+                self._idle -= 1
+                return
+            if self._threads >= self._limit:
+                return
+            self._threads += 1
+        threading.Thread(target=self._work, daemon=True).start()
+
+    def close(self) -> None:
+        """End idle threads and drop jobs that have not started."""
+        with self._lock:
+            self._closed = True
+            threads = self._threads
+        for _ in range(threads):
+            self._jobs.put(None)
+
+    def _work(self) -> None:
+        while True:
+            job = self._jobs.get()
+            if job is None or self._closed:
+                return
+            job()
+            with self._lock:
+                self._idle += 1

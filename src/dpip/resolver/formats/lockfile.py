@@ -1,0 +1,158 @@
+"""Writes solutions as requirements.txt and JSON. `earlier_lock.py` reads them again.
+
+`pylock.py` writes pylock.toml. The output is sorted and contains no times, and after `portable.py`
+no paths of this machine. So the same solution gives the same bytes. requirements.txt looks as
+`uv pip compile` and `pip-compile` write it: hashes on request, and comments that say what requires
+a package.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from typing import TYPE_CHECKING, Any
+
+from dpip.resolver.formats.portable import requested_revision, requirement_text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from dpip.resolver.search.facts import CandidateFile
+    from dpip.resolver.search.request import UserRequirement
+    from dpip.resolver.search.result import Pin, Solution
+
+REVISION_COMMENT = "    # revision "
+"""Says which branch or tag a commit is from, so that the next resolve can keep the commit."""
+
+
+def requirements(
+    solution: Solution,
+    *,
+    hashes: bool = False,
+    annotate: bool = True,
+    constraints: Iterable[UserRequirement] = (),
+    given: Iterable[UserRequirement] = (),
+) -> str:
+    """Return `name==version` lines, each followed by a comment with what requires or limits it.
+
+    `given` are the user's requirements, whose `--config-settings` are kept.
+    """
+    limits: dict[str, set[str]] = {}
+    for each in constraints:
+        limits.setdefault(each.requirement.name, set()).add(_option(each.origin, "-c"))
+    settings = {
+        each.requirement.url or each.requirement.name: each.config_settings
+        for each in given
+        if each.config_settings
+    }
+    return "".join(
+        _line(pin, settings.get(pin.url or pin.name, ()), hashes=hashes)
+        + (_revision(pin) + _comment(pin, limits.get(pin.name, set())) if annotate else "")
+        for pin in solution.pins
+    )
+
+
+def _line(pin: Pin, settings: Iterable[str], *, hashes: bool) -> str:
+    marker = f" ; {pin.marker}" if pin.marker else ""
+    pinned = requirement_text(pin) if pin.url else f"{pin.name}=={pin.version}"
+    options = [f"--config-settings {shlex.quote(each)}" for each in settings]
+    options += [f"--hash=sha256:{digest}" for digest in hashes_of(pin)] if hashes else []
+    return " \\\n    ".join([f"{pinned}{marker}", *options]) + "\n"
+
+
+def _revision(pin: Pin) -> str:
+    revision = requested_revision(pin)
+    return "" if revision in {"", pin.file.filename} else f"{REVISION_COMMENT}{revision}\n"
+
+
+def _comment(pin: Pin, limits: set[str]) -> str:
+    """Return the comment of a pin. What only the command line requires has none."""
+    files = {_option(each, "-r") for each in pin.wanted_by} | limits
+    projects = {each for each in pin.wanted_by if " " not in each}
+    sources = [*sorted(files - {""}), *sorted(projects - {pin.name})]
+    if len(sources) > 1:
+        return "".join(f"    #{each}\n" for each in (" via", *(f"   {each}" for each in sources)))
+    return f"    # via {sources[0]}\n" if sources else ""
+
+
+def _option(origin: str, option: str) -> str:
+    """Return the option that names a file, from an origin such as "FILE, line 3"; else ""."""
+    found = re.fullmatch(r"(.+?), (?:line \d+|dependencies)(?:, group (.+))?", origin)
+    if found is None:
+        return ""
+    return f"--group {found[1]}:{found[2]}" if found[2] else f"{option} {found[1]}"
+
+
+def hashes_of(pin: Pin) -> list[str]:
+    """Return the SHA-256 of all files of a pin, sorted: their order depends on this machine."""
+    return sorted({*pin.kept_hashes, *(file.sha256 for file in pin.files if file.sha256)})
+
+
+_FILE_FIELDS = {
+    "filename": ("string, optional", "Name of the file"),
+    "url": ("string", "URL or path of the file; as you wrote it, for a direct requirement"),
+    "sha256": ("string, optional", "SHA-256 of the file, in hexadecimal"),
+    "size": ("integer, optional", "Size of the file in bytes"),
+    "metadata_sha256": ("string, optional", "SHA-256 of the file's core metadata"),
+}
+_PACKAGE_FIELDS = {
+    "name": ("string", "Normalized name"),
+    "version": ("string", "The chosen version"),
+    **_FILE_FIELDS,
+    "marker": ("string, optional", "With `--universal`: the environments that need it"),
+    "extras": ("array, optional", "Names of the requested extras"),
+    "requires_python": ("string, optional", "The Python versions that it supports"),
+    "direct": ("boolean, optional", "True if it was required by URL or path"),
+    "editable": ("boolean, optional", "True if it was required with `-e`"),
+    "index": ("string, optional", "URL of the index that lists it"),
+    "requires": ("array", "Names of the packages that it requires"),
+    "wanted_by": ("array", "Names of the packages, and places in your input, that require it"),
+    "files": ("array, optional", "With `--generate-hashes` or `--universal`: all its files"),
+    **{f"files[].{name}": about for name, about in _FILE_FIELDS.items()},
+}
+JSON_FIELDS = {
+    "version": ("integer", "Version of this format: 1"),
+    "environments": ("array, optional", "Markers of environments that were resolved separately"),
+    "packages": ("array", "The pins, sorted by name, each with the file to install"),
+    **{f"packages[].{name}": about for name, about in _PACKAGE_FIELDS.items()},
+}
+"""Type and meaning of what `as_json` writes, for the reference. Fields may only be added."""
+
+
+def as_json(solution: Solution, *, all_files: bool = False) -> str:
+    """Return the solution as a JSON object. `version` is that of the format."""
+    packages = [_package(pin, all_files=all_files) for pin in solution.pins]
+    body: dict[str, Any] = {"version": 1, "packages": packages}
+    if solution.environments:
+        body["environments"] = list(solution.environments)
+    return json.dumps(body, indent=2) + "\n"
+
+
+def _package(pin: Pin, *, all_files: bool) -> dict[str, Any]:
+    entry: dict[str, Any] = {"name": pin.name, "version": pin.version, **_file(pin.file)}
+    optional = {
+        "marker": pin.marker,
+        "extras": list(pin.extras),
+        "requires_python": pin.record.requires_python,
+        "direct": bool(pin.url),
+        "editable": pin.editable,
+        "index": pin.file.index,
+    }
+    entry |= {key: value for key, value in optional.items() if value}
+    entry["requires"] = list(pin.requires)
+    entry["wanted_by"] = list(pin.wanted_by)
+    if all_files:
+        entry["files"] = [_file(file) for file in pin.files]
+    return entry
+
+
+def _file(file: CandidateFile) -> dict[str, Any]:
+    found = {
+        "filename": file.filename,
+        "url": file.url,
+        "sha256": file.sha256,
+        "size": file.size,
+        "metadata_sha256": file.metadata_sha256,
+    }
+    return {key: value for key, value in found.items() if value not in {None, ""}}

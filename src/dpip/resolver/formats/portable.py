@@ -1,0 +1,175 @@
+"""Puts the locations in a solution into the form that works on other machines.
+
+The resolver works with absolute URLs that have the values of variables. What is written to a file
+has the user's own text instead, with the commit of a repository, and without literal passwords.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+import msgspec
+from msgspec.structs import replace
+
+from dpip.base.http.urls import without_credentials
+from dpip.resolver.locations import (
+    VARIABLE,
+    path_of,
+    relative_path,
+    same_place,
+    split_revision,
+    without_password,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.resolver.search.facts import CandidateFile
+    from dpip.resolver.search.result import Pin, Solution
+
+
+class OutputPlace(msgspec.Struct, frozen=True):
+    """What locations in an output file depend on."""
+
+    working_directory: Path
+    environ: Mapping[str, str]
+    lock_folder: Path | None = None
+    """For pylock.toml, whose paths start at its folder and are never URLs."""
+
+
+def portable(solution: Solution, inputs: Inputs, place: OutputPlace) -> Solution:
+    """Return a solution whose files have the URL or path to write, in place of their real URL."""
+    indexes = [*inputs.written.values(), *(pin.written for pin in solution.pins if not pin.url)]
+    # Logins are not part of the URLs of files, and a user name may be any short word.
+    names = {name for url in indexes for name in VARIABLE.findall(re.sub("//[^/]*@", "//", url))}
+    values = {name: without_credentials(place.environ.get(name, "")) for name in sorted(names)}
+    relative = [
+        each for each in inputs.find_links if not _is_absolute(inputs.written.get(each, "."))
+    ]
+    here = place.working_directory
+    roots = [here, *(Path(os.path.normpath(here / each)) for each in relative)]
+
+    def hidden(url: str) -> str:
+        for name, value in values.items():
+            url = url.replace(value, f"${{{name}}}") if value else url
+        return url
+
+    def listed(file: CandidateFile) -> CandidateFile:
+        url = (
+            _unwritten(file.url, roots, place) if file.url.startswith("file:") else hidden(file.url)
+        )
+        return replace(file, url=url, index=hidden(file.index))
+
+    def changed(pin: Pin) -> Pin:
+        if pin.url:
+            file = replace(pin.file, url=_direct(pin, place))
+            return replace(pin, file=file, files=(file,))
+        return replace(pin, file=listed(pin.file), files=tuple(map(listed, pin.files)))
+
+    warnings = (
+        f"{pin.name} is not pinned to a commit, because a variable names its revision"
+        for pin in filter(_hides_revision, solution.pins)
+    )
+    pins = tuple(map(changed, solution.pins))
+    return replace(solution, pins=pins, warnings=(*solution.warnings, *warnings))
+
+
+def _is_absolute(written: str) -> bool:
+    return Path(written).is_absolute() or ("${" not in written and ":/" in written)
+
+
+def _unwritten(url: str, roots: Sequence[Path], place: OutputPlace) -> str:
+    """Return the location of a local file that the user has not named: relative below `roots`."""
+    path = path_of(url)
+    if not any(map(path.is_relative_to, roots)):
+        return url
+    return relative_path(path, place.lock_folder or place.working_directory)
+
+
+def requested_revision(pin: Pin) -> str:
+    """Return the branch, tag or commit that a pin from a repository was asked for, or ""."""
+    revision = split_revision(pin.url)[1] if pin.url.startswith("git+") else ""
+    return revision and (split_revision(pin.written)[1] or revision)
+
+
+def _hides_revision(pin: Pin) -> bool:
+    """Return whether one variable has both the repository and its revision."""
+    has_revision = pin.url.startswith("git+") and split_revision(pin.url)[1]
+    return bool(has_revision) and not split_revision(pin.written or pin.url)[1]
+
+
+def _direct(pin: Pin, place: OutputPlace) -> str:
+    written = without_password(pin.written or pin.url)
+    _, mark, fragment = pin.url.partition("#")
+    if pin.url.startswith("git+"):
+        if _hides_revision(pin):
+            return written
+        before, mark, fragment = written.partition("#")
+        repository = before.rpartition("@")[0] if split_revision(before)[1] else before
+        return f"{repository}@{pin.file.filename}{mark}{fragment}"
+    if not pin.url.startswith("file:"):
+        return written
+    if not pin.written:
+        location = _unwritten(pin.url, [place.working_directory], place)
+        return location if location == pin.url else location + mark + fragment
+    if place.lock_folder is None:
+        return written
+    path = path_of(pin.url)
+    return path.as_posix() if _is_absolute(written) else relative_path(path, place.lock_folder)
+
+
+def requirement_text(pin: Pin) -> str:
+    """Return a direct reference of a `portable` solution as pip and uv read it."""
+    location = pin.file.url
+    is_path = pin.url.startswith("file:") and not location.startswith("file:/")
+    if not pin.editable:
+        # A bare word would be the name of a package.
+        is_word = is_path and re.fullmatch(r"[\w-][^/\\:]*", location) and not pin.file.sha256
+        return f"./{location}" if is_word else location if is_path else f"{pin.name} @ {location}"
+    if is_path and " " in location:
+        # pip needs quotes around a space, and uv takes none.
+        location = f"file:{quote(location, safe='/${}')}"
+    if pin.url.startswith("git+") and "egg=" not in location:
+        location += f"{'&' if '#' in location else '#'}egg={pin.name}"
+    return f"-e {location}"
+
+
+def index_options(
+    solution: Solution, inputs: Inputs, working_directory: Path, named: Sequence[str] = ()
+) -> str:
+    """Return the lines of a requirements file that say where its packages are found.
+
+    These are the places in the input files, and the indexes of sources. `named` replaces the
+    indexes of the input files; the last one is the main index.
+    """
+    lines = list(dict.fromkeys(_index_options(solution, inputs, working_directory, named)))
+    return "\n".join([*lines, "\n"]) if lines else ""
+
+
+def _index_options(
+    solution: Solution, inputs: Inputs, working_directory: Path, named: Sequence[str]
+) -> Iterator[str]:
+    def written(url: str) -> str:
+        return without_password(inputs.written.get(url, url))
+
+    *extra, main = named or (*inputs.extra_index_urls, inputs.index_url or "")
+    if inputs.no_index:
+        yield "--no-index"
+    else:
+        yield from [f"--index-url {written(main)}"] if main else []
+        yield from (f"--extra-index-url {written(url)}" for url in extra)
+        for pin in solution.pins:
+            is_listed = any(same_place(written(url), pin.written) for url in (*extra, main))
+            if pin.written and not pin.url and not is_listed:
+                yield f"--extra-index-url {without_password(pin.written)}"
+    for each in inputs.find_links:
+        is_known = each in inputs.written or "://" in each
+        location = written(each) if is_known else relative_path(Path(each), working_directory)
+        yield f"--find-links {shlex.quote(location) if ' ' in location else location}"
+    yield from (f"--trusted-host {written(host)}" for host in inputs.trusted_hosts)

@@ -1,0 +1,165 @@
+"""Reads the requirements of projects (PEP 621), dependency groups (PEP 735) and scripts (PEP 723).
+
+Each requirement has its file and line as its origin.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.base.errors import UsageError
+from dpip.resolver.formats import requirement as requirement_line
+from dpip.resolver.formats.toml_document import BadProject
+from dpip.resolver.names import normalize
+from dpip.resolver.search.request import UserRequirement
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from dpip.resolver.formats.toml_document import Keys, TomlDocument
+
+PROJECT_FILE = "pyproject.toml"
+MAX_VARIANTS = 1000
+"""How often extras may be included again under other markers, which multiply."""
+_GROUPS = "dependency-groups"
+_OLD_GROUP = ("tool", "uv", "dev-dependencies")
+"""uv's older way to write the group `dev`."""
+
+
+class BadGroup(UsageError):
+    """A dependency group is missing or invalid."""
+
+    slug = "bad-dependency-group"
+
+
+def split_group(words: str) -> tuple[str, str]:
+    """Split `[PATH:]GROUP`, the value of pip's --group, into path and group. Raises BadGroup."""
+    path, colon, group = words.rpartition(":")
+    if colon and re.split(r"[\\/]", path)[-1] != PROJECT_FILE:
+        raise BadGroup(f"--group {words}: {path!r} is not a {PROJECT_FILE}")
+    return path or PROJECT_FILE, group
+
+
+def listed(document: TomlDocument, *keys: str) -> list[UserRequirement]:
+    """Return a list of requirements. Raises BadProject."""
+    return [requirement_at(document, at) for at, _ in document.items(str, *keys)]
+
+
+def requirement_at(document: TomlDocument, keys: Keys) -> UserRequirement:
+    """Return one requirement; pdm marks editable ones with `-e`. Raises BadProject."""
+    line = document.get(str, *keys)
+    try:
+        found = requirement_line.parse(line.removeprefix("-e "))
+    except requirement_line.InvalidRequirement as error:
+        raise document.error(keys, error.message) from None
+    return UserRequirement(found, document.origin(keys), editable=line.startswith("-e "))
+
+
+def is_static(document: TomlDocument) -> bool:
+    """Return whether the table `[project]` has all dependencies of a project."""
+    dynamic = {name for _, name in document.items(str, "project", "dynamic")}
+    has_all = dynamic.isdisjoint({"dependencies", "optional-dependencies"})
+    return has_all and bool(document.get(dict, "project"))
+
+
+def dependencies(document: TomlDocument) -> dict[str, list[UserRequirement]]:
+    """Return the requirements in `[project]`: under "" the dependencies, then each extra."""
+    found = {"": listed(document, "project", "dependencies")}
+    for extra in document.get(dict, "project", "optional-dependencies"):
+        found[normalize(extra)] = listed(document, "project", "optional-dependencies", extra)
+    return found
+
+
+def with_extras(
+    parts: Mapping[str, Sequence[UserRequirement]], extras: Iterable[str], own: str
+) -> tuple[list[UserRequirement], set[str]]:
+    """Return the dependencies with some extras, and the extras that this includes.
+
+    An extra may name others by the project's `own` name: `all = ["app[web]"]`.
+    """
+    found = []
+    waiting = [(name, frozenset[str]()) for name in dict.fromkeys(("", *extras))]
+    seen = set(waiting)
+    for name, markers in waiting:  # grows meanwhile
+        if len(waiting) > len(parts) + MAX_VARIANTS:
+            raise BadProject(f"the extras of {own} include each other in too many ways")
+        for each in parts.get(name, ()):
+            both = markers | {each.requirement.marker} - {""}
+            if each.requirement.name != own:
+                found.append(under_markers(each, both))
+                continue
+            for extra in each.requirement.extras:
+                # Where it is included already, a narrower condition adds nothing.
+                if not any(known == extra and under <= both for known, under in seen):
+                    seen.add((extra, both))
+                    waiting.append((extra, both))
+    return found, {name for name, _ in waiting if name}
+
+
+def under_markers(given: UserRequirement, markers: Iterable[str]) -> UserRequirement:
+    """Return a requirement that applies only where its own marker and all others are true."""
+    marker = all_of([given.requirement.marker, *markers])
+    return replace(given, requirement=replace(given.requirement, marker=marker))
+
+
+def all_of(markers: Iterable[str]) -> str:
+    """Return a marker that is true where all are. An empty one is true everywhere."""
+    parts = sorted(set(markers) - {""})
+    return " and ".join(f"({each})" for each in parts) if len(parts) > 1 else "".join(parts)
+
+
+def python_marker(requires_python: str) -> str:
+    """Return the marker for some versions of Python. Raises InvalidRequirement."""
+    clauses = requirement_line.parse(f"python {requires_python}").specifier
+    parts = re.findall(r"([<>=!~]+)([^,]+)", clauses)
+    return " and ".join(f"python_full_version {sign} '{version}'" for sign, version in parts)
+
+
+def group_names(document: TomlDocument) -> list[str]:
+    """Return the normalized names of the dependency groups."""
+    old = ["dev"] if document.find(*_OLD_GROUP) is not None else []
+    return list(dict.fromkeys([*map(normalize, document.get(dict, _GROUPS)), *old]))
+
+
+def group(document: TomlDocument, name: str) -> tuple[list[UserRequirement], set[str]]:
+    """Return the requirements of a group, and the names of it and the groups that it includes.
+
+    Raises BadGroup and BadProject.
+    """
+    if normalize(name) not in (names := group_names(document)):
+        hint = f"its groups: {', '.join(names) or 'none'}"
+        raise BadGroup(f"{document.name} has no group {name!r}", hint=hint)
+    seen: set[str] = set()
+    found = [
+        replace(each, origin=f"{each.origin}, group {name}")
+        for each in _group(document, (normalize(name),), seen)
+    ]
+    return found, seen
+
+
+def _group(
+    document: TomlDocument, chain: tuple[str, ...], seen: set[str]
+) -> Iterator[UserRequirement]:
+    """Yield the requirements of the last group in a chain of includes."""
+    name = chain[-1]
+    seen.add(name)
+    found = listed(document, *_OLD_GROUP) if name == "dev" else []
+    for key in (each for each in document.get(dict, _GROUPS) if normalize(each) == name):
+        for at, item in document.items(object, _GROUPS, key):
+            if not isinstance(item, dict):
+                found.append(requirement_at(document, at))
+                continue
+            included = normalize(document.get(str, *at, "include-group"))
+            if included in chain:
+                raise document.error(at, f"group {included} includes itself", BadGroup)
+            if included not in group_names(document):
+                raise document.error(at, f"there is no group {included!r} to include", BadGroup)
+            if included not in seen:
+                found += _group(document, (*chain, included), seen)
+    limits = ("tool", "uv", _GROUPS)
+    keys = [(*limits, each) for each in document.get(dict, *limits) if normalize(each) == name]
+    markers = [python_marker(document.get(str, *each, "requires-python")) for each in keys]
+    return (under_markers(each, markers) for each in found)

@@ -1,0 +1,408 @@
+"""Parser for pip's requirements files.
+
+It does no I/O: the caller passes a function that returns the text of a path or URL. As in pip, a
+relative `-r` or `-c` is relative to the file that contains it, and other relative paths to the
+working directory.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from pathlib import PurePath
+from typing import TYPE_CHECKING
+from urllib.parse import unquote, urljoin
+
+import msgspec
+
+from dpip.base.errors import UsageError
+from dpip.base.http.urls import without_credentials
+from dpip.resolver.formats import requirement as requirement_line
+from dpip.resolver.locations import VARIABLE, expand_variables, file_url, fragment
+from dpip.resolver.names import normalize
+from dpip.resolver.search.facts import Requirement
+from dpip.resolver.search.request import ALL, UserRequirement
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+
+    from dpip.resolver.search.facts import PackageSource
+    from dpip.resolver.search.request import Resolution
+
+    Read = Callable[[str], str]
+
+_COMMENT = re.compile(r"(^|(?<!\s)\s+)#.*$")
+_OPTIONS_START = re.compile(r"\s(?=--?[a-zA-Z])")
+_EDITABLE = re.compile(r"(?:-e|--editable)[\s=]*(?=[^\s='\"])")
+_SCHEME = re.compile(r"(?:git|hg|svn|bzr)(?:\+[a-z+]+)?://|(?:https?|ftp)://|file:", re.IGNORECASE)
+_ARCHIVE = re.compile(r"\.(?:whl|zip|tar|tar\.(?:gz|bz2|xz|lzma|lz)|t[gbxl]z)$", re.IGNORECASE)
+_NAMED = re.compile(r"(?P<name>[A-Za-z0-9][\w.-]*\s*(?:\[[^\]]*\])?)\s*@\s*(?P<location>.+)")
+_TRAILING_EXTRAS = re.compile(r"(?P<location>[^#]+?)\s*(?P<extras>\[[^\[\]]*\])")
+
+MAX_DEPTH = 64
+"""How deeply files may include each other."""
+
+_LONG = {
+    "-r": "--requirement",
+    "-c": "--constraint",
+    "-e": "--editable",
+    "-i": "--index-url",
+    "-f": "--find-links",
+    "-C": "--config-settings",
+    "--pypi-url": "--index-url",
+}
+FLAGS = {"--pre", "--no-index", "--require-hashes", "--no-require-hashes", "--prefer-binary"}
+OPTIONS = {
+    "--requirement",
+    "--constraint",
+    "--editable",
+    "--index-url",
+    "--extra-index-url",
+    "--find-links",
+    "--no-binary",
+    "--only-binary",
+    "--all-releases",
+    "--only-final",
+    "--trusted-host",
+    "--use-feature",
+}
+REQUIREMENT_OPTIONS = {"--hash", "--config-settings", "--global-option"}
+_KNOWN = FLAGS | OPTIONS | REQUIREMENT_OPTIONS
+
+
+class BadLine(UsageError):
+    """A line of a requirements file is invalid."""
+
+    slug = "bad-requirements-line"
+
+
+class Inputs(msgspec.Struct):
+    """Requirements and options from all files, in order."""
+
+    requirements: list[UserRequirement] = []
+    constraints: list[UserRequirement] = []
+    index_url: str | None = None
+    extra_index_urls: list[str] = []
+    find_links: list[str] = []
+    written: dict[str, str] = {}
+    """The indexes and --find-links as the user wrote them, where that may differ."""
+    trusted_hosts: list[str] = []
+    no_binary: list[str] = []
+    """Names or ":all:", in order."""
+    only_binary: list[str] = []
+    all_releases: list[str] = []
+    only_final: list[str] = []
+    no_index: bool = False
+    require_hashes: bool = False
+    prefer_binary: bool = False
+    warnings: list[str] = []
+    """What is ignored, with file and line."""
+    problems: list[str] = []
+    """What could not be read, if the reader was told to keep going."""
+    dynamic: list[str] = []
+    """Those of the `problems` that a build of the project would solve."""
+    not_on_index: list[str] = []
+    """A sentence for each requirement that `read_everything` has left out."""
+    linked: list[tuple[Requirement, str]] = []
+    """Requirements for which `read_everything` took a wheel in --find-links, and its version."""
+
+    # Only projects and scripts have the rest; see `resolver/project/`.
+    sources: list[PackageSource] = []
+    no_sources: list[str] = []
+    """Names or ":all:"."""
+    logins: list[str] = []
+    """URLs of indexes with the credentials for their hosts."""
+    overrides: list[UserRequirement] = []
+    excluded: list[str] = []
+    build_constraints: list[UserRequirement] = []
+    config_settings: list[str] = []
+    requires_python: dict[str, str] = {}
+    """By file."""
+    resolution: Resolution = "highest"
+    exclude_newer: float | None = None
+    exclude_newer_packages: dict[str, float] = {}
+    environments: list[str] = []
+    required_environments: list[str] = []
+
+
+def read(
+    location: str,
+    text_of: Read,
+    *,
+    working_directory: str,
+    environ: Mapping[str, str],
+    constraints: bool = False,
+    into: Inputs | None = None,
+    is_there: Callable[[str], bool] = lambda _: False,
+    keep_going: bool = False,
+) -> Inputs:
+    """Read a requirements file, or with `constraints` a constraints file, and its includes.
+
+    `text_of(location)` returns the text of a path or a URL, or raises a DpipError. `is_there(path)`
+    returns whether a relative --find-links exists next to the file that contains it. Raises
+    BadLine and InvalidRequirement with file and line, or with `keep_going` adds them to `problems`.
+    """
+    inputs = Inputs() if into is None else into
+    # uv defines this variable.
+    environ = {"PROJECT_ROOT": working_directory, **environ}
+    file = _File(text_of, is_there, working_directory, environ, inputs, keep_going)
+    file.read(location, constraints=constraints)
+    return inputs
+
+
+def parse_requirement(
+    text: str,
+    *,
+    working_directory: str,
+    origin: str = "the command line",
+    editable: bool = False,
+) -> UserRequirement:
+    """Parse a requirement as on pip's command line: a specifier, a URL, a path or a repository."""
+    return _given(text.strip(), working_directory, {}, origin, editable=editable)
+
+
+class _File(msgspec.Struct):
+    text_of: Read
+    is_there: Callable[[str], bool]
+    working_directory: str
+    environ: Mapping[str, str]
+    inputs: Inputs
+    keep_going: bool
+    open: list[str] = []
+
+    def read(self, location: str, *, constraints: bool) -> None:
+        if os.path.normpath(location) in map(os.path.normpath, self.open):
+            raise BadLine(f"{location} includes itself: {' → '.join(self.open)}")
+        if len(self.open) == MAX_DEPTH:
+            raise BadLine("files are included too deeply")
+        text, shown = self.text_of(location), without_credentials(location)
+        self.open.append(location)
+        for number, line in logical_lines(text):
+            origin = f"{shown}, line {number}"
+            try:
+                self.line(line, origin, constraints=constraints)
+            except (UsageError, ValueError) as error:
+                found = _with_origin(error, origin)
+                if not self.keep_going:
+                    raise found from None
+                self.inputs.problems.append(found.message)
+        self.open.pop()
+
+    def line(self, line: str, origin: str, *, constraints: bool) -> None:
+        if VARIABLE.fullmatch(line) and (value := self.expand(line)).startswith("-"):
+            line = value
+        if editable := _EDITABLE.match(line):
+            # Without quotes too, this may have spaces: `-e name @ URL ; marker`.
+            line = line[editable.end() :]
+        elif line.startswith("-"):
+            self.options(list(_options(line)), origin, constraints=constraints)
+            return
+        text, *rest = _OPTIONS_START.split(line, maxsplit=1)
+        given = _given(
+            text.strip(), self.working_directory, self.environ, origin, editable=bool(editable)
+        )
+        self.add(given, list(_options(rest[0])) if rest else [], constraints=constraints)
+
+    def add(
+        self, given: UserRequirement, options: list[tuple[str, str]], *, constraints: bool
+    ) -> None:
+        hashes, settings = [], []
+        for option, value in options:
+            if option not in REQUIREMENT_OPTIONS:
+                self.inputs.warnings.append(
+                    f"{given.origin}: {option} is ignored after a requirement"
+                )
+            elif option == "--hash":
+                hashes.append(self.expand(value).lower())
+            elif option == "--global-option":
+                self.inputs.warnings.append(f"{given.origin}: {option} is ignored")
+            else:
+                settings.append(value)
+        if any(not each.startswith("editable") for each in settings):
+            self.inputs.warnings.append(
+                f"{given.origin}: --config-settings is written out, but not used in builds"
+            )
+        given = msgspec.structs.replace(
+            given, hashes=tuple(hashes), config_settings=tuple(settings)
+        )
+        (self.inputs.constraints if constraints else self.inputs.requirements).append(given)
+
+    def expand(self, text: str) -> str:
+        return expand_variables(text, self.environ)
+
+    def options(self, options: list[tuple[str, str]], origin: str, *, constraints: bool) -> None:
+        if options and options[0][0] == "--editable":
+            given = _given(
+                options[0][1], self.working_directory, self.environ, origin, editable=True
+            )
+            self.add(given, options[1:], constraints=constraints)
+            return
+        for option, written in options:
+            value = self.expand(written)
+            if option in {"--requirement", "--constraint"}:
+                # As in pip, `-r` gives requirements even in a constraints file.
+                self.read(_relative(self.open[-1], value), constraints=option == "--constraint")
+            elif option in REQUIREMENT_OPTIONS | {"--editable"}:
+                self.inputs.warnings.append(f"{origin}: {option} is ignored here")
+            elif option == "--find-links":
+                relative = value if "://" in value else _relative(self.open[-1], value)
+                self.inputs.find_links.append(relative if self.is_there(relative) else value)
+                self.inputs.written[value] = written
+            else:
+                self.setting(option, value)
+                self.inputs.written[value] = written
+
+    def setting(self, option: str, value: str) -> None:
+        inputs = self.inputs
+        match option:
+            case "--index-url":
+                inputs.index_url = value
+            case "--extra-index-url":
+                inputs.extra_index_urls.append(value)
+            case "--trusted-host":
+                inputs.trusted_hosts.append(value)
+            case "--no-binary":
+                apply_names(value, inputs.no_binary, inputs.only_binary)
+            case "--only-binary":
+                apply_names(value, inputs.only_binary, inputs.no_binary)
+            case "--all-releases" | "--pre":
+                apply_names(value or ALL, inputs.all_releases, inputs.only_final)
+            case "--only-final":
+                apply_names(value, inputs.only_final, inputs.all_releases)
+            case "--prefer-binary":
+                inputs.prefer_binary = True
+            case "--no-index":
+                inputs.no_index = True
+            case "--require-hashes" | "--no-require-hashes":
+                inputs.require_hashes = option == "--require-hashes"
+
+
+def _with_origin(error: UsageError | ValueError, origin: str) -> UsageError:
+    if not isinstance(error, UsageError):
+        return BadLine(f"{origin}: {error}", origin=origin)
+    if error.context.get("origin"):
+        return error
+    return type(error)(f"{origin}: {error.message}", origin=origin)
+
+
+def apply_names(value: str, names: list[str], opposite: list[str]) -> None:
+    """Apply a value of `--no-binary`: add names to one list and remove them from the opposite one.
+
+    The value is a comma-separated list. ":all:" replaces everything given before, in both lists,
+    and ":none:" empties the list. So the last option for a name wins.
+    """
+    for part in filter(None, map(str.strip, value.split(","))):
+        if part in {ALL, ":none:"}:
+            names[:] = [ALL] if part == ALL else []
+            if part == ALL:
+                opposite.clear()
+            continue
+        name = normalize(part)
+        names.append(name)
+        opposite[:] = [each for each in opposite if each != name]
+
+
+def logical_lines(text: str) -> Iterator[tuple[int, str]]:
+    """Yield (line number, line). Joins continuations and removes comments."""
+    start = 0
+    parts: list[str] = []
+    for number, line in enumerate(text.removeprefix("\ufeff").splitlines(), 1):
+        start = start if parts else number
+        if line.endswith("\\") and not line.lstrip().startswith("#"):
+            parts.append(line[:-1])
+            continue
+        # A comment line ends a continued line.
+        ended = f" {line}" if line.startswith("#") else line
+        joined = _COMMENT.sub("", "".join([*parts, ended])).strip()
+        parts = []
+        if joined:
+            yield start, joined
+    rest = _COMMENT.sub("", "".join(parts)).strip()
+    if rest:
+        yield start, rest
+
+
+def _options(line: str) -> Iterator[tuple[str, str]]:
+    """Yield options by their long names, each with its value. Raises BadLine and ValueError."""
+    # A file with hashes has thousands of options, and shlex is slow.
+    words = iter(shlex.split(line) if re.search(r"['\"\\]", line) else line.split())
+    for word in words:
+        option, _, value = word.partition("=")
+        if not word.startswith("--") and len(word) > 2:
+            option, value = word[:2], word[2:].removeprefix("=")
+        option = _LONG.get(option, option)
+        if option not in _KNOWN:
+            # pip takes any abbreviation that fits one option only.
+            meant = [each for each in _KNOWN if each.startswith(option)]
+            if len(meant) != 1:
+                raise BadLine(f"unknown option {word.partition('=')[0]!r}")
+            option = meant[0]
+        value = "" if option in FLAGS else value or next(words, "")
+        if not value and option not in FLAGS:
+            raise BadLine(f"{option} requires a value")
+        yield option, value
+
+
+def _relative(location: str, nested: str) -> str:
+    if "://" in location:
+        return urljoin(location, nested)
+    return nested if _SCHEME.match(nested) else (PurePath(location).parent / nested).as_posix()
+
+
+def _given(
+    text: str, working_directory: str, environ: Mapping[str, str], origin: str, *, editable: bool
+) -> UserRequirement:
+    expanded = expand_variables(text, environ)
+    head, location, marker = _split(expanded, is_path=editable)
+    if not location:
+        return UserRequirement(requirement_line.parse(expanded), origin)
+    url = _url(location, working_directory)
+    if not head[:1].isalnum() and (egg := fragment(url).get("egg")):
+        named = requirement_line.parse(egg)
+        head = named.name + (head or f"[{','.join(named.extras)}]")
+    has_name = head[:1].isalnum()
+    found = requirement_line.parse(f"{'' if has_name else 'x'}{head} ; {marker}")
+    wanted = Requirement(found.name if has_name else "", "", found.extras, found.marker, url)
+    written = _split(text, is_path=True)[1]
+    if expand_variables(written, environ) != location:
+        # A variable has more than the location in it, so it cannot stand in its place.
+        written = location
+    return UserRequirement(wanted, origin, editable=editable, written=written)
+
+
+def _split(text: str, *, is_path: bool) -> tuple[str, str, str]:
+    """Return name with extras, location and marker; the location is empty for a specifier.
+
+    With `is_path`, a text that may be a name or a path is a path.
+    """
+    named = _NAMED.fullmatch(text)
+    head, text = (named["name"], named["location"]) if named else ("", text)
+    # A URL may contain a semicolon.
+    separator = r"\s+;|;\s" if _SCHEME.match(text) or named else ";"
+    location, marker, *_ = (*(each.strip() for each in re.split(separator, text, maxsplit=1)), "")
+    if not named and (match := _TRAILING_EXTRAS.fullmatch(location)):
+        location, head = match["location"], match["extras"]
+    is_word = named and " " not in location
+    if is_word or is_path or _SCHEME.match(location) or _is_path(location):
+        return head, location, marker
+    return "", "", ""
+
+
+def _is_path(text: str) -> bool:
+    head = re.split(r"[<>=!~;@]", text, maxsplit=1)[0]
+    return text.startswith(".") or "/" in head or os.sep in head or bool(_ARCHIVE.search(text))
+
+
+def _url(location: str, working_directory: str) -> str:
+    """Return the absolute URL of a location."""
+    if "://" in location and not location.lower().startswith("file:"):
+        return re.sub(r"^git://", "git+git://", location)
+    path, mark, rest = location.partition("#")
+    if absolute := re.fullmatch(r"(?i)file:(?://localhost|/{2,3})(/.*)", path):
+        return f"file://{absolute[1]}{mark}{rest}"
+    if re.match(r"(?i)file://[^.]", path):
+        return location  # A drive or a share of Windows.
+    if path.lower().startswith("file:"):
+        path = unquote(re.sub(r"^.{5}(?://)?", "", path))
+    return file_url(str(PurePath(working_directory, path))) + mark + rest

@@ -1,0 +1,302 @@
+"""Direct references: reads `name @ URL`, local archives and directories, and git repositories.
+
+An archive without a hash in its URL is downloaded to compute one, because a lock file needs it.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import unquote, urlsplit
+
+from msgspec.structs import replace
+
+from dpip.base.errors import UsageError
+from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
+from dpip.base.http.urls import without_credentials
+from dpip.base.system.programs import as_in_shell
+from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
+from dpip.resolver.fetch.downloads import check_hashes
+from dpip.resolver.fetch.find_links import local_path
+from dpip.resolver.locations import (
+    fragment,
+    path_of,
+    same_place,
+    split_revision,
+    without_password,
+)
+from dpip.resolver.metadata import core_metadata, records
+from dpip.resolver.project.files import ProjectFiles
+from dpip.resolver.project.sources import located, sources_of_project
+from dpip.resolver.project.workspace import ProjectFolder
+from dpip.resolver.search.facts import (
+    OTHER_HASHES,
+    CandidateFile,
+    Dependencies,
+    DirectReference,
+    PackageSource,
+    UnavailableFact,
+)
+from dpip.resolver.search.request import ALL
+from dpip.resolver.search.sources import sources_of
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping, Sequence
+
+    from dpip.resolver.fetch.downloads import Downloads
+    from dpip.resolver.metadata.sdist import SdistReader
+    from dpip.resolver.metadata.sources import MetadataReader
+    from dpip.resolver.search.facts import FileKind
+
+VCS = frozenset({"git"})
+
+
+class DirectUrlReader:
+    """Reads direct references. Thread-safe.
+
+    `no_sources` are the names, or ":all:", for which the sources of projects are not followed.
+    `commits` are URLs of repositories, each with the commit that a lock file has for it.
+    """
+
+    def __init__(
+        self,
+        downloads: Downloads,
+        metadata: MetadataReader,
+        sources: SdistReader,
+        *,
+        offline: bool = False,
+        no_sources: Collection[str] = (),
+        commits: Sequence[tuple[str, str]] = (),
+    ) -> None:
+        self._downloads = downloads
+        self._metadata = metadata
+        self._sources = sources
+        self._offline = offline
+        self._no_sources = no_sources
+        self._commits = commits
+
+    def read(self, url: str) -> DirectReference | UnavailableFact:
+        """Return the package at a URL. Its fragment may contain hashes and a subdirectory."""
+        try:
+            return self._read(url)
+        except NotOffline as error:
+            return UnavailableFact("offline", error.message)
+        except BuildFailed as error:
+            return UnavailableFact("build-failed", error.message)
+        except (BadMetadata, BadAnswer, HashMismatch, HttpFailure, UsageError) as error:
+            return UnavailableFact("broken", error.message)
+
+    def _read(self, url: str) -> DirectReference | UnavailableFact:
+        scheme = urlsplit(url).scheme
+        system, plus, _ = scheme.partition("+")
+        if plus:
+            if system not in VCS:
+                return UnavailableFact(
+                    "broken", f"{without_credentials(url)}: only git is supported"
+                )
+            return self._from_repository(url)
+        if scheme in {"", "file"}:
+            path = local_path(url.partition("#")[0])
+            if path.is_dir():
+                return self._from_directory(url, path)
+            if not path.exists():
+                return UnavailableFact("not-found", f"{path}: no such file or directory")
+        elif scheme not in {"http", "https"}:
+            return UnavailableFact("broken", f"{without_credentials(url)}: unsupported URL")
+        return self._from_archive(url)
+
+    def _from_archive(self, url: str) -> DirectReference | UnavailableFact:
+        bare, _, _ = url.partition("#")
+        # Any file but a wheel may be a source archive, such as `…/tarball/main`.
+        filename = Path(unquote(urlsplit(bare).path)).name.strip(".") or "archive"
+        digest = fragment(url).get("sha256")
+        kind: FileKind = "wheel" if filename.endswith(".whl") else "sdist"
+        file = CandidateFile(filename, without_credentials(bare), kind, digest)
+        subdirectory = fragment(url).get("subdirectory")
+        others = {name: value for name, value in fragment(url).items() if name in OTHER_HASHES}
+        if digest is None or kind == "sdist" or others or file.url != bare:
+            path, digest = self._downloads.get(bare, filename, digest)
+            check_hashes(path, others, without_credentials(bare))
+            file = replace(file, sha256=digest, size=path.stat().st_size)
+            if kind == "sdist":
+                return self._from_sdist(url, file, path, subdirectory)
+        found = self._metadata.read(file)
+        return found if isinstance(found, UnavailableFact) else DirectReference(url, file, found)
+
+    def _from_sdist(
+        self, url: str, file: CandidateFile, path: Path, subdirectory: str | None
+    ) -> DirectReference:
+        from dpip.resolver.metadata.sdist import unpack  # noqa: PLC0415 - rarely needed
+
+        cached = self._metadata.cached(file) if subdirectory is None else None
+        if cached is not None:
+            return DirectReference(url, file, cached)
+        with tempfile.TemporaryDirectory(prefix="dpip-sdist-") as directory:
+            tree = unpack(path, Path(directory), file.filename)
+            found = self._of_tree(tree / (subdirectory or ""), file.filename)
+            return DirectReference(url, file, found)
+
+    def _from_directory(self, url: str, path: Path) -> DirectReference:
+        project = ProjectFolder(path / fragment(url).get("subdirectory", ""), ProjectFiles())
+        bare = url if url.startswith("file:") else path.as_uri()
+        return self._of_project(url, CandidateFile(path.name, bare, "sdist"), project, str(path))
+
+    def _from_repository(self, url: str) -> DirectReference:
+        """Read one revision. The URL of the result names its commit."""
+        with tempfile.TemporaryDirectory(prefix="dpip-git-") as directory:
+            project, commit = self._checked_out(url, Path(directory) / "tree")
+            kept = [f"#{k}={v}" for k, v in fragment(url).items() if k == "subdirectory"]
+            exact = f"git+{without_password(split_revision(url)[0])}@{commit}{''.join(kept)}"
+            file = CandidateFile(commit, exact, "sdist")
+            found = self._of_project(url, file, project, without_credentials(url))
+        sources = (_in_repository(each, project, url) for each in found.sources)
+        return replace(found, sources=tuple(sources))
+
+    def _of_tree(
+        self, tree: Path, where: str, sources: Sequence[PackageSource] = ()
+    ) -> Dependencies:
+        text = self._sources.tree_metadata(tree, where, sources)
+        return records.from_metadata(core_metadata.parse(text, where), where)
+
+    def _of_project(
+        self, url: str, file: CandidateFile, project: ProjectFolder, where: str
+    ) -> DirectReference:
+        """Read a source tree, with the sources that it names for its own requirements."""
+        named = self._named_sources(project)
+        found = self._of_tree(project.folder, where, named)
+        sources: dict[PackageSource, None] = {}
+        requires = []
+        for each in found.requires:
+            own = sources_of(each.name, named)
+            if each.url and not own:
+                source = PackageSource(each.name, f"required by {found.name}", url=each.url)
+                real = located(source, project.folder, _variables(project))
+                own = [real] if real.url != each.url else []
+            sources |= dict.fromkeys(own)
+            is_replaced = any(not source.marker for source in own)
+            requires.append(replace(each, url="") if is_replaced else each)
+        return DirectReference(url, file, replace(found, requires=tuple(requires)), tuple(sources))
+
+    def _named_sources(self, project: ProjectFolder) -> list[PackageSource]:
+        if ALL in self._no_sources:
+            return []
+        found = sources_of_project(project, _variables(project))
+        return [each for each in found if each.name not in {project.name, *self._no_sources}]
+
+    def _checked_out(self, url: str, directory: Path) -> tuple[ProjectFolder, str]:
+        if self._offline:
+            raise NotOffline(f"{without_credentials(url)}: cannot read a repository with --offline")
+        repository, revision = split_revision(url)
+        locked = self._locked_commit(url)
+        try:
+            commit = check_out(repository, locked or unquote(revision) or "HEAD", directory)
+        except BuildFailed as error:
+            remark = "; --upgrade-package replaces the commit in the output file" if locked else ""
+            raise BuildFailed(error.message + remark) from None
+        folder = directory / fragment(url).get("subdirectory", "")
+        project = ProjectFolder(folder, ProjectFiles(), top=directory)
+        find = project.document.find
+        if not (find("project", "version") or find("tool", "poetry", "version")):
+            _fetch_history(repository, commit, directory)
+        return project, commit
+
+    def _locked_commit(self, url: str) -> str | None:
+        """Return the commit of this package, else of another from the same revision."""
+        root = url.partition("#")[0]
+        found = [commit for known, commit in self._commits if same_place(known, url)]
+        found += [x for known, x in self._commits if same_place(known.partition("#")[0], root)]
+        return next(iter(found), None)
+
+    def wheel(self, url: str, target: Path) -> Path:
+        """Build a wheel from a local directory or a repository into `target`."""
+        with tempfile.TemporaryDirectory(prefix="dpip-git-") as directory:
+            if url.startswith("git+"):
+                project, _ = self._checked_out(url, Path(directory) / "tree")
+            else:
+                path = local_path(url.partition("#")[0]) / fragment(url).get("subdirectory", "")
+                project = ProjectFolder(path, ProjectFiles())
+            sources = self._named_sources(project)
+            return self._sources.wheel(project.folder, target, without_credentials(url), sources)
+
+
+def _variables(project: ProjectFolder) -> Mapping[str, str]:
+    """Return the variables for URLs in a project. A repository is somebody else's: it gets none."""
+    return {} if project.top else os.environ
+
+
+def _in_repository(source: PackageSource, project: ProjectFolder, url: str) -> PackageSource:
+    """Return a source of the repository at `url`. A path becomes a folder of the same revision."""
+    assert project.top is not None
+    source = replace(source, origin=f"the repository of {project.name}")
+    if not source.url.startswith("file:"):
+        return source
+    path = path_of(source.url)
+    if not path.is_relative_to(project.top):
+        return replace(source, url="", problem="its path is outside of the repository")
+    inner = path.relative_to(project.top).as_posix()
+    inside = url.partition("#")[0] + ("" if inner == "." else f"#subdirectory={inner}")
+    return replace(source, url=inside, written="", editable=False)
+
+
+def check_out(repository: str, revision: str, tree: Path) -> str:
+    """Check out one revision of a repository into `tree` and return its commit.
+
+    Fetches a single commit if the server allows that, else the whole repository.
+    """
+    _git("init", "--quiet", str(tree))
+    if revision.startswith("-"):
+        raise BuildFailed(f"invalid revision {revision!r}")
+    try:
+        _git("fetch", "--quiet", "--depth", "1", "--", repository, revision, cwd=tree)
+    except BuildFailed:
+        _git("fetch", "--quiet", "--tags", "--", repository, "+refs/*:refs/dpip/*", cwd=tree)
+        named = _resolve(revision, tree)
+        _git("checkout", "--quiet", "--detach", named, cwd=tree)
+    else:
+        _git("checkout", "--quiet", "--detach", "FETCH_HEAD", cwd=tree)
+    _git("submodule", "--quiet", "update", "--init", "--recursive", "--depth", "1", cwd=tree)
+    return _git("rev-parse", "HEAD", cwd=tree).strip()
+
+
+def _fetch_history(repository: str, commit: str, tree: Path) -> None:
+    """Fetch the tags and the earlier commits, from which a build may compute the version."""
+    if (tree / ".git" / "shallow").exists():
+        fetch = "fetch", "--quiet", "--tags", "--unshallow", "--", repository
+        try:
+            _git(*fetch, commit, cwd=tree)
+        except BuildFailed:
+            # Not every server gives out a commit by its name.
+            _git(*fetch, "+refs/heads/*:refs/dpip/heads/*", cwd=tree)
+
+
+def _resolve(revision: str, tree: Path) -> str:
+    for name in (f"refs/dpip/heads/{revision}", f"refs/dpip/tags/{revision}", revision):
+        try:
+            return _git("rev-parse", "--verify", "--quiet", f"{name}^{{commit}}", cwd=tree).strip()
+        except BuildFailed:
+            continue
+    raise BuildFailed(f"the repository has no revision {revision!r}")
+
+
+def _git(*arguments: str, cwd: Path | None = None) -> str:
+    environment = {**os.environ, "GIT_TERMINAL_PROMPT": "0"}
+    try:
+        done = subprocess.run(
+            as_in_shell(["git", *arguments]),
+            cwd=cwd,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            check=False,
+        )
+    except FileNotFoundError:
+        raise BuildFailed("git is not installed") from None
+    if done.returncode != 0:
+        message = (done.stderr.strip().splitlines() or ["failed"])[-1]
+        raise BuildFailed(f"git {arguments[0]}: {without_credentials(message)}")
+    return done.stdout

@@ -1,0 +1,326 @@
+"""Isolated builds (PEP 517, 518, 660): builds metadata or a wheel from a source tree.
+
+A build sees only the standard library and the `[build-system]` requirements, which dpip resolves
+and unpacks into a temporary directory. The hooks run in a child process without site-packages
+(`-I -S`), so installed packages cannot affect the build, and a backend may crash or exit.
+
+Builds of one run that need the same wheels share a directory: unpacking and compiling setuptools
+takes longer than most hooks.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+import weakref
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any, NoReturn
+
+import msgspec
+
+from dpip.base.timeouts import Timeouts
+from dpip.resolver.bootstrap import wheel_install
+from dpip.resolver.errors import BadMetadata, BuildFailed
+from dpip.resolver.metadata.local_archives import wheel_metadata
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from dpip.resolver.search.facts import PackageSource
+    from dpip.resolver.search.request import UserRequirement
+
+FALLBACK_REQUIRES = ("setuptools>=40.8.0",)
+FALLBACK_BACKEND = "setuptools.build_meta:__legacy__"
+MAX_OUTPUT = 1 << 16
+"""Maximum number of bytes read from the end of a backend's output."""
+MAX_MESSAGE = 300
+"""Maximum length of its last line in an error message."""
+_BUILD_SLOTS = threading.BoundedSemaphore(os.cpu_count() or 2)
+"""A backend uses a whole processor, so more concurrent builds would not be faster."""
+
+_HOOKS = """
+import sys
+sys.path[:] = filter(None, sys.path)  # not the current directory
+import importlib, json, os, site, threading, time
+task = json.load(sys.stdin)
+def watch():
+    while os.getppid() == task["parent"]:
+        time.sleep(1)
+    os._exit(1)
+if os.name != "nt":  # there, the parent may be a launcher, and its ID outlives it
+    threading.Thread(target=watch, daemon=True).start()
+site.addsitedir(task["site"])
+sys.path[:0] = [os.path.join(task["source"], p) for p in task["backend_path"]]
+module, _, path = task["backend"].partition(":")
+backend = importlib.import_module(module)
+for part in filter(None, path.split(".")):
+    backend = getattr(backend, part)
+os.chdir(task["source"])
+hook = getattr(backend, task["hook"], None)
+result = {"missing": True} if hook is None else {"value": hook(*task["arguments"])}
+with open(task["result"], "w") as out:
+    json.dump(result, out)
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class BuildSystem:
+    """The `[build-system]` table, with the defaults of PEP 517."""
+
+    requires: tuple[str, ...] = FALLBACK_REQUIRES
+    backend: str = FALLBACK_BACKEND
+    backend_path: tuple[str, ...] = ()
+    sources: Sequence[PackageSource] = ()
+    """Where the project says that packages come from."""
+
+    @classmethod
+    def of(
+        cls, pyproject: dict[str, Any], where: str, sources: Sequence[PackageSource] = ()
+    ) -> BuildSystem:
+        """Read the table from a parsed pyproject.toml. Raises BadMetadata."""
+        table = pyproject.get("build-system")
+        if table is None:
+            return cls(sources=sources)
+        requires = table.get("requires") if isinstance(table, dict) else None
+        if not isinstance(requires, list) or not all(isinstance(r, str) for r in requires):
+            raise BadMetadata(f"{where}: [build-system] needs a list `requires`")
+        backend = table.get("build-backend", FALLBACK_BACKEND)
+        return cls(tuple(requires), str(backend), tuple(table.get("backend-path", ())), sources)
+
+
+class BuildOptions(msgspec.Struct, frozen=True):
+    """What the user wants to be different in builds."""
+
+    constraints: tuple[UserRequirement, ...] = ()
+    """Limit the versions of build requirements."""
+    settings: dict[str, str | list[str]] = {}
+    """For build backends (PEP 517)."""
+    python: str = ""
+    """The Python whose installed packages builds use; empty: builds are isolated."""
+
+
+class IsolatedBuilder:
+    """Installs build requirements and runs build hooks. Thread-safe.
+
+    `provide` is called with requirement strings, the name of the project to build and its sources,
+    and returns the paths of the wheels to install.
+    """
+
+    def __init__(
+        self,
+        provide: Callable[[Sequence[str], str, Sequence[PackageSource]], Sequence[Path]],
+        processes: BuildProcesses | None = None,
+        options: BuildOptions | None = None,
+    ) -> None:
+        self._options = options or BuildOptions()
+        self.processes = processes or BuildProcesses()
+        self._provide = provide
+
+    def metadata(self, source: Path, system: BuildSystem, where: str) -> bytes:
+        """Return the METADATA of the wheel that `source` builds to."""
+        settings = self._options.settings or None
+        with self.processes.temporary_directory("dpip-build-") as temporary:
+            out = temporary / "out"
+            out.mkdir()
+            build = self._prepared(source, system, temporary, where)
+            prepared = build.call("prepare_metadata_for_build_wheel", str(out), settings)
+            if "missing" not in prepared:
+                return _text(out / str(prepared["value"]) / "METADATA", where)
+            wheel = str(build.call("build_wheel", str(out), settings, None).get("value"))
+            try:
+                return wheel_metadata(out / wheel, wheel)
+            except BadMetadata as error:
+                raise BuildFailed(f"{where}: {error.message}") from None
+
+    def wheel(self, source: Path, system: BuildSystem, target: Path, where: str) -> Path:
+        """Build a wheel from `source` into `target` and return its path."""
+        target.mkdir(parents=True, exist_ok=True)
+        settings = self._options.settings or None
+        with self.processes.temporary_directory("dpip-build-") as temporary:
+            build = self._prepared(source, system, temporary, where)
+            return target / str(build.call("build_wheel", str(target), settings, None).get("value"))
+
+    def _prepared(self, source: Path, system: BuildSystem, directory: Path, where: str) -> _Build:
+        python = self._options.python
+        command = (python,) if python else (sys.executable, "-I", "-S")
+        wheels = () if python else self._wheels(system.requires, system, where)
+        tree = self.processes.environment(wheels, where)
+        build = _Build(command, source, system, tree, directory, where, self.processes)
+        if python:
+            return build
+        more = build.call("get_requires_for_build_wheel", self._options.settings or None)
+        wheels += self._wheels([str(each) for each in more.get("value") or []], system, where)
+        return replace(build, tree=self.processes.environment(wheels, where))
+
+    def _wheels(self, requires: Sequence[str], system: BuildSystem, where: str) -> tuple[Path, ...]:
+        return tuple(self._provide(requires, where, system.sources)) if requires else ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Build:
+    """A source tree, with its build environment in `tree`."""
+
+    command: tuple[str, ...]
+    """Starts Python."""
+    source: Path
+    system: BuildSystem
+    tree: Path
+    scratch: Path
+    where: str
+    processes: BuildProcesses
+
+    def call(self, hook: str, *arguments: Any) -> dict[str, Any]:
+        """Run a hook. Return {"value": …}, or {"missing": True} if the backend does not have it."""
+        site, result = str(self.tree / wheel_install.SITE), self.scratch / "result.json"
+        result.unlink(missing_ok=True)
+        task = {
+            "source": str(self.source),
+            "site": site,
+            "backend": self.system.backend,
+            "backend_path": self.system.backend_path,
+            "hook": hook,
+            "arguments": arguments,
+            "result": str(result),
+            "parent": os.getpid(),
+        }
+        path = [str(self.tree / "bin"), os.environ.get("PATH", "")]
+        # The output goes to a file, because it may be large.
+        with _BUILD_SLOTS, tempfile.TemporaryFile() as output:
+            code = self.processes.run(
+                [*self.command, "-c", _HOOKS],
+                json.dumps(task).encode(),
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                # PYTHONPATH is for programs that the backend starts; the backend itself ignores it.
+                env={
+                    "SOURCE_DATE_EPOCH": "315532800",  # the same source builds to the same bytes
+                    **os.environ,
+                    "PYTHONPATH": site,
+                    "PATH": os.pathsep.join(path),
+                },
+            )
+            return _result(result) if result.exists() else _failed(self.where, code, output)
+
+
+def _result(path: Path) -> dict[str, Any]:
+    found: dict[str, Any] = json.loads(path.read_text("utf-8"))
+    return found
+
+
+def _failed(where: str, code: int, output: IO[bytes]) -> NoReturn:
+    """Raise BuildFailed with the end of a backend's output."""
+    size = output.seek(0, os.SEEK_END)
+    output.seek(max(0, size - MAX_OUTPUT))
+    lines = output.read().decode("utf-8", "replace").strip().splitlines()
+    reason = error_in(lines)[:MAX_MESSAGE] or f"exit code {code}"
+    error = BuildFailed(f"{where}: build failed: {reason}", output="\n".join(lines[-40:]))
+    error.is_repeatable = code > 0  # A signal comes from outside, such as the end of this run.
+    raise error
+
+
+_ERROR = re.compile(
+    r"(?:[\w.]*(?:Error|Exception|Invalid\w+)|error)\b|\S.*\b(?:[Ee]rror|ERROR)(?:: | at )"
+)
+"""The start of an exception, or of an error message of setuptools, CMake, Meson or a compiler."""
+_MARKS = re.compile(r"[\s^~|]*")
+
+
+def error_in(lines: Sequence[str]) -> str:
+    """Return the part of a program's output that says what went wrong, or "".
+
+    It is the last error, with the source line that it quotes, if any. The last line may be only
+    the mark below that.
+    """
+    said = [line.rstrip() for line in lines if not _MARKS.fullmatch(line)]
+    errors = [number for number, line in enumerate(said) if _ERROR.match(line)]
+    if not errors:
+        return said[-1].strip() if said else ""
+    message, *quoted = said[errors[-1] :][:2]
+    return f"{message} {quoted[0].strip()}" if quoted and quoted[0][0].isspace() else message
+
+
+def _text(path: Path, where: str) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise BuildFailed(f"{where}: the backend wrote no METADATA: {error}") from None
+
+
+class BuildProcesses:
+    """Runs build programs in temporary directories, and can stop them all. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._running: set[subprocess.Popen[bytes]] = set()
+        self._directories = 0
+        self._stopped = False
+        self._changed = threading.Condition()
+        self._installing = threading.Lock()
+        self._environments: dict[tuple[Path, ...], Path] = {}
+        self._removals: list[Callable[[], object]] = []
+
+    def environment(self, wheels: Sequence[Path], where: str) -> Path:
+        """Return a directory in which these wheels are installed. Raises BuildFailed."""
+        key = tuple(dict.fromkeys(wheels))
+        with self._installing:
+            if self._stopped:
+                raise BuildFailed("the run has ended")
+            if key not in self._environments:
+                tree = Path(tempfile.mkdtemp(prefix="dpip-build-"))
+                self._removals.append(weakref.finalize(self, shutil.rmtree, tree, True))
+                (tree / wheel_install.SITE).mkdir(parents=True)
+                try:
+                    for wheel in key:
+                        wheel_install.install(str(wheel), str(tree), sys.executable)
+                except wheel_install.BadWheel as error:
+                    raise BuildFailed(f"{where}: {error}") from None
+                self._environments[key] = tree
+            return self._environments[key]
+
+    @contextmanager
+    def temporary_directory(self, prefix: str, parent: Path | None = None) -> Iterator[Path]:
+        """Yield a new directory and remove it afterwards."""
+        with self._changed:
+            self._directories += 1
+        try:
+            with tempfile.TemporaryDirectory(
+                prefix=prefix, dir=parent, ignore_cleanup_errors=True
+            ) as temporary:
+                yield Path(temporary)
+        finally:
+            with self._changed:
+                self._directories -= 1
+                self._changed.notify_all()
+
+    def run(self, command: Sequence[str], data: bytes, **options: Any) -> int:
+        """Run a program with `data` as input and return its exit code. Raises BuildFailed."""
+        with self._changed:
+            if self._stopped:
+                raise BuildFailed("the run has ended")
+            child = subprocess.Popen(command, stdin=subprocess.PIPE, **options)
+            self._running.add(child)
+        try:
+            child.communicate(data)
+        finally:
+            with self._changed:
+                self._running.discard(child)
+        return child.returncode
+
+    def stop(self) -> None:
+        """Kill running programs, and wait briefly until their directories are removed."""
+        with self._changed:
+            self._stopped = True
+            for child in self._running:
+                child.kill()
+            seconds = Timeouts.from_environment().build_cleanup
+            self._changed.wait_for(lambda: not self._directories, seconds)
+        # Without the lock: unpacking a large wheel must not delay Ctrl-C.
+        for remove in self._removals:
+            remove()

@@ -1,0 +1,32 @@
+"""Reads and checks wheels and source archives on disk."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.ipfs.errors import InvalidArchive
+from dpip.resolver.errors import BadMetadata
+from dpip.simple import archive_metadata
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+def wheel_metadata(path: Path, filename: str) -> bytes:
+    """Return the METADATA of a wheel on disk.
+
+    Raises BadMetadata, also for a zip archive that different programs would read differently.
+    """
+    try:
+        return archive_metadata.read_wheel(path, filename)
+    except (InvalidArchive, OSError) as error:
+        raise BadMetadata(f"{filename}: {error}") from None
+
+
+def check_source(path: Path, filename: str) -> None:
+    """Raise BadMetadata for a zip archive that different programs would read differently."""
+    try:
+        if archive_metadata.is_zip(path):
+            archive_metadata.read_source(path)
+    except (InvalidArchive, OSError) as error:
+        raise BadMetadata(f"{filename}: {error}") from None

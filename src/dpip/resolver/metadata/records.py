@@ -1,0 +1,120 @@
+"""Dependency records: parsed core metadata in the form that is cached.
+
+Requirements are parsed once, when metadata is first read. Common errors of old metadata are
+repaired. A requirement that is still invalid makes the whole file unusable.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.resolver.errors import BadMetadata
+from dpip.resolver.formats.requirement import InvalidRequirement, parse
+from dpip.resolver.names import normalize, version
+from dpip.resolver.old_specifiers import repair
+from dpip.resolver.search.facts import Dependencies, Requirement
+
+if TYPE_CHECKING:
+    from dpip.resolver.metadata.core_metadata import CoreMetadata
+
+
+class _Row(msgspec.Struct, frozen=True, array_like=True, gc=False, omit_defaults=True):
+    name: str
+    specifier: str = ""
+    extras: tuple[str, ...] = ()
+    marker: str = ""
+    url: str = ""
+
+
+class _Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Dependencies as they are cached."""
+
+    name: str
+    version: str
+    requires: list[_Row]
+    extras: tuple[str, ...]
+    requires_python: str
+    repaired: tuple[str, ...] = ()
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(_Record).decode
+
+
+def from_metadata(found: CoreMetadata, where: str) -> Dependencies:
+    """Parse the requirements in core metadata. Raises BadMetadata that names an invalid one."""
+    try:
+        release = str(version(found.version))
+    except ValueError:
+        raise BadMetadata(f"{where}: {found.version!r} is not a valid version") from None
+    repaired: list[str] = []
+    return Dependencies(
+        name=normalize(found.name),
+        version=release,
+        requires=tuple(_parse_old(line, where, repaired) for line in found.requires_dist),
+        extras=tuple(normalize(extra) for extra in found.provides_extra),
+        requires_python=found.requires_python or "",
+        repaired=tuple(repaired),
+    )
+
+
+_OLD_LINE = re.compile(r"[\s'\"]*([\w.-]+)\s*(\[[^\]]*\])?([^;]*)(;.*)?", re.DOTALL)
+
+
+def _parse_old(line: str, where: str, repaired: list[str]) -> Requirement:
+    """Parse a requirement. If it has to be repaired, add both forms to `repaired`."""
+    try:
+        return parse(line)
+    except InvalidRequirement as error:
+        reason = error.message
+    parts = _OLD_LINE.fullmatch(line)
+    if parts is not None:
+        name, extras, specifier, marker = parts.groups(default="")
+        with suppress(InvalidRequirement):
+            found = parse(f"{name}{extras} {repair(specifier)}{marker}")
+            repaired.append(f"{line!r}, read as {str(found)!r}")
+            return found
+    raise BadMetadata(f"{where}: {reason}")
+
+
+def parse_requirement(line: str, where: str) -> Requirement:
+    """Parse a dependency specifier (PEP 508). Raises BadMetadata that mentions `where`."""
+    try:
+        return parse(line)
+    except InvalidRequirement as error:
+        raise BadMetadata(f"{where}: {error.message}") from None
+
+
+def encode(dependencies: Dependencies) -> bytes:
+    """Return dependencies in the form that is cached."""
+    rows = [_Row(r.name, r.specifier, r.extras, r.marker, r.url) for r in dependencies.requires]
+    record = _Record(
+        dependencies.name,
+        dependencies.version,
+        rows,
+        dependencies.extras,
+        dependencies.requires_python,
+        dependencies.repaired,
+    )
+    return _encode(record)
+
+
+def decode(data: bytes) -> Dependencies:
+    """Read cached dependencies. Raises msgspec.DecodeError."""
+    record = _decode(data)
+    requires = tuple(
+        Requirement(row.name, row.specifier, row.extras, row.marker, row.url)
+        for row in record.requires
+    )
+    return Dependencies(
+        record.name,
+        record.version,
+        requires,
+        record.extras,
+        record.requires_python,
+        record.repaired,
+    )

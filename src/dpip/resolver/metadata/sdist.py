@@ -1,0 +1,226 @@
+"""Source archives and source trees: reads their metadata if it is static, else builds it.
+
+PKG-INFO is reliable from metadata version 2.2 on, except for fields listed as Dynamic (PEP 643). A
+`[project]` table in pyproject.toml is reliable except for fields in its `dynamic` list (PEP 621).
+Everything else needs a build.
+"""
+
+from __future__ import annotations
+
+import errno
+import lzma
+import tarfile
+import tempfile
+import tomllib
+import zipfile
+import zlib
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from dpip.base.unpack import unpack_tar
+from dpip.ipfs.errors import InvalidArchive
+from dpip.resolver.errors import BadMetadata, BuildFailed, CannotWrite
+from dpip.resolver.metadata import core_metadata
+from dpip.resolver.metadata.core_metadata import CoreMetadata
+from dpip.resolver.metadata.isolated_build import BuildSystem
+from dpip.simple.archive_metadata import is_zip, read_source
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Mapping, Sequence
+
+    from dpip.resolver.metadata.isolated_build import IsolatedBuilder
+    from dpip.resolver.search.facts import PackageSource
+
+STATIC_FIELDS = frozenset({"dependencies", "optional-dependencies", "requires-python"})
+UNPACK_ERRORS = (
+    tarfile.TarError,
+    zipfile.BadZipFile,
+    zlib.error,
+    lzma.LZMAError,
+    EOFError,
+    ValueError,
+    RuntimeError,
+    NotImplementedError,
+)
+LOCAL_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES, errno.EMFILE})
+"""System errors that are not caused by the archive."""
+TREE_FILES = ("PKG-INFO", "pyproject.toml", "setup.py")
+"""Files of a source tree that contain static metadata or the build system."""
+
+
+class SdistReader:
+    """Reads metadata of source archives, and builds them in `isolation` if needed."""
+
+    def __init__(self, isolation: IsolatedBuilder) -> None:
+        self._isolation = isolation
+
+    def metadata(self, path: Path, filename: str) -> bytes:
+        """Return the METADATA of a source archive."""
+        static = static_metadata(path, filename)
+        if static is not None:
+            return static
+        with self._isolation.processes.temporary_directory("dpip-sdist-") as directory:
+            return self.tree_metadata(unpack(path, directory, filename), filename)
+
+    def tree_metadata(
+        self, tree: Path, where: str, sources: Sequence[PackageSource] = (), /
+    ) -> bytes:
+        """Return the METADATA of an unpacked source tree. `sources` are for build requirements."""
+        files = read_tree(tree)
+        static = _static(files, where)
+        if static is not None:
+            return static
+        system = BuildSystem.of(_pyproject(files, where), where, sources)
+        return self._isolation.metadata(tree, system, where)
+
+    def wheel(
+        self, tree: Path, target: Path, where: str, sources: Sequence[PackageSource] = ()
+    ) -> Path:
+        """Build the wheel of a source tree into `target`."""
+        system = BuildSystem.of(_pyproject(read_tree(tree), where), where, sources)
+        return self._isolation.wheel(tree, system, target, where)
+
+
+REQUIRES = "*.egg-info/requires.txt"
+
+
+class UnbuiltSdistReader(SdistReader):
+    """Reads metadata of source archives without running their code.
+
+    If it is not static, the dependencies are those that setuptools wrote into the archive when it
+    was released. A build may find others.
+    """
+
+    def __init__(self) -> None:
+        """Override a constructor that needs a builder."""
+
+    def metadata(self, path: Path, filename: str) -> bytes:
+        """Return the METADATA of a source archive. Raises BadMetadata."""
+        static = static_metadata(path, filename)
+        if static is not None:
+            return static
+        with tempfile.TemporaryDirectory(prefix="dpip-sdist-") as directory:
+            tree = unpack(path, Path(directory), filename)
+            found = core_metadata.parse(read_tree(tree).get("PKG-INFO", b""), filename)
+            lines = list(found.requires_dist)
+            for listed in (*tree.glob(REQUIRES), *tree.glob(f"*/{REQUIRES}")):
+                with listed.open("rb") as file:
+                    text = file.read(core_metadata.MAX_SIZE).decode("utf-8", "replace")
+                lines += _released_requires(text)
+        return core_metadata.render(replace(found, requires_dist=tuple(lines)))
+
+    def tree_metadata(
+        self, tree: Path, where: str, _sources: Sequence[PackageSource] = (), /
+    ) -> bytes:
+        """Return the METADATA of an unpacked source tree. Raises BuildFailed if it is dynamic."""
+        static = _static(read_tree(tree), where)
+        if static is None:
+            raise BuildFailed(f"{where}: its dependencies are known only after a build")
+        return static
+
+
+def _released_requires(text: str) -> Iterator[str]:
+    """Yield the requirements in a requires.txt, which has sections such as `[extra:marker]`."""
+    condition = ""
+    for line in filter(None, map(str.strip, text.splitlines())):
+        if line.startswith("["):
+            extra, _, marker = line.strip("[]").partition(":")
+            parts = [f"({marker})" if marker else "", f'extra == "{extra}"' if extra else ""]
+            condition = " and ".join(filter(None, parts))
+        else:
+            yield f"{line} ; {condition}" if condition else line
+
+
+def static_metadata(path: Path, filename: str) -> bytes | None:
+    """Return the static METADATA of a source archive, or None. Does not run its code."""
+    return _static(_read_checked(path, filename), filename)
+
+
+def _read_checked(
+    path: Path, filename: str, names: Collection[str] = TREE_FILES
+) -> dict[str, bytes]:
+    """Return files of an archive after checking that it is safe to unpack. Raises BadMetadata."""
+    try:
+        return read_source(path, names)
+    except (InvalidArchive, OSError) as error:
+        raise BadMetadata(f"{filename}: not a source distribution: {error}") from None
+
+
+def unpack(path: Path, directory: Path, filename: str) -> Path:
+    """Unpack a source archive into `directory` and return its top-level directory."""
+    _read_checked(path, filename, ())
+    try:
+        if is_zip(path):
+            with zipfile.ZipFile(path) as archive:
+                archive.extractall(directory)
+        else:
+            with tarfile.open(path) as archive:
+                unpack_tar(archive, directory)
+    except OSError as error:
+        if error.errno in LOCAL_ERRORS:
+            raise CannotWrite.because(error) from None
+        raise BadMetadata(f"{filename}: not a source distribution: {error}") from None
+    except UNPACK_ERRORS as error:
+        reason = str(error).partition("\n")[0].rstrip(":")
+        raise BadMetadata(f"{filename}: not a source distribution: {reason}") from None
+    tops = [entry for entry in directory.iterdir() if entry.is_dir()]
+    if len(tops) != 1:
+        raise BadMetadata(f"{filename}: expected one top-level directory, found {len(tops)}")
+    return tops[0]
+
+
+def read_tree(tree: Path) -> dict[str, bytes]:
+    """Return the existing files of TREE_FILES."""
+    return {name: (tree / name).read_bytes() for name in TREE_FILES if (tree / name).is_file()}
+
+
+def _pyproject(files: Mapping[str, bytes], where: str) -> dict[str, Any]:
+    """Return pyproject.toml, parsed, or {} if there is none. Raises BadMetadata."""
+    if not files:
+        raise BuildFailed(f"{where}: has neither pyproject.toml nor setup.py")
+    try:
+        return tomllib.loads(files.get("pyproject.toml", b"").decode())
+    except ValueError as error:
+        raise BadMetadata(f"{where}: pyproject.toml: {error}") from None
+
+
+def _static(files: Mapping[str, bytes], where: str) -> bytes | None:
+    """Return the static METADATA in the files of a source tree, or None."""
+    pyproject, text = _pyproject(files, where), files.get("PKG-INFO", b"")
+    try:
+        found = core_metadata.parse(text, where)
+    except BadMetadata:
+        return static_project(pyproject, None)
+    # The version in PKG-INFO is final even if it is dynamic in pyproject.toml.
+    return text if found.is_static else static_project(pyproject, found.version)
+
+
+def static_project(pyproject: dict[str, Any], known_version: str | None) -> bytes | None:
+    """Return METADATA for a `[project]` table without dynamic dependencies, else None."""
+    project = pyproject.get("project")
+    if not isinstance(project, dict) or STATIC_FIELDS & set(project.get("dynamic", ())):
+        return None
+    name, version = project.get("name"), project.get("version") or known_version
+    if not isinstance(name, str) or not isinstance(version, str):
+        return None
+    found = CoreMetadata(
+        metadata_version="2.2",
+        name=name,
+        version=version,
+        requires_dist=tuple(_requires(project)),
+        requires_python=project.get("requires-python"),
+        provides_extra=tuple(project.get("optional-dependencies", {})),
+    )
+    return core_metadata.render(found)
+
+
+def _requires(project: dict[str, Any]) -> list[str]:
+    lines = [str(line) for line in project.get("dependencies", ())]
+    for extra, more in project.get("optional-dependencies", {}).items():
+        for line in more:
+            requirement, _, marker = str(line).partition(";")
+            condition = f"({marker.strip()}) and " if marker.strip() else ""
+            lines.append(f'{requirement.strip()} ; {condition}extra == "{extra}"')
+    return lines

@@ -1,0 +1,292 @@
+"""Reads the dependencies of a listed file from the cheapest source available.
+
+    cache → metadata file of the wheel (PEP 658, 714) → parts of the wheel by range requests (see
+    `remote_zip.py`) → the whole wheel, which is kept as a download; for source archives `sdist.py`
+
+If one source fails, the next is tried. A host whose metadata files are mostly missing, or belong to
+something else, is not asked for metadata files for an hour. An error that the author made in the
+metadata is no reason to read it from somewhere else. Such files, and source archives that failed
+to build, are remembered for an hour too.
+"""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+import threading
+import time
+from contextlib import ExitStack
+from hashlib import sha256
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
+
+from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline, Unreachable
+from dpip.base.http.transport import Request
+from dpip.base.http.urls import origin, without_credentials
+from dpip.ipfs.archive import zips
+from dpip.ipfs.errors import InvalidArchive
+from dpip.resolver.errors import BadMetadata, BuildFailed, HashMismatch
+from dpip.resolver.metadata import cached_records, core_metadata, records
+from dpip.resolver.metadata.local_archives import wheel_metadata
+from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile
+from dpip.resolver.names import file_version, normalize, wheel_name
+from dpip.resolver.search.facts import Dependencies, UnavailableFact
+from dpip.simple import archive_metadata
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.base.http.transport import Transport
+    from dpip.resolver.fetch.cache import ResolveCache
+    from dpip.resolver.fetch.downloads import Downloads
+    from dpip.resolver.metadata.core_metadata import CoreMetadata
+    from dpip.resolver.metadata.sdist import SdistReader
+    from dpip.resolver.search.facts import CandidateFile, Cause
+
+DAY = 86400.0
+HOUR = 3600.0
+
+
+class HostRangeCache:
+    """Remembers in the cache which range requests a host supports. Implements `RangeMemory`."""
+
+    def __init__(self, cache: ResolveCache, now: float) -> None:
+        self._cache = cache
+        self._now = now
+        self._modes: dict[str, RangeMode] = {}
+
+    def mode(self, host: str) -> RangeMode:
+        """Return the first mode to try."""
+        if host not in self._modes:
+            self._modes[host] = RangeMode(self._cache.host(host, "range", self._now) or 0)
+        return self._modes[host]
+
+    def record(self, host: str, mode: RangeMode) -> None:
+        """Remember for a day that no mode before `mode` works."""
+        if mode > self.mode(host):
+            self._modes[host] = mode
+            self._cache.put_host(host, "range", int(mode), self._now + DAY)
+
+
+class MetadataFileTrust:
+    """Remembers in the cache for an hour which hosts have unreliable metadata files."""
+
+    def __init__(self, cache: ResolveCache, now: float) -> None:
+        self._cache = cache
+        self._now = now
+        self._lock = threading.Lock()
+        self._balance: dict[str, int] = {}
+        """Files received minus files missing, by host. Below zero the host is not asked again."""
+
+    def is_trusted(self, host: str) -> bool:
+        """Return whether to ask a host for metadata files."""
+        with self._lock:
+            return self._balance_of(host) >= 0
+
+    def record_success(self, host: str) -> None:
+        """Count a correct file."""
+        self._add(host, 1)
+
+    def record_missing(self, host: str) -> None:
+        """Count a file that the page promises but the host does not have."""
+        self._add(host, -1)
+
+    def record_mismatch(self, host: str) -> None:
+        """Stop asking a host after a file with a wrong hash or wrong content."""
+        self._add(host, -1_000_000)
+
+    def _balance_of(self, host: str) -> int:
+        if host not in self._balance:
+            known = self._cache.host(host, "no-metadata", self._now)
+            self._balance[host] = -1_000_000 if known else 0
+        return self._balance[host]
+
+    def _add(self, host: str, change: int) -> None:
+        with self._lock:
+            before = self._balance_of(host)
+            self._balance[host] = after = before + change
+        if (before < 0) != (after < 0):
+            self._cache.put_host(host, "no-metadata", int(after < 0), self._now + HOUR)
+
+
+class MetadataReader:
+    """Reads the dependencies of listed files. Thread-safe."""
+
+    def __init__(
+        self,
+        transport: Transport,
+        cache: ResolveCache,
+        downloads: Downloads,
+        builder: Callable[[], SdistReader],
+        *,
+        now: float | None = None,
+        offline: bool = False,
+        refresh: bool = False,
+        keep_builds: bool = True,
+    ) -> None:
+        self._keep_builds = keep_builds
+        self._transport = transport
+        self._cache = cache
+        self._downloads = downloads
+        self._builder = builder
+        self._now = time.time() if now is None else now
+        self._offline = offline
+        self._refresh = refresh
+        self._memory = HostRangeCache(cache, self._now)
+        self._metadata_files = MetadataFileTrust(cache, self._now)
+
+    def cached(self, file: CandidateFile) -> Dependencies | None:
+        """Return the cached dependencies of a file, or None."""
+        return cached_records.load(self._cache, file) if self._is_kept(file) else None
+
+    def _is_kept(self, file: CandidateFile) -> bool:
+        """Return whether another run would read the same dependencies."""
+        return self._keep_builds or file.kind == "wheel"
+
+    def read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
+        """Return the dependencies of a file from the first source that works."""
+        known: Dependencies | UnavailableFact | None = self.cached(file)
+        if known is None and not self._refresh and self._is_kept(file):
+            known = cached_records.load_failure(self._cache, file, self._now)
+        if known is not None:
+            return known
+        found = self._read(file)
+        if not self._is_kept(file):
+            return found
+        if isinstance(found, Dependencies):
+            cached_records.save(self._cache, file, found)
+        elif found.cause == "invalid":
+            cached_records.save_failure(self._cache, file, found, self._now + HOUR)
+        return found
+
+    def _read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
+        if not is_readable(file.url):
+            return UnavailableFact("broken", f"{file.filename}: invalid URL on the index page")
+        try:
+            read = self._sdist(file) if file.kind == "sdist" else self._wheel(file)
+        except NotOffline as error:
+            return UnavailableFact("offline", error.message)
+        except BuildFailed as error:
+            cause: Cause = "invalid" if error.is_repeatable else "build-failed"
+            return UnavailableFact(cause, error.message)
+        except (BadMetadata, BadAnswer, HashMismatch, HttpFailure) as error:
+            return UnavailableFact("broken", error.message)
+        try:
+            return records.from_metadata(read, file.filename)
+        except BadMetadata as error:
+            return UnavailableFact("invalid", error.message)
+
+    def _sdist(self, file: CandidateFile) -> CoreMetadata:
+        path, _ = self._downloads.get(file.url, file.filename, file.sha256)
+        return identified(self._builder().metadata(path, file.filename), file)
+
+    def _wheel(self, file: CandidateFile) -> CoreMetadata:
+        cached = self._downloads.cached(file.sha256, file.filename)
+        if cached is not None or file.url.startswith("file:"):
+            path = cached or self._downloads.get(file.url, file.filename, file.sha256)[0]
+            return identified(wheel_metadata(path, file.filename), file)
+        if self._offline and not self._transport.only_cached:
+            raise NotOffline(f"the metadata of {file.filename} is not cached")
+        text = self._metadata_file(file)
+        if text is not None:
+            try:
+                return identified(text, file)
+            except BadMetadata:
+                self._metadata_files.record_mismatch(_host(file.url))
+        return identified(self._by_ranges(file), file)
+
+    # -- the metadata file
+
+    def _metadata_file(self, file: CandidateFile) -> bytes | None:
+        """Return the wheel's metadata file, or None if the wheel itself must be read."""
+        host = _host(file.url)
+        if file.metadata_sha256 is None or not self._metadata_files.is_trusted(host):
+            return None
+        url = file.url.partition("#")[0] + ".metadata"
+        try:
+            with self._transport.send(Request(url, {"Accept-Encoding": "gzip"})) as response:
+                if response.status != 200:
+                    self._metadata_files.record_missing(host)
+                    return None
+                text = response.read(core_metadata.MAX_SIZE)
+        except (BadAnswer, NotOffline, Unreachable):
+            return None
+        if file.metadata_sha256 not in {"", sha256(text).hexdigest()}:
+            self._metadata_files.record_mismatch(host)
+            return None
+        self._metadata_files.record_success(host)
+        return text
+
+    # -- the wheel itself
+
+    def _by_ranges(self, file: CandidateFile) -> bytes:
+        """Read METADATA by range requests. If the server sends the whole wheel, keep it."""
+        with ExitStack() as stack:
+            whole: Path | None = None
+
+            def spool() -> IO[bytes]:
+                # Created only if needed, because a killed process would leave it behind.
+                nonlocal whole
+                directory = tempfile.TemporaryDirectory(prefix="dpip-wheel-")
+                whole = Path(stack.enter_context(directory)) / "wheel"
+                return whole.open("w+b")
+
+            remote = RemoteFile(
+                file.url.partition("#")[0],
+                self._transport,
+                size=file.size,
+                memory=self._memory,
+                spool=spool,
+            )
+            steps = archive_metadata.wheel_metadata(
+                file.filename, remote.size, whole=remote.is_whole
+            )
+            try:
+                text = zips.run(steps, remote.read)
+            except InvalidArchive as error:
+                raise BadMetadata(f"{file.filename}: {error}") from None
+            finally:
+                remote.close()
+            if whole is not None:
+                self._keep(whole, file)
+        return text
+
+    def _keep(self, whole: Path, file: CandidateFile) -> None:
+        path, digest = self._downloads.add(whole, file.filename)
+        if file.sha256 not in {None, digest}:
+            shutil.rmtree(path.parent, ignore_errors=True)
+            raise HashMismatch(
+                f"{without_credentials(file.url)}: sha256 is {digest}, not {file.sha256}"
+            )
+
+
+def parse_checked(text: bytes, file: CandidateFile) -> Dependencies:
+    """Return the dependencies in a file's METADATA. Raises BadMetadata."""
+    return records.from_metadata(identified(text, file), file.filename)
+
+
+def identified(text: bytes, file: CandidateFile) -> CoreMetadata:
+    """Parse METADATA. Raises BadMetadata if it belongs to another project or version."""
+    found = core_metadata.parse(text, file.filename)
+    wheel = wheel_name(file.filename)
+    name = wheel.name if wheel else normalize(found.name)
+    claimed = file_version(file.filename, name)
+    if claimed is None:
+        raise BadMetadata(f"{file.filename}: its metadata is for {found.name!r}")
+    core_metadata.check_identity(found, name, str(claimed), file.filename)
+    return found
+
+
+def is_readable(url: str) -> bool:
+    """Return whether a URL has a supported scheme and a host."""
+    if url.startswith("file:"):
+        return True
+    try:
+        scheme, host, _ = origin(url)
+    except ValueError:
+        return False
+    return scheme in {"http", "https"} and bool(host)
+
+
+def _host(url: str) -> str:
+    return ":".join(map(str, origin(url)[1:]))

@@ -1,0 +1,66 @@
+"""Computes the SHA-256 of files that their index or `--find-links` lists without one."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dpip.base.http.errors import HttpFailure, NotOffline
+from dpip.resolver.errors import CannotWrite
+from dpip.resolver.fetch.downloads import MAX_TRANSFERS
+from dpip.resolver.fetcher import in_parallel
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.resolver.fetch.downloads import Downloads
+    from dpip.resolver.search.facts import CandidateFile
+    from dpip.resolver.search.result import Pin, Solution
+
+_NOT_OFFERED = frozenset({403, 404, 410})
+"""Statuses for a dead link. Object stores answer 403 for a file that does not exist."""
+
+
+def with_hashes(
+    solution: Solution,
+    downloads: Downloads,
+    is_wanted: Callable[[CandidateFile], bool] = lambda _file: True,
+) -> Solution:
+    """Return a solution whose files have a SHA-256. Raises DpipError.
+
+    A file that cannot be had is left out with a warning, unless it is the one to install.
+    """
+    chosen = {pin.file for pin in solution.pins}
+    # A direct reference has its hash already, or is a directory or a repository.
+    listed = dict.fromkeys(file for pin in solution.pins if not pin.url for file in pin.files)
+    lacking = [file for file in listed if file.sha256 is None and is_wanted(file)]
+    calls = (partial(_hashed, file, downloads, is_chosen=file in chosen) for file in lacking)
+    found = dict(zip(lacking, in_parallel(calls, MAX_TRANSFERS), strict=True))
+
+    def completed(pin: Pin) -> Pin:
+        files = tuple(filter(None, (found.get(file, file) for file in pin.files)))
+        return replace(pin, file=files[0], files=files)
+
+    warnings = (
+        f"{file.filename} is left out: it is listed without a hash, and cannot be downloaded"
+        for file in lacking
+        if found[file] is None
+    )
+    pins = tuple(map(completed, solution.pins))
+    return replace(solution, pins=pins, warnings=(*solution.warnings, *warnings))
+
+
+def _hashed(file: CandidateFile, downloads: Downloads, *, is_chosen: bool) -> CandidateFile | None:
+    try:
+        # The wheels for other platforms may take gigabytes, and nothing here needs them again.
+        return downloads.hashed(file, keep=is_chosen)
+    except (HttpFailure, NotOffline) as error:
+        # An outage must not change the lock file.
+        is_outage = isinstance(error, HttpFailure) and error.status not in _NOT_OFFERED
+        if is_chosen or is_outage:
+            raise
+        return None
+    except OSError as error:
+        raise CannotWrite.because(error) from None

@@ -1,0 +1,124 @@
+"""Opens the files of projects. They may be hostile, so their kind, size and number are limited."""
+
+from __future__ import annotations
+
+import codecs
+import os
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.base.http.urls import without_credentials
+from dpip.resolver.formats.toml_document import TomlDocument
+from dpip.resolver.locations import path_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+MAX_SIZE = 16 * 2**20
+"""Maximum size of a file with those that it includes. Real ones have at most a few megabytes."""
+INCLUDE_COST = 2**14
+"""What each included file counts besides its size: few small ones can include each other so often
+that reading them never ends."""
+_CODING = re.compile(rb"coding[:=]\s*([-\w.]+)")
+_MARKS = (
+    (codecs.BOM_UTF8, "utf-8"),
+    (codecs.BOM_UTF32_LE, "utf-32-le"),
+    (codecs.BOM_UTF32_BE, "utf-32-be"),
+    (codecs.BOM_UTF16_LE, "utf-16-le"),
+    (codecs.BOM_UTF16_BE, "utf-16-be"),
+)
+"""Byte order marks, longer ones first, because that of UTF-16 is a prefix of that of UTF-32."""
+
+
+class ProjectFiles:
+    """Reads files, and remembers which.
+
+    By default these are regular files of this machine. `read_other` returns the bytes of anything
+    else, such as a URL or a pipe. With `inside`, requirements files must be below that folder: any
+    line of any file could pass for the name of a package, and be sent to an index.
+    """
+
+    def __init__(
+        self, *, inside: Path | None = None, read_other: Callable[[str], bytes] | None = None
+    ) -> None:
+        self.texts: dict[Path, str] = {}
+        """All regular files that were read."""
+        self._inside = inside and inside.resolve()
+        self._read_other = read_other
+        self._documents: dict[Path, TomlDocument] = {}
+
+    def text(self, location: str | Path) -> str:
+        """Return the text of a path or a URL. Raises UsageError."""
+        name = str(location)
+        try:
+            path = path_of(name) if name.startswith("file:") else Path(name)
+            if name != "-" and path.is_file() and path.stat().st_size <= MAX_SIZE:
+                self.texts[path] = decode(path.read_bytes())
+                return self.texts[path]
+            if self._read_other is not None:
+                return decode(self._read_other(str(path) if name.startswith("file:") else name))
+            if "://" not in name:
+                path.stat()
+            reason = "no regular file, or too large"
+        except (OSError, ValueError, LookupError) as error:
+            reason = getattr(error, "strerror", None) or str(error)
+        raise UsageError(f"cannot read {without_credentials(name)}: {reason}")
+
+    def includes(self) -> Callable[[str], str]:
+        """Return a function like `text`, for one requirements file and those that it includes."""
+        size = 0
+
+        def text(location: str) -> str:
+            nonlocal size
+            real = os.path.realpath(path_of(location) if location.startswith("file:") else location)
+            if self._inside and not Path(real).is_relative_to(self._inside):
+                raise UsageError(f"{location} is not read: it is outside of {self._inside}")
+            found = self.text(location)
+            size += len(found) + INCLUDE_COST
+            if size > MAX_SIZE:
+                raise UsageError("too many files are included")
+            return found
+
+        return text
+
+    def document(self, path: Path) -> TomlDocument:
+        """Return a TOML file, which is empty if it does not exist. Raises UsageError."""
+        if path not in self._documents:
+            text = self.text(path) if os.path.lexists(path) else ""
+            self._documents[path] = TomlDocument(text, _shown(path))
+        return self._documents[path]
+
+
+def decode(data: bytes) -> str:
+    """Decode a requirements file by its byte order mark or coding line; the default is UTF-8.
+
+    Raises UnicodeDecodeError, or LookupError for an unknown encoding.
+    """
+    for mark, encoding in _MARKS:
+        if data.startswith(mark):
+            return data[len(mark) :].decode(encoding)
+    for line in data.split(b"\n")[:2]:
+        if line.startswith(b"#") and (match := _CODING.search(line)):
+            return data.decode(match[1].decode("ascii"))
+    return data.decode("utf-8")
+
+
+def _shown(path: Path) -> str:
+    """Return a path for messages and comments: from the working directory, if that is shorter."""
+    try:
+        return min(os.path.relpath(path), str(path), key=len)
+    except (ValueError, OSError):
+        return str(path)
+
+
+def repository_of(folder: Path, default: Path) -> Path:
+    """Return the root of the repository that has a folder. The user's home counts as none."""
+    folder, home = folder.resolve(), Path.home().resolve()
+    for each in (folder, *folder.parents):
+        if home.is_relative_to(each):
+            break
+        if os.path.lexists(each / ".git") or os.path.lexists(each / ".hg"):
+            return each
+    return default

@@ -1,0 +1,233 @@
+"""Where a project says that its packages come from: the sources of uv, poetry and pdm.
+
+The default index may have a stranger's package of the same name. So every entry gives a
+`PackageSource`, and one that dpip does not understand gives a source with a `problem`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote
+
+from msgspec.structs import replace
+
+from dpip.resolver.formats import requirement
+from dpip.resolver.formats.pyproject import all_of, python_marker
+from dpip.resolver.locations import expand_variables, file_url, relative_path
+from dpip.resolver.names import normalize
+from dpip.resolver.project.indexes import declared_indexes
+from dpip.resolver.project.workspace import UV, ProjectFolder
+from dpip.resolver.search.facts import PackageSource
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator, Mapping
+
+    from dpip.resolver.formats.toml_document import Keys, TomlDocument
+    from dpip.resolver.project.indexes import DeclaredIndex
+
+_SOURCES = (*UV, "sources")
+_POETRY = ("tool", "poetry")
+UV_SOURCE_KEYS = {
+    "git": {"rev", "tag", "branch", "subdirectory"},
+    "url": {"subdirectory"},
+    "path": {"editable", "package"},
+    "index": set(),
+    "workspace": {"editable"},
+}
+"""The kinds of uv's sources, with the keys that they may have besides marker, extra and group."""
+_PROJECT_ROOT = re.compile(r"(?:\{root:uri\}|(?:file:/*)?\$\{PROJECT_ROOT\})/*(.*)")
+"""How hatch, and pdm and uv, write a path in the project as a URL."""
+
+
+def sources_of_project(
+    project: ProjectFolder, environ: Mapping[str, str], groups: Collection[str] = ()
+) -> list[PackageSource]:
+    """Return the sources of a project, and those of its workspace for other names.
+
+    A source for an extra has `extra == …` in its marker. One for a dependency group is left out
+    unless that is among `groups`. Raises BadProject.
+    """
+    root = project.root
+    found: list[PackageSource] = []
+    taken: set[str] = set()
+    for owner in dict.fromkeys((project, root)):
+        table = owner.document.get(dict, *_SOURCES)
+        for name in table:
+            if normalize(name) not in taken:
+                found += _uv_sources(owner, name, project, groups)
+        taken.update(map(normalize, table))
+    origin = root.document.origin((*UV, "workspace")) if root.members else ""
+    members = (_member(each, origin) for name, each in root.members.items() if name not in taken)
+    return [*found, *members, *_poetry_sources(project), *_pdm_sources(project.document, environ)]
+
+
+def local_source(source: PackageSource, folder: Path, path: str) -> PackageSource:
+    """Return a source with the URL of a path, which is relative to a folder."""
+    if path.startswith("file:"):
+        return replace(source, url=path, written=path)
+    absolute = folder / path
+    written = path if Path(path).is_absolute() else relative_path(absolute, Path.cwd())
+    return replace(source, url=file_url(absolute), written=written)
+
+
+def located(source: PackageSource, folder: Path, environ: Mapping[str, str]) -> PackageSource:
+    """Return a source with its real URL: one of a project may be relative, or have variables."""
+    location, mark, fragment = source.url.partition("#")
+    if found := _PROJECT_ROOT.fullmatch(location):
+        location = found[1]
+    elif re.match(r"[\w+.-]+:/|\$", location):
+        return replace(source, url=expand_variables(source.url, environ), written=source.url)
+    local = local_source(source, folder, unquote(location.removeprefix("file:")))
+    return replace(local, url=local.url + mark + fragment)
+
+
+def _member(project: ProjectFolder, origin: str) -> PackageSource:
+    source = PackageSource(
+        project.name, origin, editable=True, only_dependencies=project.is_virtual
+    )
+    return local_source(source, project.folder, ".")
+
+
+def _entries(document: TomlDocument, *keys: str) -> Iterator[tuple[Keys, Any]]:
+    """Yield a value, or each item if it is a list."""
+    found = document.find(*keys)
+    yield from document.items(object, *keys) if isinstance(found, list) else [(keys, found)]
+
+
+def _checked_marker(document: TomlDocument, keys: Keys, *markers: str) -> str:
+    try:
+        return requirement.parse(f"source ; {all_of(markers)}").marker
+    except requirement.InvalidRequirement as error:
+        raise document.error(keys, error.message) from None
+
+
+def _uv_sources(
+    owner: ProjectFolder, name: str, project: ProjectFolder, groups: Collection[str]
+) -> Iterator[PackageSource]:
+    document = owner.document
+    for keys, _ in _entries(document, *_SOURCES, name):
+        group, extra = (normalize(document.get(str, *keys, key)) for key in ("group", "extra"))
+        if group and group not in groups:
+            continue
+        marker = document.get(str, *keys, "marker"), f"extra == '{extra}'" if extra else ""
+        source = PackageSource(
+            normalize(name), document.origin(keys), marker=_checked_marker(document, keys, *marker)
+        )
+        yield _uv_source(source, owner, keys, project)
+
+
+def _uv_source(
+    source: PackageSource, owner: ProjectFolder, keys: Keys, project: ProjectFolder
+) -> PackageSource:
+    document = owner.document
+    entry = document.get(dict, *keys)
+    kind = next((each for each in UV_SOURCE_KEYS if each in entry), "")
+    if not kind:
+        return replace(source, problem=f"it needs one of the keys {', '.join(UV_SOURCE_KEYS)}")
+    others = entry.keys() - UV_SOURCE_KEYS[kind] - {kind, "marker", "extra", "group"}
+    if unknown := sorted(key for key in others if entry[key] is not False):
+        return replace(
+            source, problem=f"dpip does not support the key {unknown[0]!r} with {kind!r}"
+        )
+    if kind == "workspace":
+        member = project.root.members.get(source.name) if entry[kind] is True else None
+        if member is None:
+            return replace(source, problem="the workspace has no such member")
+        found = _member(member, source.origin)
+        return replace(found, marker=source.marker, editable=entry.get("editable") is not False)
+    if kind == "index":
+        declared = [*declared_indexes(project.document), *declared_indexes(project.root.document)]
+        declared += declared_indexes(
+            project.files.document(project.root.folder / "uv.toml"), "uv.toml"
+        )
+        return _on_index(source, document.get(str, *keys, kind), "uv", declared)
+    return _direct(source, owner, keys)
+
+
+def _direct(source: PackageSource, owner: ProjectFolder, keys: Keys) -> PackageSource:
+    """Return a source with `path`, `url` or `git`, which uv and poetry write alike."""
+    entry = owner.document.get(dict, *keys)
+
+    def text(key: str) -> str:
+        return owner.document.get(str, *keys, key)
+
+    fragment = f"#subdirectory={text('subdirectory')}" if text("subdirectory") else ""
+    if "git" in entry:
+        # git's short form of an SSH address is not a URL.
+        url = re.sub(r"^([\w.-]+@[\w.-]+):/?", r"ssh://\1/", text("git").removeprefix("git+"))
+        revision = text("rev") or text("tag") or text("branch")
+        return replace(source, url=f"git+{url}{f'@{revision}' if revision else ''}{fragment}")
+    if "url" in entry:
+        return replace(source, url=text("url") + fragment)
+    path = text("path") or text("file") or "."
+    folder = owner.folder / path
+    is_virtual = os.path.isdir(folder) and ProjectFolder(folder, owner.files).is_virtual  # noqa: PTH112
+    return replace(
+        local_source(source, owner.folder, path),
+        editable=entry.get("editable", entry.get("develop")) is True,
+        only_dependencies=not entry.get("package", not is_virtual),
+    )
+
+
+def _on_index(
+    source: PackageSource, name: str, tool: str, declared: Iterable[DeclaredIndex]
+) -> PackageSource:
+    named = (each for each in declared if each.tool == tool and each.name.lower() == name.lower())
+    index = next(named, None)
+    if index is None:
+        return replace(source, problem=f"the project declares no index {name!r}")
+    if index.is_flat or not index.url.startswith(("http://", "https://", "${")):
+        return replace(source, problem=f"{name!r} is a list of files or a folder, not an index")
+    return replace(source, index=index.url)
+
+
+def _poetry_sources(project: ProjectFolder) -> Iterator[PackageSource]:
+    document = project.document
+    groups = document.get(dict, *_POETRY, "group")
+    tables = [("dependencies",), ("dev-dependencies",)]
+    tables += [("group", name, "dependencies") for name in groups]  # type: ignore[misc]
+    taken: set[str] = set()
+    for table in tables:
+        found = [
+            source
+            for name in document.get(dict, *_POETRY, *table)
+            if normalize(name) not in taken
+            for keys, entry in _entries(document, *_POETRY, *table, name)
+            if isinstance(entry, dict) and (source := _poetry_source(project, name, keys))
+        ]
+        taken.update(source.name for source in found)
+        yield from found
+
+
+def _poetry_source(project: ProjectFolder, name: str, keys: Keys) -> PackageSource | None:
+    document = project.document
+    index, platform, python, marker = (
+        document.get(str, *keys, key) for key in ("source", "platform", "python", "markers")
+    )
+    is_direct = not document.get(dict, *keys).keys().isdisjoint({"git", "url", "path", "file"})
+    if not is_direct and index.lower() in {"", "pypi"}:
+        return None
+    source = PackageSource(normalize(name), document.origin(keys))
+    try:
+        # For Python, `^3.9` has no upper bound that matters, and `~3.9` and `3.9` mean 3.9.x.
+        bounds = re.sub(r"^~?(\d+\.\d+)$", r"==\1.*", python.replace("^", ">=").strip("* "))
+        markers = marker, python_marker(bounds), f"sys_platform == '{platform}'" if platform else ""
+    except requirement.InvalidRequirement:
+        return replace(source, problem=f"dpip does not support python = {python!r}")
+    source = replace(source, marker=_checked_marker(document, keys, *markers))
+    if is_direct:
+        return _direct(source, project, keys)
+    return _on_index(source, index, "poetry", declared_indexes(document))
+
+
+def _pdm_sources(document: TomlDocument, environ: Mapping[str, str]) -> Iterator[PackageSource]:
+    for index in (each for each in declared_indexes(document) if each.tool == "pdm"):
+        for keys, pattern in document.items(str, *index.keys, "include_packages"):
+            source = PackageSource(normalize(pattern), document.origin(keys))
+            source = _on_index(source, index.name, "pdm", [index])
+            yield replace(
+                source, index=expand_variables(source.index, environ), written=source.index
+            )

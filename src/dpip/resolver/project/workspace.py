@@ -1,0 +1,108 @@
+"""A project in a folder, and the uv workspace that it belongs to."""
+
+from __future__ import annotations
+
+import glob
+import os
+from fnmatch import fnmatch
+from functools import cached_property, lru_cache
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.resolver.formats.pyproject import PROJECT_FILE
+from dpip.resolver.names import normalize
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from dpip.resolver.formats.toml_document import TomlDocument
+    from dpip.resolver.project.files import ProjectFiles
+
+UV = ("tool", "uv")
+_WORKSPACE = (*UV, "workspace")
+MAX_MEMBERS = 10_000
+
+
+class ProjectFolder:
+    """A folder with its pyproject.toml, which may be missing, or with the metadata of a script.
+
+    No workspace is looked for above `top`. All methods raise UsageError for invalid files.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        files: ProjectFiles,
+        *,
+        top: Path | None = None,
+        script: TomlDocument | None = None,
+    ) -> None:
+        self.folder = Path(os.path.abspath(folder))  # noqa: PTH100 - `resolve` would follow links
+        self.files = files
+        self.top = top
+        self.is_script = script is not None
+        self.document = script or files.document(self.folder / PROJECT_FILE)
+
+    @property
+    def name(self) -> str:
+        """The normalized name; empty if pyproject.toml has none."""
+        get = self.document.get
+        return normalize(get(str, "project", "name") or get(str, "tool", "poetry", "name"))
+
+    @property
+    def is_virtual(self) -> bool:
+        """Whether only its dependencies are installed."""
+        return self.document.find(*UV, "package") is False
+
+    @cached_property
+    def root(self) -> ProjectFolder:
+        """The root of its workspace; itself, if it belongs to none."""
+        for folder in () if self.is_script else (self.folder, *self.folder.parents):
+            if self.top is not None and not folder.is_relative_to(self.top):
+                break
+            above = self if folder == self.folder else _shared(folder, self.files, self.top)
+            if above.document.find(*_WORKSPACE) is not None:
+                return above if above is self or self.folder in above.member_folders else self
+        return self
+
+    @cached_property
+    def member_folders(self) -> list[Path]:
+        """The folders of the workspace whose root this is, with itself; else empty."""
+        if self.document.find(*_WORKSPACE) is None:
+            return []
+        excluded = [
+            self.folder / each for _, each in self.document.items(str, *_WORKSPACE, "exclude")
+        ]
+        return [self.folder] + [
+            folder
+            for folder in islice(self._matches(), MAX_MEMBERS)
+            if not any(fnmatch(str(folder), os.path.normpath(each)) for each in excluded)
+            and (folder / PROJECT_FILE).is_file()
+        ]
+
+    def _matches(self) -> Iterator[Path]:
+        for keys, pattern in self.document.items(str, *_WORKSPACE, "members"):
+            if "**" in pattern and (".." in pattern or Path(pattern).anchor):
+                raise self.document.error(keys, "a pattern with ** must stay inside the workspace")
+            # Unlike `Path.glob`, this takes ".." and skips hidden folders.
+            for name in glob.iglob(pattern, root_dir=self.folder, recursive=True):  # noqa: PTH207
+                yield Path(os.path.normpath(self.folder / name))
+
+    @cached_property
+    def members(self) -> dict[str, ProjectFolder]:
+        """The projects of the workspace whose root this is, by name."""
+        found = (ProjectFolder(each, self.files, top=self.top) for each in self.member_folders)
+        return {member.name: member for member in found if member.name}
+
+    @property
+    def uv_settings(self) -> tuple[TomlDocument, tuple[str, ...]]:
+        """The document with uv's settings, and their table: uv.toml replaces `[tool.uv]`."""
+        own_file = self.files.document(self.folder / "uv.toml")
+        return (own_file, ()) if own_file.data and not self.is_script else (self.document, UV)
+
+
+@lru_cache(maxsize=64)
+def _shared(folder: Path, files: ProjectFiles, top: Path | None) -> ProjectFolder:
+    """Return one object for a folder, so that the members of a workspace are listed once."""
+    return ProjectFolder(folder, files, top=top)

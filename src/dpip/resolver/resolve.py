@@ -1,0 +1,388 @@
+"""The resolver: fetches facts from indexes, and runs the solver on them.
+
+`Resolver` connects the search, which does no I/O, with the modules that fetch pages, metadata and
+files. It also resolves the requirements of isolated builds, see `BuildRequirements`.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.base.errors import DpipError
+from dpip.base.http.transport import Transport
+from dpip.base.timeouts import Timeouts
+from dpip.resolver.errors import BuildFailed
+from dpip.resolver.fetch.downloads import Downloads
+from dpip.resolver.fetch.find_links import FindLinks, is_on_disk
+from dpip.resolver.fetch.project_pages import ProjectPages, ProxyKind, SharedPages
+from dpip.resolver.fetcher import FactFetcher
+from dpip.resolver.markers.environment import current_target
+from dpip.resolver.metadata import records
+from dpip.resolver.metadata.sources import MetadataReader
+from dpip.resolver.missing_hashes import with_hashes
+from dpip.resolver.search.report import CONCLUSION
+from dpip.resolver.search.request import ResolveRequest, UserRequirement
+from dpip.resolver.search.requirement_chain import with_requirement_chain
+from dpip.resolver.search.result import NeedMore, Solution
+from dpip.resolver.search.session import Session
+from dpip.simple.names import normalize
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from pathlib import Path
+
+    from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.resolver.fetch.cache import ResolveCache
+    from dpip.resolver.metadata.direct_url import DirectUrlReader
+    from dpip.resolver.metadata.isolated_build import BuildOptions, BuildProcesses
+    from dpip.resolver.metadata.sdist import SdistReader
+    from dpip.resolver.search.facts import Facts, PackageSource
+    from dpip.resolver.search.report import Explanation
+    from dpip.resolver.search.result import Impossible, Pin
+    from dpip.simple.routing import Routes
+
+
+class IndexConfig(msgspec.Struct, frozen=True):
+    """Indexes in order of priority, and how to reach them. URLs may contain credentials."""
+
+    indexes: tuple[str, ...]
+    find_links: tuple[str, ...] = ()
+    offline: bool = False
+    refresh: bool = False
+    """Check all pages with the index, also those that caches in between have."""
+    connection: ConnectionSettings | None = None
+    """Connection settings; None: those of the environment."""
+    proxy: ProxyKind = ProxyKind.PLAIN
+    """What the proxy in `connection` does."""
+    routes: Routes | None = None
+    """Projects that are routed elsewhere are never requested from the indexes."""
+    may_build: bool = True
+    """Whether code of source archives may run to find out their dependencies."""
+    builds: BuildOptions | None = None
+    no_sources: tuple[str, ...] = ()
+    """Names, or ":all:", for which the sources in directories and repositories are ignored."""
+    logins: tuple[str, ...] = ()
+    """URLs with the credentials for their hosts, besides those in `indexes`."""
+    commits: tuple[tuple[str, str], ...] = ()
+    """URLs of repositories, each with the commit to read in place of its revision."""
+
+
+class Resolver:
+    """Resolves requests, and fetches or builds the wheels of their pins. Close it after use.
+
+    `now` is used as the current time for the whole run, in seconds since the epoch. `progress` is
+    called with the numbers of facts requested and received. Parts are created when
+    they are first needed, so that the first request is sent early.
+    """
+
+    def __init__(
+        self,
+        config: IndexConfig,
+        cache: ResolveCache,
+        directory: Path,
+        now: float,
+        progress: Callable[[int, int], Any] = lambda _requested, _received: None,
+    ) -> None:
+        self.config = config
+        self.cache = cache
+        self.now = now
+        self._directory = directory
+        self._built: dict[str, Path] = {}
+        self.transport = Transport(
+            (*config.indexes, *config.logins),
+            config.connection,
+            only_cached=config.offline and config.proxy is not ProxyKind.PLAIN,
+        )
+        self._progress = progress
+
+    def solve(
+        self,
+        request: ResolveRequest,
+        facts: FactFetcher | None = None,
+        *,
+        with_hints: bool = True,
+        on_conflict: Callable[[Explanation], object] = lambda _first: None,
+    ) -> Solution | Impossible:
+        """Return the solution, or the explanation why there is none.
+
+        Raises DpipError if an index fails. `facts` are those of this run by default.
+        `on_conflict` gets the first conflict at once; hints may take seconds more.
+        """
+        facts = facts or self.facts
+        try:
+            outcome = run_session(
+                request, facts, facts.fetch, with_hints=with_hints, on_conflict=on_conflict
+            )
+        except DpipError as error:
+            raise with_requirement_chain(error, request, facts.records()) from error.__cause__
+        if self.config.find_links and isinstance(outcome, Solution):
+            # Other files without a hash take a download, which is left to callers that need it.
+            return with_hashes(outcome, self.downloads, is_on_disk)
+        return outcome
+
+    def wheel(self, pin: Pin, build_requirements: BuildRequirements | None = None) -> Path:
+        """Return a pin's wheel, downloaded or built. Raises DpipError."""
+        file = pin.file
+        if pin.url and file.sha256 is None:
+            if pin.url not in self._built:
+                reader = (
+                    build_requirements.direct_urls() if build_requirements else self.direct_urls
+                )
+                self._built[pin.url] = reader.wheel(pin.url, self._directory / "built")
+            return self._built[pin.url]
+        path, _ = self.downloads.get(file.url, file.filename, file.sha256)
+        if file.kind == "wheel":
+            return path
+        built = sorted((path.parent / "built").glob("*.whl"))
+        # dpip on another Python may have built one.
+        built = [wheel for wheel in built if current_target().rank(wheel.name) is not None]
+        if built and not self.config.builds:
+            return built[0]
+        return self._build(path, file.filename, build_requirements or self._build_requirements)
+
+    def _build(self, path: Path, filename: str, build_requirements: BuildRequirements) -> Path:
+        """Build the wheel of a source archive, and move it into the cache when it is complete."""
+        from dpip.resolver.metadata.sdist import unpack  # noqa: PLC0415 - rarely needed
+
+        target = path.parent / ("built-otherwise" if self.config.builds else "built")
+        target.mkdir(parents=True, exist_ok=True)
+        with self.processes.temporary_directory("dpip-sdist-", target) as directory:
+            tree = unpack(path, directory / "tree", filename)
+            wheel = build_requirements.sdist_reader().wheel(tree, directory / "out", filename)
+            return wheel.replace(target / wheel.name)
+
+    def close(self) -> None:
+        """Stop, and write the cache."""
+        self.stop()
+        self.cache.close()
+
+    def stop(self) -> None:
+        """Stop requests and builds, and close connections."""
+        if "facts" in self.__dict__:
+            self.facts.close()
+        if "processes" in self.__dict__:
+            self.processes.stop()
+        self.transport.close()
+
+    # -- parts, created on first use
+
+    @cached_property
+    def facts(self) -> FactFetcher:
+        """Fetches the pages and metadata that the solver needs."""
+        return FactFetcher(
+            self.indexes, lambda: self.metadata, lambda: self.direct_urls, progress=self._progress
+        )
+
+    @cached_property
+    def indexes(self) -> ProjectPages:
+        """Reads project pages."""
+        return ProjectPages(
+            self.config.indexes,
+            self.transport,
+            self.cache,
+            now=self.now,
+            find_links=self._find_links(),
+            offline=self.config.offline,
+            refresh=self.config.refresh,
+            routes=self.config.routes,
+            proxy=self.config.proxy,
+        )
+
+    def _find_links(self) -> FindLinks | None:
+        if not self.config.find_links:
+            return None
+        return FindLinks(self.config.find_links, self.transport)
+
+    @cached_property
+    def metadata(self) -> MetadataReader:
+        """Reads the dependencies of listed files."""
+        return self.metadata_reader(lambda: self.sdist_reader)
+
+    def metadata_reader(self, sdist_reader: Callable[[], SdistReader]) -> MetadataReader:
+        """Return a reader that uses `sdist_reader` for source archives."""
+        return MetadataReader(
+            self.transport,
+            self.cache,
+            self.downloads,
+            sdist_reader,
+            now=self.now,
+            offline=self.config.offline,
+            refresh=self.config.refresh,
+            keep_builds=not self.config.builds,
+        )
+
+    @cached_property
+    def direct_urls(self) -> DirectUrlReader:
+        """Reads direct references."""
+        return self.direct_url_reader(self.metadata, self.sdist_reader)
+
+    def direct_url_reader(self, metadata: MetadataReader, sdists: SdistReader) -> DirectUrlReader:
+        """Return a reader of direct references that uses these readers."""
+        from dpip.resolver.metadata.direct_url import DirectUrlReader  # noqa: PLC0415
+
+        offline, no_sources = self.config.offline, self.config.no_sources
+        return DirectUrlReader(
+            self.downloads, metadata, sdists,
+            offline=offline, no_sources=no_sources, commits=self.config.commits,
+        )  # fmt: skip
+
+    @cached_property
+    def downloads(self) -> Downloads:
+        """Downloads whole files."""
+        return Downloads(self._directory / "files", self.transport, offline=self.config.offline)
+
+    @cached_property
+    def sdist_reader(self) -> SdistReader:
+        """Reads and builds source archives."""
+        if not self.config.may_build:
+            from dpip.resolver.metadata.sdist import UnbuiltSdistReader  # noqa: PLC0415
+
+            return UnbuiltSdistReader()
+        return self._build_requirements.sdist_reader()
+
+    @cached_property
+    def _build_requirements(self) -> BuildRequirements:
+        return BuildRequirements(self, SharedPages(self.indexes))
+
+    @cached_property
+    def processes(self) -> BuildProcesses:
+        """The running builds."""
+        from dpip.resolver.metadata.isolated_build import BuildProcesses  # noqa: PLC0415
+
+        # Since Python 3.12, several threads may get here, and `stop` must reach all their builds.
+        first: BuildProcesses = self.__dict__.setdefault("processes", BuildProcesses())
+        return first
+
+
+BUILD_ORIGIN = "[build-system] requires"
+MAX_REASON = 300
+"""Maximum length of the reason in an error message."""
+
+
+class BuildRequirements:
+    """Provides build requirements. `chain` names the projects whose builds are in progress.
+
+    A build runs in a worker thread of a resolve. Its requirements (PEP 518) are resolved with
+    separate facts and threads, because two runs that share them could wait for each other. A
+    project that is being built cannot be a build requirement from source of itself, even
+    indirectly; this ends cycles.
+    """
+
+    def __init__(self, resolver: Resolver, pages: SharedPages, chain: tuple[str, ...] = ()) -> None:
+        self._resolver = resolver
+        self._pages = pages
+        self._chain = chain
+
+    def sdist_reader(self) -> SdistReader:
+        """Return a reader of source archives whose builds use these build requirements."""
+        from dpip.resolver.metadata.isolated_build import IsolatedBuilder  # noqa: PLC0415
+        from dpip.resolver.metadata.sdist import SdistReader  # noqa: PLC0415 - rarely needed
+
+        return SdistReader(
+            IsolatedBuilder(self.provide, self._resolver.processes, self._resolver.config.builds)
+        )
+
+    def provide(
+        self, requires: Sequence[str], where: str, sources: Sequence[PackageSource] = ()
+    ) -> list[Path]:
+        """Return the wheels to install for the build of `where`. Raises BuildFailed."""
+        name = _project_of(where)
+        if name in self._chain:
+            chain = " > ".join((*self._chain, name))
+            raise BuildFailed(f"{where} requires itself to build ({chain})")
+        inner = BuildRequirements(self._resolver, self._pages, (*self._chain, name))
+        facts = inner.facts()
+        try:
+            request = _build_request(requires, self._resolver.config.builds, sources)
+            solution = self._resolver.solve(request, facts, with_hints=False)
+        finally:
+            facts.close()
+        if not isinstance(solution, Solution):
+            reason = _reason(solution.explanation.lines[-1])
+            raise BuildFailed(f"{where}: its build requirements cannot be met: {reason}")
+        return [self._resolver.wheel(pin, inner) for pin in solution.pins]
+
+    def facts(self) -> FactFetcher:
+        """Return facts for one resolve. Only the pages are shared."""
+        return FactFetcher(self._pages, self._metadata, self.direct_urls)
+
+    def direct_urls(self) -> DirectUrlReader:
+        """Return a reader of direct references whose builds use these build requirements."""
+        return self._resolver.direct_url_reader(self._metadata(), self.sdist_reader())
+
+    def _metadata(self) -> MetadataReader:
+        return self._resolver.metadata_reader(self.sdist_reader)
+
+
+def _project_of(where: str) -> str:
+    """Return the project name in a source archive's file name; a path is returned as it is."""
+    stem, dash, _ = where.rpartition("-")
+    return normalize(stem) if dash and "/" not in where else where
+
+
+def _reason(line: str) -> str:
+    """Return the reason in the last sentence of an explanation, without its standard phrases."""
+    _, _, rest = line.partition(f"({BUILD_ORIGIN})")
+    reason = (rest or line).removesuffix(f", {CONCLUSION}.")
+    return reason.removeprefix(",").strip().removeprefix("and ").removeprefix("but ")[:MAX_REASON]
+
+
+def _build_request(
+    requires: Sequence[str], options: BuildOptions | None, sources: Sequence[PackageSource]
+) -> ResolveRequest:
+    given = tuple(
+        UserRequirement(records.parse_requirement(line, BUILD_ORIGIN), BUILD_ORIGIN)
+        for line in requires
+    )
+    constraints = options.constraints if options else ()
+    return ResolveRequest(given, current_target(), constraints, sources=tuple(sources))
+
+
+def run_session(
+    request: ResolveRequest,
+    facts: Facts,
+    fetch: Callable[..., None],
+    *,
+    with_hints: bool = True,
+    on_conflict: Callable[[Explanation], object] = lambda _first: None,
+) -> Solution | Impossible:
+    """Run the search, and fetch the facts that it needs, until there is a result.
+
+    `fetch` is called with a FactRequest; for hints, also with the most seconds that it may take.
+    """
+    time = _TimeForHints()
+    session = Session(
+        request, facts, with_hints=with_hints, is_late=time.is_up, on_conflict=on_conflict
+    )
+    while isinstance(outcome := session.run(), NeedMore):
+        if not session.is_impossible:
+            fetch(outcome.needed)
+            continue
+        try:
+            fetch(outcome.needed, time.left())
+        except DpipError:
+            time.end = 0.0  # The explanation matters more than an index that fails now.
+    return outcome
+
+
+class _TimeForHints:
+    """The time for hints begins when it is first asked for."""
+
+    def __init__(self) -> None:
+        self.start = monotonic()
+        self.end: float | None = None
+
+    def left(self) -> float:
+        now = monotonic()
+        if self.end is None:
+            timeouts = Timeouts.from_environment()
+            shortest, longest = timeouts.hints, timeouts.longest_hints
+            self.end = now + min(max(shortest, now - self.start), longest)
+        return max(0.0, self.end - now)
+
+    def is_up(self) -> bool:
+        return not self.left()

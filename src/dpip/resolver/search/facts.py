@@ -1,0 +1,205 @@
+"""Facts: the index pages and package metadata that the solver reads.
+
+The solver is synchronous and does no I/O. When a fact is missing it stops and returns a
+`FactRequest`: the facts that it needs now, and those that it will probably need next. The caller
+fetches them, in any order, and runs the solver again:
+
+    solve → NeedMore(request) → fetch → solve → … → Solution | Impossible
+
+The solver's decisions depend on the facts only, not on the order in which they arrive. For this
+to hold, a `Facts` must return the same fact for the same argument during a whole run.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Literal, Protocol
+
+import msgspec
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+FileKind = Literal["wheel", "sdist"]
+OTHER_HASHES = frozenset({"md5", "sha1", "sha224", "sha384", "sha512"})
+"""Hash algorithms that a URL or a page may name besides sha256, as in pip."""
+
+
+class CandidateFile(msgspec.Struct, frozen=True):
+    """A file of a release, as listed on an index page (PEP 503, 592, 658, 691, 700)."""
+
+    filename: str
+    url: str
+    kind: FileKind
+    sha256: str | None = None
+    size: int | None = None
+    """Bytes."""
+    requires_python: str = ""
+    yanked: str | None = None
+    """The reason, which may be empty; None if the file is not yanked."""
+    upload_time: float | None = None
+    """Seconds since the epoch, UTC."""
+    metadata_sha256: str | None = None
+    """None if the index offers no metadata file, empty if it gives no hash for it."""
+    index: str = ""
+    """Base URL of the index that listed it."""
+    other_hashes: tuple[tuple[str, str], ...] = ()
+    """Algorithms and digests, if the file is listed without a SHA-256."""
+
+
+class ProjectPage(msgspec.Struct, frozen=True):
+    """The versions and files of a project.
+
+    `files[i]` are the files of `versions[i]`, possibly decoded on access. Files with an invalid
+    name are left out.
+    """
+
+    name: str
+    """Normalized (PEP 503)."""
+    versions: tuple[str, ...]
+    """Normalized (PEP 440), newest first, without duplicates."""
+    files: Sequence[tuple[CandidateFile, ...]]
+
+
+class Requirement(msgspec.Struct, frozen=True):
+    """A dependency specifier (PEP 508), parsed."""
+
+    name: str
+    """Normalized."""
+    specifier: str = ""
+    """PEP 440, comma separated, without spaces."""
+    extras: tuple[str, ...] = ()
+    """Normalized and sorted."""
+    marker: str = ""
+    url: str = ""
+
+    def __str__(self) -> str:
+        extras = f"[{','.join(self.extras)}]" if self.extras else ""
+        where = f" @ {self.url}" if self.url else self.specifier
+        return f"{self.name}{extras}{where}{f' ; {self.marker}' if self.marker else ''}"
+
+
+class Dependencies(msgspec.Struct, frozen=True):
+    """The dependency fields of a file's core metadata."""
+
+    name: str
+    version: str
+    requires: tuple[Requirement, ...] = ()
+    extras: tuple[str, ...] = ()
+    """Provides-Extra, normalized."""
+    requires_python: str = ""
+    repaired: tuple[str, ...] = ()
+    """Invalid requirements, each as written and as it was read."""
+
+
+class PackageSource(msgspec.Struct, frozen=True):
+    """Where a project says that a package comes from: one of `url`, `index` and `problem`."""
+
+    name: str
+    """Normalized; may be a shell pattern."""
+    origin: str
+    """Where it is written, such as "pyproject.toml, line 12"."""
+    url: str = ""
+    """As in a direct reference."""
+    index: str = ""
+    problem: str = ""
+    """Why dpip cannot follow it. That is an error only if the package is needed."""
+    written: str = ""
+    """`url` or `index` for other machines, if that differs: see `resolver/locations.py`."""
+    marker: str = ""
+    editable: bool = False
+    only_dependencies: bool = False
+    """What it requires is installed, but not the project itself."""
+
+    @property
+    def place(self) -> str:
+        """The URL or the index."""
+        return self.url or self.index
+
+
+class DirectReference(msgspec.Struct, frozen=True):
+    """The package found at a URL, a path or a repository."""
+
+    url: str
+    """That of the requirement."""
+    file: CandidateFile
+    """The archive; for a directory or a repository, its URL without a hash."""
+    dependencies: Dependencies
+    sources: tuple[PackageSource, ...] = ()
+    """Those that a directory or a repository names for its own requirements."""
+    editable: bool = False
+    written: str = ""
+    only_dependencies: bool = False
+
+    @property
+    def name(self) -> str:
+        """The normalized name of the project."""
+        return self.dependencies.name
+
+
+def page_key(name: str, index: str) -> str:
+    """Return what stands in place of a project's name, to ask for its page on one index."""
+    return f"{name} {index}" if index else name
+
+
+def split_page_key(key: str) -> tuple[str, str]:
+    """Return the name in a page key, and its index; "" stands for the default indexes."""
+    name, _, index = key.partition(" ")
+    return name, index
+
+
+Cause = Literal["not-found", "offline", "refused", "broken", "invalid", "build-failed"]
+""""invalid" is final: the metadata was read and has an error, or its build failed by itself."""
+
+
+class UnavailableFact(msgspec.Struct, frozen=True):
+    """A fact that cannot be fetched in this run. The solver continues without it."""
+
+    cause: Cause
+    detail: str = ""
+    """One line for the error message, such as the error of the last source that was tried."""
+
+
+class Facts(Protocol):
+    """The facts fetched so far. A method returns None for a fact that was not fetched yet."""
+
+    def project(self, name: str) -> ProjectPage | UnavailableFact | None:
+        """Return the page of a normalized project name, or of a `page_key`."""
+        ...
+
+    def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact | None:
+        """Return the dependencies of a listed file."""
+        ...
+
+    def direct(self, url: str) -> DirectReference | UnavailableFact | None:
+        """Return the package that a direct reference points to."""
+        ...
+
+
+class FollowUp(Protocol):
+    """Predicts what the solver will need after a fact that has just arrived."""
+
+    def next_file(self, key: str, /) -> CandidateFile | None:
+        """Return the file whose metadata will be needed after a page."""
+        ...
+
+    def next_projects(self, record: Dependencies | UnavailableFact, /) -> Iterable[str]:
+        """Return the pages that will be needed after the metadata of a file."""
+        ...
+
+
+class FactRequest(msgspec.Struct, frozen=True):
+    """Facts that the solver needs, in order of need and without duplicates.
+
+    All but `ahead` must be known, if only as UnavailableFact, before the solver can continue.
+    `ahead` are files that it will probably need next.
+    """
+
+    projects: tuple[str, ...] = ()
+    metadata: tuple[CandidateFile, ...] = ()
+    direct: tuple[str, ...] = ()
+    ahead: tuple[CandidateFile, ...] = ()
+    follow_up: FollowUp | None = None
+    """Predicts further requests from each fact that arrives. Its use is optional."""
+
+    def __bool__(self) -> bool:
+        return bool(self.projects or self.metadata or self.direct)

@@ -1,0 +1,508 @@
+"""Explains why there is no solution, as text and as data.
+
+The solver's proof is shortened first (see `proof.py`). Each step becomes one sentence: "Because A
+and B, C." A conclusion that only the next step uses is merged into it, so that a chain of
+requirements reads as one sentence. Facts name their origin, such as a line of requirements.txt.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from dpip.resolver.names import wheel_name
+from dpip.resolver.search import proof as proofs
+from dpip.resolver.search.facts import Requirement
+from dpip.resolver.search.reasons import Constrained, Requires, SameVersion, Unusable
+from dpip.resolver.solver.incompatibility import External, Learned
+from dpip.resolver.solver.pubgrub import ROOT, ROOT_MUST_BE
+from dpip.resolver.solver.version_set import ABSENT
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from dpip.resolver.search.provider import IndexProvider
+    from dpip.resolver.solver.incompatibility import Incompatibility, Package, Versions
+
+
+MAX_FACTS_PER_SENTENCE = 4
+"""Limit of facts in one sentence."""
+MIN_GROUPED_FACTS = 3
+"""Number of similar facts about versions of one project from which on they are summarized."""
+MAX_LINES = 30
+"""Limit of sentences. The last ones are kept, as they are closest to the user's requirements."""
+CONCLUSION = "your requirements cannot be satisfied"
+
+
+class Bound(msgspec.Struct, frozen=True):
+    """One fact that the proof is based on."""
+
+    kind: str
+    """requirement, constraint, override, dependency, missing, or an obstacle (see `reasons`)."""
+    name: str
+    """The project that the fact is about."""
+    text: str
+    """The fact as a clause."""
+    requirement: str = ""
+    """The requirement; for an obstacle its detail, such as a Requires-Python."""
+    origin: str = ""
+    """Where the user wrote it, or the version that requires it."""
+    versions: tuple[str, ...] = ()
+    """For an obstacle: the unusable versions, newest first."""
+
+
+class Explanation(msgspec.Struct, frozen=True):
+    """The proof as sentences, and its facts as data."""
+
+    lines: tuple[str, ...]
+    bounds: tuple[Bound, ...] = ()
+    hints: tuple[str, ...] = ()
+    """What to change, the most useful first."""
+    environment: str = ""
+    """The marker of the environments without a solution; empty: all."""
+    further: tuple[Explanation, ...] = ()
+    """Independent conflicts, which would remain if this one were removed."""
+
+    def text(self) -> str:
+        """Return the message for the terminal."""
+        return self.first_conflict() + self.advice()
+
+    def first_conflict(self) -> str:
+        """Return the beginning of `text`, which is known as soon as the search has failed."""
+        where = f" for {self.environment}" if self.environment else ""
+        return _paragraph(f"error: no solution found{where}", self.lines)
+
+    def advice(self) -> str:
+        """Return the rest of `text`: the hints, and the further conflicts with theirs."""
+        text = "".join(f"hint: {hint}\n" for hint in self.hints)
+        for number, conflict in enumerate(self.further, 2):
+            title = f"error: conflict {number} of {len(self.further) + 1}"
+            text += _paragraph(title, conflict.lines) + conflict.advice()
+        return text
+
+    def as_dict(self) -> dict[str, Any]:
+        """Return the explanation as a JSON object."""
+        return {
+            "error": "no-answer",
+            "environment": self.environment,
+            "lines": list(self.lines),
+            "bounds": [
+                {
+                    "kind": bound.kind,
+                    "name": bound.name,
+                    "text": bound.text,
+                    "requirement": bound.requirement,
+                    "origin": bound.origin,
+                    "versions": list(bound.versions),
+                }
+                for bound in self.bounds
+            ],
+            "hints": list(self.hints),
+            "further": [conflict.as_dict() for conflict in self.further],
+        }
+
+
+def _paragraph(title: str, lines: Iterable[str]) -> str:
+    return "\n  ".join([title, *lines]) + "\n"
+
+
+def explain(proof: Incompatibility, provider: IndexProvider) -> Explanation:
+    """Return the explanation of a proof, without hints (see `diagnosis.py`)."""
+    universes = [provider.universe(package) for package in range(len(provider.keys))]
+    shorter = proofs.shorten(proof, universes)
+    facts = proofs.leaves(shorter)
+    wording = Wording(provider, facts)
+    return Explanation(
+        tuple(_ProofText(wording).render(shorter)), _bounds(facts, wording, provider)
+    )
+
+
+def _bounds(
+    facts: list[Incompatibility], wording: Wording, provider: IndexProvider
+) -> tuple[Bound, ...]:
+    found = []
+    for fact in facts:
+        assert isinstance(fact.cause, External)
+        match fact.cause.fact:
+            case Requires(parent, requirement, origin) as reason:
+                kind = _kind(reason, provider)
+                text = wording.fact(fact)
+                where = origin or parent
+                found.append(Bound(kind, requirement.name, text, str(requirement), where))
+            case Constrained(given):
+                name, line = given.requirement.name, str(given.requirement)
+                found.append(Bound("constraint", name, wording.fact(fact), line, given.origin))
+            case Unusable(name, obstacle, detail):
+                versions = wording.listed(fact)
+                text = wording.fact(fact)
+                found.append(Bound(obstacle, name, text, detail, versions=versions))
+    return tuple(dict.fromkeys(found))
+
+
+def _kind(reason: Requires, provider: IndexProvider) -> str:
+    candidates = provider.finder.candidates(reason.requirement.name)
+    if candidates is not None and candidates.missing is not None:
+        return "missing"
+    if reason.requirement.name in provider.finder.overrides:
+        return "override"
+    return "dependency" if reason.parent else "requirement"
+
+
+class _ProofText:
+    """Sentences for the steps of one proof."""
+
+    def __init__(self, wording: Wording) -> None:
+        self.wording = wording
+        self.lines: list[str] = []
+        self._folded: dict[int, list[Incompatibility]] = {}
+        self._lines_by_step: dict[int, int] = {}
+
+    def render(self, proof: Incompatibility) -> list[str]:
+        """Return one sentence for each step that is not merged into the next."""
+        steps = proofs.steps(proof)
+        if not steps:
+            return [f"Because {self.wording.fact(proof)}, {CONCLUSION}."]
+        uses = _uses(steps)
+        for step in steps:
+            premises = self._premises(step)
+            if step is not proof and self._can_fold(step, premises, uses):
+                self._folded[id(step)] = premises
+            else:
+                self._add_sentence(step, premises, proof)
+        omitted = len(self.lines) - MAX_LINES
+        if omitted > 0:
+            return [f"({omitted} earlier steps omitted.)", *self.lines[omitted:]]
+        return self.lines
+
+    def _premises(self, step: Incompatibility) -> list[Incompatibility]:
+        """Return the premises of a step, with merged steps replaced by their own premises."""
+        assert isinstance(step.cause, Learned)
+        found: list[Incompatibility] = []
+        for parent in (step.cause.left, step.cause.right):
+            found += self._folded.get(id(parent), [parent])
+        return [each for each in dict.fromkeys(found) if not _is_implicit(each)]
+
+    def _can_fold(
+        self, step: Incompatibility, premises: list[Incompatibility], uses: dict[int, int]
+    ) -> bool:
+        premise_count = len({self.wording.subject(premise) or id(premise) for premise in premises})
+        return premise_count < MAX_FACTS_PER_SENTENCE and (uses[id(step)] == 1 or premise_count < 2)
+
+    def _add_sentence(
+        self, step: Incompatibility, premises: list[Incompatibility], proof: Incompatibility
+    ) -> None:
+        last = len(self.lines)
+        clauses: list[str] = []
+        grouped = self._group_similar(premises)
+        opening = "Because"
+        for premise in sorted(premises, key=lambda each: self._sort_key(each, last)):
+            line = self._lines_by_step.get(id(premise))
+            if id(premise) in grouped:
+                clauses.append(grouped[id(premise)])
+            elif line is None:
+                clauses.append(self.wording.fact(premise))
+            elif line == last and last and opening == "Because":
+                opening = "And because"
+            else:
+                clauses.append(f"{self.wording.conclusion(premise)} (line {line})")
+        so = CONCLUSION if step is proof else self.wording.conclusion(step)
+        because = f"{opening} {_and(clauses)}, {so}." if clauses else f"So {so}."
+        self.lines.append(because)
+        self._lines_by_step[id(step)] = len(self.lines)
+
+    def _group_similar(self, premises: list[Incompatibility]) -> dict[int, str]:
+        """Return one clause for each group of similar facts about several versions."""
+        groups: dict[object, list[Incompatibility]] = {}
+        for premise in premises:
+            groups.setdefault(self.wording.subject(premise) or id(premise), []).append(premise)
+        found: dict[int, str] = {}
+        for group in groups.values():
+            if len(group) >= MIN_GROUPED_FACTS:
+                found |= dict.fromkeys(map(id, group), self.wording.group(group))
+        return found
+
+    def _sort_key(self, premise: Incompatibility, last: int) -> tuple[bool, int]:
+        """Sort premises: the previous sentence, the user's requirements, others, obstacles."""
+        is_last = bool(last) and self._lines_by_step.get(id(premise)) == last
+        fact = premise.cause.fact if isinstance(premise.cause, External) else None
+        if isinstance(fact, Requires):
+            return not is_last, 1 if fact.parent else 0
+        return not is_last, 3 if isinstance(fact, Unusable) else 2
+
+
+def _uses(steps: list[Incompatibility]) -> dict[int, int]:
+    found: dict[int, int] = {}
+    for step in steps:
+        assert isinstance(step.cause, Learned)
+        for parent in (step.cause.left, step.cause.right):
+            found[id(parent)] = found.get(id(parent), 0) + 1
+    return found
+
+
+def _is_implicit(each: Incompatibility) -> bool:
+    """Return whether a fact only links a project to its extras, or the root to itself."""
+    if not isinstance(each.cause, External):
+        return False
+    fact = each.cause.fact
+    return fact == ROOT_MUST_BE or isinstance(fact, SameVersion)
+
+
+def _python_of(tag: str) -> tuple[int, ...]:
+    """Return the Python version in a wheel tag: (3, 12) for cp312, (3,) for py3."""
+    digits = tag.lstrip("abcdefghijklmnopqrstuvwxyz")
+    return tuple(int(part) for part in (digits[:1], digits[1:]) if part.isdigit())
+
+
+def _and(clauses: list[str]) -> str:
+    distinct = list(dict.fromkeys(clauses))
+    if len(distinct) < 3:
+        return " and ".join(distinct)
+    return f"{', '.join(distinct[:-1])} and {distinct[-1]}"
+
+
+MAX_TAGS = 3
+"""Limit of wheel tags in a sentence."""
+MAX_RANGES = 3
+"""Limit of version ranges in a clause."""
+
+
+class Wording:
+    """Clauses for the facts of one search. Unusable versions do not interrupt a version range."""
+
+    def __init__(self, provider: IndexProvider, facts: Iterable[Incompatibility]) -> None:
+        self.provider = provider
+        self._unusable: dict[str, Versions] = {}
+        self._subjects: dict[int, tuple[Package, Package] | None] = {}
+        for fact in facts:
+            if isinstance(fact.cause, External) and isinstance(fact.cause.fact, Unusable):
+                for package, versions in fact.terms.items():
+                    name = provider.keys[package].name
+                    self._unusable[name] = self._unusable.get(name, 0) | versions
+
+    def fact(self, incompatibility: Incompatibility) -> str:
+        """Return a fact as a clause."""
+        if not isinstance(incompatibility.cause, External):
+            return self.conclusion(incompatibility)
+        match incompatibility.cause.fact:
+            case Requires() as reason:
+                return self._requires(reason, incompatibility)
+            case Constrained(given):
+                return f"your constraint says {given.requirement} ({given.origin})"
+            case Unusable() as reason:
+                package, versions = next(iter(incompatibility.terms.items()))
+                text = self.versions(package, versions, bridged=False)
+                if reason.obstacle == "platform":
+                    return self._without_wheel(text, package, versions)
+                return self._obstacle(reason, text)
+            case SameVersion(name, extra):
+                return f"{name}[{extra}] is {name}"
+        return self.conclusion(incompatibility)
+
+    def _requires(self, reason: Requires, incompatibility: Incompatibility) -> str:
+        requirement = reason.requirement
+        if not reason.parent:
+            verb = "you require"
+            where = f" ({reason.origin})"
+        else:
+            parents = [p for p in incompatibility.terms if self._is_parent(p, reason)]
+            versions = incompatibility.terms[parents[0]] if parents else 0
+            who = self.versions(parents[0], versions) if parents else reason.parent
+            verb, where = f"{who} requires", ""
+        line = str(Requirement(requirement.name, requirement.specifier, requirement.extras))
+        if requirement.marker and self.provider.finder.request.universal:
+            line += f" ; {requirement.marker}"
+        overrides = self.provider.finder.overrides.get(requirement.name)
+        if overrides:
+            where += f" (your override, {overrides[0].origin})"
+        return f"{verb} {line}{where}{self._unmatched(reason)}"
+
+    def subject(self, incompatibility: Incompatibility) -> tuple[Package, Package] | None:
+        """Return (parent, child) for a requirement of a version on a project."""
+        known = self._subjects.get(id(incompatibility), ...)
+        if known is ...:
+            known = self._subjects[id(incompatibility)] = self._subject(incompatibility)
+        return known
+
+    def _subject(self, incompatibility: Incompatibility) -> tuple[Package, Package] | None:
+        cause = incompatibility.cause
+        if not isinstance(cause, External) or not isinstance(cause.fact, Requires):
+            return None
+        reason = cause.fact
+        parent = next((p for p in incompatibility.terms if self._is_parent(p, reason)), ROOT)
+        name = reason.requirement.name
+        children = [
+            p
+            for p in incompatibility.terms
+            if p not in {parent, ROOT} and self.provider.keys[p].name == name
+        ]
+        return (parent, children[0]) if parent != ROOT and children else None
+
+    def group(self, facts: list[Incompatibility]) -> str:
+        """Return one clause for different requirements of several versions on one project."""
+        subject = self.subject(facts[0])
+        assert subject is not None
+        parent, child = subject
+        parents = admitted = 0
+        for fact in facts:
+            parents |= fact.terms[parent]
+            admitted |= self.provider.universe(child) & ~fact.terms[child]
+        who, what = self.versions(parent, parents), _any_of(self.versions(child, admitted))
+        return f"{who} requires {what} ({len(facts)} requirements, each version its own)"
+
+    def _is_parent(self, package: Package, reason: Requires) -> bool:
+        return package != ROOT and reason.parent.startswith(f"{self.provider.keys[package]} ")
+
+    def _unmatched(self, reason: Requires) -> str:
+        """Return a remark if no existing version matches a requirement."""
+        name = reason.requirement.name
+        candidates = self.provider.finder.candidates(name)
+        if candidates is None:
+            return ""
+        if candidates.missing is not None:
+            unavailable = candidates.missing.unavailable
+            if unavailable.cause == "not-found":
+                return f", but no index has a project {name}"
+            detail = unavailable.detail or unavailable.cause
+            return f", but the page of {name} cannot be read: {detail}"
+        if candidates.matching(reason.requirement):
+            return ""
+        if not len(candidates.universe):
+            return f", but {name} has no files"
+        newest = candidates.universe.newest_first[0]
+        return f", but no version of {name} matches (the newest is {newest})"
+
+    def _obstacle(self, reason: Unusable, versions: str) -> str:
+        match reason.obstacle:
+            case "yanked":
+                return f"{versions} {_were(versions)} yanked{_in_parentheses(reason.detail)}"
+            case "python":
+                return f"{versions} needs Python {reason.detail} (you solve for {self._python()})"
+            case "date":
+                return f"{versions} {_were(versions)} not uploaded before {self._cutoff()}"
+            case "format":
+                return f"{versions} has no allowed files ({reason.detail})"
+            case "early":
+                return f"{versions} is a pre-release (--only-final)"
+            case "hash":
+                which = versions.removeprefix("every version of ")
+                return f"no file of {which} matches the hashes that you gave"
+            case "url":
+                return f"{versions} requires {reason.detail}, a URL that you did not name"
+            case _:
+                return f"{versions} cannot be used ({reason.detail})"
+
+    def _without_wheel(self, text: str, package: Package, versions: Versions) -> str:
+        """Return that no wheel fits, and what the wheels of the newest version are for."""
+        candidates = self.provider.finder.candidates(self.provider.keys[package].name)
+        assert candidates is not None
+        assert candidates.page is not None
+        newest = versions.bit_length() - 1
+        files = candidates.page.files[len(candidates.universe) - newest]
+        wheels = [wheel for file in files if (wheel := wheel_name(file.filename))]
+        is_excluded = any(file.kind == "sdist" for file in files)
+        source = "source distribution"
+        if is_excluded:
+            source = f"allowed {source} (--only-binary)"
+        request = self.provider.finder.request
+        platforms = {*request.target.tags.platforms, "any"}
+        here = [wheel for wheel in wheels if platforms.intersection(wheel.platforms)]
+        if here and not request.universal:
+            pythons = sorted({_python_of(tag) for wheel in here for tag in wheel.pythons})
+            which = _and([".".join(map(str, python)) for python in pythons])
+            python = request.target.variables["python_version"]
+            return f"{text} has no wheel for Python {python}, only for {which}, and no {source}"
+        tags = sorted({"-".join(map(".".join, wheel[3:])) for wheel in wheels})
+        more = f" and {len(tags) - MAX_TAGS} more" if len(tags) > MAX_TAGS else ""
+        which = candidates.universe.text(newest)
+        named = f" ({which} has wheels for {', '.join(tags[:MAX_TAGS])}{more})" if tags else ""
+        return f"{text} has no wheel for this platform and no {source}{named}"
+
+    def _python(self) -> str:
+        request = self.provider.finder.request
+        if request.universal:
+            return request.requires_python or f">={request.target.variables['python_version']}"
+        return request.target.python
+
+    def _cutoff(self) -> str:
+        moment = self.provider.finder.request.exclude_newer or 0.0
+        return datetime.fromtimestamp(moment, UTC).strftime("%Y-%m-%d %H:%M UTC")
+
+    def conclusion(self, incompatibility: Incompatibility) -> str:
+        """Return a learned incompatibility as a clause."""
+        terms = {p: v for p, v in incompatibility.terms.items() if p != ROOT}
+        out = [self.versions(p, v) for p, v in terms.items() if not v & ABSENT]
+        needed = [
+            _any_of(self.versions(p, self.provider.universe(p) & ~v))
+            for p, v in terms.items()
+            if v & ABSENT
+        ]
+        if not needed:
+            together = " together" if len(out) > 1 else ""
+            return f"{_join(out)} cannot be used{together}"
+        what = " or ".join(needed)
+        if not out:
+            return f"{what} is needed"
+        return f"{_join(out)} {'requires' if len(out) == 1 else 'together require'} {what}"
+
+    def listed(self, incompatibility: Incompatibility) -> tuple[str, ...]:
+        """Return the versions that an obstacle affects, newest first."""
+        package, versions = next(iter(incompatibility.terms.items()))
+        universe = self.provider.universe_of(package)
+        return tuple(universe.text(number) for number in universe.members(versions))
+
+    def versions(self, package: Package, versions: Versions, *, bridged: bool = True) -> str:
+        """Return a set of versions of a package as text."""
+        key, universe = self.provider.keys[package], self.provider.universe_of(package)
+        versions &= universe.released
+        ignored = self._unusable.get(key.name, 0) & ~versions if bridged else 0
+        if not versions:
+            return f"a version of {key} that does not exist"
+        if not universe.released & ~(versions | ignored):
+            only = len(universe) == 1
+            return f"{key} {universe.text(1)}" if only else f"every version of {key}"
+        runs = list(_runs(versions, ignored))
+        written = [self._run(package, low, high) for low, high in runs[:MAX_RANGES]]
+        more = f" and {len(runs) - MAX_RANGES} more ranges" if len(runs) > MAX_RANGES else ""
+        return f"{key} {', '.join(written)}{more}"
+
+    def _run(self, package: Package, low: int, high: int) -> str:
+        universe = self.provider.universe_of(package)
+        if low == high:
+            return universe.text(low)
+        if high == len(universe):
+            return f"≥ {universe.text(low)}"
+        if low == 1:
+            return f"≤ {universe.text(high)}"
+        return f"{universe.text(low)} to {universe.text(high)}"
+
+
+def _runs(versions: Versions, ignored: Versions) -> Iterable[tuple[int, int]]:
+    """Yield (lowest, highest) of each version range, newest first, across ignored versions."""
+    while versions:
+        high = versions.bit_length() - 1
+        low = high
+        while (versions | ignored) >> (low - 1) & 1 and low > 1:
+            low -= 1
+        while not versions >> low & 1:
+            low += 1
+        yield low, high
+        versions &= (1 << low) - 1
+
+
+def _any_of(versions: str) -> str:
+    """Return the text for "any of these versions"."""
+    return versions.removeprefix("every version of ")
+
+
+def _join(parts: list[str]) -> str:
+    return " and ".join(parts)
+
+
+def _were(versions: str) -> str:
+    return "were" if any(sign in versions for sign in ("≥", "≤", " to ", ",")) else "was"
+
+
+def _in_parentheses(detail: str) -> str:
+    return f" ({detail})" if detail else ""

@@ -1,0 +1,105 @@
+"""Resolve request: requirements, options and target environment."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Literal
+
+import msgspec
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import PackageSource, Requirement
+
+Resolution = Literal["highest", "lowest", "lowest-direct"]
+RESOLUTIONS: tuple[Resolution, ...] = ("highest", "lowest", "lowest-direct")
+ALL = ":all:"
+
+
+class UserRequirement(msgspec.Struct, frozen=True):
+    """A requirement from the user. Its name is empty for a URL or path without `name @`."""
+
+    requirement: Requirement
+    origin: str = "the command line"
+    """Where the user wrote it, such as "requirements.txt, line 3"."""
+    hashes: tuple[str, ...] = ()
+    """Allowed hashes, as `sha256:…`; empty: any file is allowed."""
+    editable: bool = False
+    only_dependencies: bool = False
+    """What it requires is wanted, but not the project itself."""
+    written: str = ""
+    """Its URL or path as the user wrote it: perhaps relative, or with variables."""
+    config_settings: tuple[str, ...] = ()
+    """`KEY=VALUE`, for its build backend."""
+
+
+class FormatControl(msgspec.Struct, frozen=True):
+    """Allowed file kinds: pip's `--only-binary` and `--no-binary`."""
+
+    no_wheels: frozenset[str] = frozenset()
+    """Normalized names, or ":all:"."""
+    no_sdists: frozenset[str] = frozenset()
+
+    def allows_wheels(self, name: str) -> bool:
+        """Return whether wheels of a project may be used."""
+        return name not in self.no_wheels and (ALL not in self.no_wheels or name in self.no_sdists)
+
+    def allows_sdists(self, name: str) -> bool:
+        """Return whether source distributions of a project may be used."""
+        return name not in self.no_sdists and (ALL not in self.no_sdists or name in self.no_wheels)
+
+
+class ReleaseControl(msgspec.Struct, frozen=True):
+    """Allowed pre-releases: pip's `--all-releases` (or `--pre`) and `--only-final`."""
+
+    every: frozenset[str] = frozenset()
+    """Normalized names, or ":all:": pre-releases are candidates like any other version."""
+    final: frozenset[str] = frozenset()
+    """Normalized names, or ":all:": pre-releases are never candidates."""
+
+    def allows_prereleases(self, name: str) -> bool | None:
+        """Return whether pre-releases of a project are allowed; None: only as a last resort."""
+        for key in (name, ALL):
+            if key in self.every or key in self.final:
+                return key in self.every
+        return None
+
+
+class ResolveRequest(msgspec.Struct, frozen=True):
+    """Everything that determines the solution, besides the facts."""
+
+    requirements: tuple[UserRequirement, ...]
+    target: Target
+    constraints: tuple[UserRequirement, ...] = ()
+    """Limit the versions of projects that something else requires."""
+    overrides: tuple[UserRequirement, ...] = ()
+    """Replace all other requirements on the same project."""
+    sources: tuple[PackageSource, ...] = ()
+    """Where packages come from if they are needed, in place of the indexes."""
+    resolution: Resolution = "highest"
+    releases: ReleaseControl = ReleaseControl()
+    exclude_newer: float | None = None
+    """Seconds since the epoch; files uploaded at or after this time are ignored."""
+    exclude_newer_packages: Mapping[str, float] = msgspec.field(default_factory=dict)
+    """The same for single projects, in place of `exclude_newer`."""
+    formats: FormatControl = FormatControl()
+    prefer_binary: bool = False
+    """Prefer versions with a compatible wheel to newer ones without."""
+    ignore_requires_python: bool = False
+    no_dependencies: bool = False
+    """Pin only what the user requires."""
+    require_hashes: bool = False
+    """Accept only files whose hash the user supplied."""
+    all_files: bool = False
+    """Pins need all files of their version, also those for other environments."""
+    preferences: Mapping[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
+    """Versions to try first, by project name."""
+    universal: bool = False
+    """Resolve for all platforms, and for the target's Python version and later ones."""
+    requires_python: str = ""
+    """With `universal`: the Python versions; empty: the target's X.Y and later."""
+    environments: tuple[str, ...] = ()
+    """With `universal`: markers of the environments to resolve for; empty: all."""
+    required_environments: tuple[str, ...] = ()
+    """With `universal`: markers of environments that need a compatible file of every pin."""

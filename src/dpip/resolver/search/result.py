@@ -1,0 +1,73 @@
+"""Resolve results: pins with their files, or the explanation why there is no solution."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+if TYPE_CHECKING:
+    from dpip.resolver.search.facts import CandidateFile, Dependencies, FactRequest
+    from dpip.resolver.search.report import Explanation
+
+
+class Pin(msgspec.Struct, frozen=True):
+    """The version that was chosen for a project, with its files."""
+
+    name: str
+    version: str
+    file: CandidateFile
+    """The file to install: the most specific compatible wheel, else the source archive."""
+    files: tuple[CandidateFile, ...]
+    """All compatible files, best first; `file` is the first. With `all_files` the others follow."""
+    record: Dependencies
+    """The metadata that was used to resolve."""
+    read_from: CandidateFile
+    """The file that this metadata is from."""
+    extras: tuple[str, ...] = ()
+    """The requested extras that exist."""
+    requires: tuple[str, ...] = ()
+    """Names of the pinned projects that it requires, sorted."""
+    marker: str = ""
+    """The environments that need it; empty: all. Set by universal resolution only."""
+    url: str = ""
+    """The URL of its direct reference, if it has one."""
+    written: str = ""
+    """That URL, or the index of its source, as the user wrote it, if it is known."""
+    editable: bool = False
+    wanted_by: tuple[str, ...] = ()
+    """Names of the projects that require it, and origins of the user's requirements, sorted."""
+    kept_hashes: tuple[str, ...] = ()
+    """Those in an earlier requirements file. They stay even if the index lacks their files now."""
+
+
+class Statistics(msgspec.Struct, frozen=True):
+    """Number of versions tried, and of conflicts."""
+
+    tries: int = 0
+    conflicts: int = 0
+
+
+class Solution(msgspec.Struct, frozen=True):
+    """Pins, sorted by name (and by version if environments differ)."""
+
+    pins: tuple[Pin, ...]
+    statistics: Statistics = Statistics()
+    warnings: tuple[str, ...] = ()
+    environments: tuple[str, ...] = ()
+    """Markers of the parts that were solved separately; empty if there was one part."""
+
+
+class NeedMore(msgspec.Struct, frozen=True):
+    """The solver needs these facts to continue."""
+
+    needed: FactRequest
+
+
+class Impossible(msgspec.Struct, frozen=True):
+    """There is no solution."""
+
+    explanation: Explanation
+
+
+Outcome = Solution | NeedMore | Impossible

@@ -1,0 +1,168 @@
+"""Search for one environment, and the pins of its solution."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.resolver.markers.environment import admits_exactly
+from dpip.resolver.search import direct_requirements, report
+from dpip.resolver.search.facts import FactRequest
+from dpip.resolver.search.prefetch import predict_requests
+from dpip.resolver.search.provider import CandidateFinder, IndexProvider, MissingFacts
+from dpip.resolver.search.result import Impossible, NeedMore, Pin, Solution, Statistics
+from dpip.resolver.solver.pubgrub import NoSolution, Solver
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from dpip.resolver.search.environment import Environment
+    from dpip.resolver.search.facts import Facts
+    from dpip.resolver.search.request import ResolveRequest
+    from dpip.resolver.search.result import Outcome
+    from dpip.resolver.solver.incompatibility import Package, Versions
+
+
+class EnvironmentSearch:
+    """The solver for one environment. It keeps its state between calls of `run`."""
+
+    provider: IndexProvider
+    solver: Solver
+
+    def __init__(self, request: ResolveRequest, environment: Environment, facts: Facts) -> None:
+        self._request, self._environment, self._facts = request, environment, facts
+        self._wanted: list[str] = []
+        """Projects with a source that the search has met."""
+        self._is_started = False
+        self.decided: Mapping[Package, Versions] = {}
+
+    def run(self) -> Outcome:
+        """Continue until there is a solution, a proof that there is none, or a missing fact.
+
+        Raises Forked if the environment must be split.
+        """
+        while not self.decided:
+            if not self._is_started and (unread := self._start()):
+                return NeedMore(unread)
+            try:
+                self.decided = self.solver.run()
+            except MissingFacts as missing:
+                met = list(filter(self.provider.finder.has_unread_source, missing.projects))
+                if not met:
+                    return NeedMore(predict_requests(self.provider, self.solver, missing))
+                self._wanted += met
+                self._is_started = False
+            except NoSolution as error:
+                return Impossible(report.explain(error.proof, self.provider))
+        statistics = Statistics(self.solver.tries, self.solver.conflicts)
+        found = tuple(pins(self.provider, self.decided))
+        references = self.provider.finder.direct_references
+        virtual = {name for name, direct in references.items() if direct.only_dependencies}
+        installed = tuple(pin for pin in found if pin.name not in virtual)
+        return Solution(installed, statistics, warnings(self.provider, self.decided, found))
+
+    def _start(self) -> FactRequest | None:
+        """Make a new solver, or return the direct references that must be read first."""
+        environment, facts = self._environment, self._facts
+        found = direct_requirements.gather(self._request, environment, facts, self._wanted)
+        if isinstance(found, FactRequest):
+            return found
+        request = direct_requirements.with_names(self._request, facts)
+        self.provider = IndexProvider(CandidateFinder(request, environment, facts, found))
+        self.solver = Solver(self.provider)
+        self._is_started = True
+        return None
+
+
+class DependencyGraph:
+    """Which projects of a solution require which others, by name."""
+
+    def __init__(self, provider: IndexProvider, decided: Mapping[Package, Versions]) -> None:
+        self.extras: dict[str, set[str]] = {}
+        self.requires: dict[str, set[str]] = {}
+        self.required_by: dict[str, set[str]] = {}
+        for package, version in decided.items():
+            key = provider.keys[package]
+            if key.extra:
+                self.extras.setdefault(key.name, set()).add(key.extra)
+            for reason in provider.requirements(package, version):
+                name = reason.requirement.name
+                self.required_by.setdefault(name, set()).add(key.name or reason.origin)
+                self.requires.setdefault(key.name, set()).add(name)
+
+
+def pins(provider: IndexProvider, decided: Mapping[Package, Versions]) -> list[Pin]:
+    """Return the pins of a solution, sorted by name."""
+    graph = DependencyGraph(provider, decided)
+    return [
+        _pin(provider, package, version, graph)
+        for package, version in sorted(decided.items(), key=lambda each: provider.keys[each[0]])
+        if package and not provider.keys[package].extra
+    ]
+
+
+def warnings(
+    provider: IndexProvider, decided: Mapping[Package, Versions], found: Sequence[Pin]
+) -> tuple[str, ...]:
+    """Return warnings about a solution: missing extras, yanked versions, what pip will refuse."""
+    provided = {pin.name: pin.record.extras for pin in found}
+    keys = [provider.keys[package] for package in decided]
+    messages = [
+        f"{key.name} has no extra {key.extra!r}"
+        for key in keys
+        if key.extra and key.extra not in provided[key.name]
+    ]
+    for pin in found:
+        if pin.file.yanked is not None:
+            reason = f": {pin.file.yanked}" if pin.file.yanked else ""
+            messages.append(f"{pin.name} {pin.version} was yanked{reason}")
+        messages += [
+            f"{pin.name} {pin.version} has an invalid requirement, so pip rejects it: {repaired}"
+            for repaired in pin.record.repaired[:1]
+        ]
+    if not provider.finder.request.ignore_requires_python:
+        messages += _refused_by_pip(provider.finder.request.target.python, found)
+    return tuple(sorted(messages))
+
+
+def _refused_by_pip(python: str, found: Sequence[Pin]) -> Iterator[str]:
+    """Yield a warning for each pin with an upper bound on Python, which only pip respects."""
+    for pin in found:
+        for bounds in (pin.file.requires_python, pin.record.requires_python):
+            if not admits_exactly(python, bounds):
+                yield (
+                    f"{pin.name} {pin.version} requires Python {bounds}: pip will refuse to "
+                    f"install it on {python} without --ignore-requires-python"
+                )
+                break
+
+
+def _pin(
+    provider: IndexProvider,
+    package: Package,
+    version: Versions,
+    graph: DependencyGraph,
+) -> Pin:
+    name = provider.keys[package].name
+    candidates = provider.finder.candidates(name)
+    assert candidates is not None
+    record, read_from = candidates.chosen(version)
+    files = candidates.installable(version.bit_length() - 1)
+    if provider.finder.request.all_files:
+        files += candidates.files_for_others(version.bit_length() - 1)
+    direct = provider.finder.direct_references.get(name)
+    source = provider.finder.gathered.indexes.get(name)
+    written = (source.written or source.index) if source else ""
+    return Pin(
+        name,
+        candidates.universe.text(version.bit_length() - 1),
+        files[0],
+        files,
+        record,
+        read_from,
+        tuple(sorted(set(graph.extras.get(name, ())) & set(record.extras))),
+        tuple(sorted(graph.requires.get(name, set()) - {name})),
+        url="" if direct is None else direct.url,
+        written=written if direct is None else direct.written,
+        editable=direct is not None and direct.editable,
+        wanted_by=tuple(sorted(graph.required_by.get(name, ()))),
+    )

@@ -1,0 +1,38 @@
+"""Selects among the sources of packages: by name, and by extra."""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator
+
+    from dpip.resolver.markers.algebra import Marker
+    from dpip.resolver.search.facts import PackageSource
+
+
+def sources_of(name: str, sources: Iterable[PackageSource]) -> list[PackageSource]:
+    """Return the sources that are for a package."""
+    return [each for each in sources if fnmatchcase(name, each.name)]
+
+
+def for_extras(
+    sources: Iterable[PackageSource], extras: Collection[str]
+) -> Iterator[PackageSource]:
+    """Yield the sources that apply with some extras, with markers that name no extra."""
+    for source in sources:
+        if "extra" not in source.marker:
+            yield source
+            continue
+        # Imported on demand: most resolves are for one environment, and need no algebra.
+        from dpip.resolver.markers import algebra  # noqa: PLC0415 - rarely needed
+
+        written = algebra.from_text(source.marker)
+        meaning: Marker = algebra.FALSE
+        for extra in extras or ("",):
+            meaning = algebra.or_(meaning, algebra.given_extra(written, extra))
+        if algebra.is_possible(meaning):
+            yield replace(source, marker=algebra.text(meaning))

@@ -1,0 +1,301 @@
+"""Universal resolution: one solution for all environments.
+
+An `EnvironmentSet` is described by a marker. Within a set, a requirement counts if its marker
+can be true anywhere in the set, so one version must suit every environment. Where that is
+impossible the set is split ("forked"), and the parts are solved one after the other:
+
+* one version's requirements on the same project differ, under different markers;
+* a requirement applies to newer Pythons only, and may lead to packages that need them;
+* a version needs a newer Python than the oldest of the set, and the set has newer ones;
+* a version has no file for one of the required environments.
+
+The parts never overlap and together cover the whole set, so every environment has exactly one
+solution. Later parts prefer the versions of earlier ones. At the end, the marker of each pin is
+computed from the requirements that lead to it.
+
+Splits depend only on the requirements and their order, so that a second run makes the same ones.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import lru_cache, reduce
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+from packaging.version import Version
+
+from dpip.resolver.markers import algebra, wheel_tags
+from dpip.resolver.markers.algebra import FALSE, PYTHON, TRUE, Cut, and_, and_not, or_
+from dpip.resolver.markers.environment import lower_bounds
+from dpip.resolver.names import wheel_name
+from dpip.resolver.search.environment import Forked
+from dpip.resolver.search.result import Impossible, NeedMore, Pin, Solution, Statistics
+from dpip.resolver.search.single import EnvironmentSearch
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from dpip.resolver.markers.algebra import Marker
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.search.facts import CandidateFile, Facts, Requirement
+    from dpip.resolver.search.request import ResolveRequest
+    from dpip.resolver.search.result import Outcome
+
+
+@dataclass(frozen=True, slots=True)
+class UniversalTarget:
+    """The target that all parts of a universal request share."""
+
+    marker: Marker
+    preferred: Target
+    """Metadata is read from the wheels for this environment if there is a choice."""
+    required: tuple[Marker, ...]
+    """Environments for which every version must have a compatible file."""
+
+
+OTHER_PLATFORM = 1 << 30
+"""Rank of wheels for other platforms: after those that fit the target, before source archives."""
+
+
+class EnvironmentSet:
+    """All environments in which a marker is true. Implements `Environment` for the solver."""
+
+    def __init__(self, target: UniversalTarget, marker: Marker) -> None:
+        self.target = target
+        self.marker = marker
+        lowest, _ = algebra.python_bounds(marker)
+        self.oldest = lowest or Cut(Version("0"), after=False)
+        self._active: dict[tuple[str, str], bool] = {}
+
+    def matches(self, marker: str, extra: str = "") -> bool:
+        """Return whether a marker can be true in any of the environments."""
+        if not marker:
+            return True
+        key = marker, extra
+        found = self._active.get(key)
+        if found is None:
+            meaning = algebra.given_extra(algebra.from_text(marker), extra)
+            found = self._active[key] = not algebra.is_disjoint(self.marker, meaning)
+        return found
+
+    def admits_python(self, requires_python: str) -> bool:
+        """Return whether a Requires-Python admits the oldest Python of the set."""
+        return all(needed <= self.oldest for needed in _lowest(requires_python))
+
+    def rank(self, filename: str) -> int | None:
+        """Rank any wheel that some Python of the target can use, those for this platform first.
+
+        Every part then reads metadata from the same files as a search for one environment.
+        """
+        wheel = wheel_name(filename)
+        if wheel is None or algebra.is_disjoint(wheel_tags.pythons(wheel), self.target.marker):
+            return None
+        rank = self.target.preferred.rank(filename)
+        return OTHER_PLATFORM if rank is None else rank
+
+    def forks(self, requirements: Iterable[tuple[Requirement, str]]) -> tuple[EnvironmentSet, ...]:
+        """Split if requirements on one project differ, or one applies to newer Pythons only.
+
+        Each requirement comes with the extra that requires it. Returns () if no split is needed.
+        """
+        groups: dict[str, dict[Marker, set[tuple[str, str]]]] = {}
+        for each, extra in requirements:
+            meaning = algebra.given_extra(algebra.from_text(each.marker), extra)
+            group = groups.setdefault(each.name, {})
+            group.setdefault(and_(meaning, self.marker), set()).add((each.specifier, each.url))
+        parts = [self.marker]
+        for group in groups.values():
+            disagree = len(group) > 1 and len(set.union(*group.values())) > 1
+            for meaning in group:
+                if disagree or self._is_newer(meaning):
+                    parts = [piece for part in parts for piece in _cut(part, meaning)]
+        return self._parts(parts)
+
+    def _is_newer(self, meaning: Marker) -> bool:
+        """Return whether a marker excludes the oldest Pythons of the set."""
+        lowest, _ = algebra.python_bounds(meaning)
+        return lowest is not None and lowest > self.oldest
+
+    def python_forks(self, requires_python: str) -> tuple[EnvironmentSet, ...]:
+        """Split at the Python that a version needs, if the set has both older and newer ones."""
+        bounds = _lowest(requires_python)
+        if not bounds:
+            return ()
+        return self._parts(_cut(self.marker, algebra.between(PYTHON, max(bounds), None)))
+
+    def platform_forks(self, files: Sequence[CandidateFile]) -> tuple[EnvironmentSet, ...] | None:
+        """Return () if the files cover the required ones, else the parts; None if none fit."""
+        if any(file.kind == "sdist" for file in files):
+            return ()
+        covered: Marker = FALSE
+        for file in files:
+            wheel = wheel_name(file.filename)
+            covered = or_(covered, TRUE if wheel is None else wheel_tags.platforms(wheel))
+        for required in self.target.required:
+            here = and_(self.marker, required)
+            if algebra.is_possible(here) and algebra.is_disjoint(covered, here):
+                # The part with more candidates goes first: later parts prefer its versions.
+                return self._parts(_cut(self.marker, required)[::-1]) or None
+        return ()
+
+    def _parts(self, parts: Sequence[Marker]) -> tuple[EnvironmentSet, ...]:
+        return tuple(EnvironmentSet(self.target, part) for part in parts) if len(parts) > 1 else ()
+
+
+@lru_cache(maxsize=4096)
+def _lowest(requires_python: str) -> tuple[Cut, ...]:
+    """Return the lower bounds of a Requires-Python as cuts between versions."""
+    return tuple(
+        Cut(Version(clause.version), after=clause.operator == ">")
+        for clause in lower_bounds(requires_python)
+        if clause.operator in {">=", ">"}
+    )
+
+
+def _cut(part: Marker, at: Marker) -> list[Marker]:
+    pieces = (and_(part, at), and_not(part, at))
+    return [piece for piece in pieces if algebra.is_possible(piece)]
+
+
+def requested_environments(request: ResolveRequest) -> EnvironmentSet:
+    """Return the environments of a universal request: its Python versions on any platform."""
+    python = request.requires_python or f">={request.target.variables['python_version']}"
+    marker: Marker = TRUE
+    for clause in python.split(","):
+        operator = clause.strip().rstrip("0123456789.*abrc")
+        version = clause.strip()[len(operator) :].strip()
+        marker = and_(marker, algebra.from_text(f"{PYTHON} {operator.strip()} '{version}'"))
+    required = tuple(algebra.from_text(each) for each in request.required_environments)
+    return EnvironmentSet(UniversalTarget(marker, request.target, required), marker)
+
+
+def _split_by_urls(environments: EnvironmentSet, request: ResolveRequest) -> list[EnvironmentSet]:
+    """Split by the markers of direct references: elsewhere the project comes from the index."""
+    parts = [environments.marker]
+    for given in (*request.requirements, *request.constraints, *request.overrides):
+        if given.requirement.url and given.requirement.marker:
+            meaning = algebra.from_text(given.requirement.marker)
+            parts = [piece for part in parts for piece in _cut(part, meaning)]
+    return [EnvironmentSet(environments.target, part) for part in parts]
+
+
+class UniversalSearch:
+    """Solves the parts of a universal request in turn, keeping its state between runs."""
+
+    def __init__(self, request: ResolveRequest, facts: Facts) -> None:
+        self.request, self.facts = request, facts
+        self.environments = requested_environments(request)
+        everywhere = self.environments
+        limits = [and_(everywhere.marker, algebra.from_text(each)) for each in request.environments]
+        if limits:
+            marker = reduce(or_, limits)
+            everywhere = EnvironmentSet(everywhere.target, marker)
+        self.waiting = _split_by_urls(everywhere, request)
+        self.solved: list[tuple[EnvironmentSet, list[Pin], dict[tuple[str, str], Marker]]] = []
+        self.statistics = Statistics()
+        self.warnings: set[str] = set()
+        self._search: EnvironmentSearch | None = None
+
+    def run(self) -> Outcome:
+        """Continue until all parts are solved, one is impossible, or a fact is missing."""
+        while self.waiting:
+            environments = self.waiting[0]
+            try:
+                if self._search is None:
+                    request = replace(self.request, preferences=self._preferences())
+                    self._search = EnvironmentSearch(request, environments, self.facts)
+                outcome = self._search.run()
+            except Forked as fork:
+                self._search = None
+                self.waiting[:1] = [part for part in fork.parts if isinstance(part, EnvironmentSet)]
+                continue
+            if isinstance(outcome, NeedMore):
+                return outcome
+            if isinstance(outcome, Impossible):
+                return self._add_environment(outcome, environments)
+            self._finish_part(environments, self._search, outcome)
+        return self._merge()
+
+    def _preferences(self) -> dict[str, tuple[str, ...]]:
+        found: dict[str, tuple[str, ...]] = dict(self.request.preferences)
+        for _, pins, _ in self.solved:
+            for pin in pins:
+                found[pin.name] = (*found.get(pin.name, ()), pin.version)
+        return found
+
+    def _finish_part(
+        self, environments: EnvironmentSet, search: EnvironmentSearch, outcome: Solution
+    ) -> None:
+        self.solved.append((environments, list(outcome.pins), pin_markers(search, environments)))
+        self.statistics = Statistics(
+            self.statistics.tries + outcome.statistics.tries,
+            self.statistics.conflicts + outcome.statistics.conflicts,
+        )
+        self.warnings.update(outcome.warnings)
+        del self.waiting[0]
+        self._search = None
+
+    def _add_environment(self, outcome: Impossible, environments: EnvironmentSet) -> Impossible:
+        where = algebra.text(environments.marker, self.environments.marker)
+        return Impossible(replace(outcome.explanation, environment=where)) if where else outcome
+
+    def _merge(self) -> Solution:
+        found: dict[tuple[str, str, str], tuple[Pin, Marker]] = {}
+        for _, pins, needed in self.solved:
+            for pin in pins:
+                where = needed.get((pin.name, pin.version), FALSE)
+                if algebra.is_possible(where):
+                    key = pin.name, pin.version, pin.url or pin.file.index
+                    before = found.get(key)
+                    found[key] = _merge_pin(before, pin, where)
+        everywhere = self.environments.marker
+        ordered = sorted(found.values(), key=lambda each: (each[0].name, Version(each[0].version)))
+        texts = [algebra.text(part.marker, everywhere) for part, _, _ in self.solved]
+        return Solution(
+            tuple(replace(pin, marker=algebra.text(where, everywhere)) for pin, where in ordered),
+            self.statistics,
+            tuple(sorted(self.warnings)),
+            tuple(texts) if any(texts) else (),
+        )
+
+
+def _merge_pin(before: tuple[Pin, Marker] | None, pin: Pin, where: Marker) -> tuple[Pin, Marker]:
+    if before is None:
+        return pin, where
+    other, elsewhere = before
+    files = (*other.files, *(file for file in pin.files if file not in other.files))
+    joined = replace(
+        other,
+        files=files,
+        extras=tuple(sorted({*other.extras, *pin.extras})),
+        requires=tuple(sorted({*other.requires, *pin.requires})),
+        wanted_by=tuple(sorted({*other.wanted_by, *pin.wanted_by})),
+    )
+    return joined, or_(elsewhere, where)
+
+
+def pin_markers(
+    search: EnvironmentSearch, environments: EnvironmentSet
+) -> dict[tuple[str, str], Marker]:
+    """Return the marker under which each pin of a solution is needed.
+
+    A package is needed where a needed package requires it: follow the requirements from the
+    root until no marker grows.
+    """
+    provider, decided = search.provider, search.decided
+    needed: dict[int, Marker] = dict.fromkeys(decided, FALSE)
+    needed[0] = environments.marker
+    queue = [0]
+    while queue:
+        package = queue.pop()
+        for edge, marker in provider.links(package, decided[package]):
+            wider = or_(needed[edge], and_(needed[package], marker))
+            if wider is not needed[edge]:
+                needed[edge] = wider
+                queue.append(edge)
+    return {
+        (key.name, provider.universe_of(package).text(decided[package].bit_length() - 1)): where
+        for package, where in needed.items()
+        if package and not (key := provider.keys[package]).extra
+    }

@@ -1,0 +1,226 @@
+"""Reads what a project needs from indexes, for commands that never run its code.
+
+What lies in the project is not asked of an index: a local folder or wheel is replaced by its
+dependencies, and its name is excluded. No URL is opened. Variables may be secrets, so they are not
+expanded.
+"""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+from packaging.specifiers import SpecifierSet
+
+from dpip.base.errors import DpipError, UsageError
+from dpip.resolver.formats import pyproject, requirements_txt
+from dpip.resolver.locations import file_url, path_of, without_password
+from dpip.resolver.markers import algebra
+from dpip.resolver.metadata import core_metadata, records
+from dpip.resolver.metadata.isolated_build import BuildSystem
+from dpip.resolver.metadata.local_archives import wheel_metadata
+from dpip.resolver.names import file_version, wheel_name
+from dpip.resolver.project.reader import (
+    ProjectReader,
+    dependencies_of,
+    folder_of,
+    is_project,
+    is_script,
+)
+from dpip.resolver.project.setuptools_files import DynamicProject
+from dpip.resolver.project.workspace import ProjectFolder
+from dpip.resolver.search.request import UserRequirement
+from dpip.resolver.search.sources import sources_of
+from dpip.simple.archive_metadata import read_source
+
+if TYPE_CHECKING:
+    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.resolver.markers.environment import Target
+    from dpip.resolver.project.files import ProjectFiles
+    from dpip.resolver.search.facts import Requirement
+
+MAX_PARTS = 200
+"""With more extras and groups than this, they are not also read one by one."""
+MAX_WHEELS = 10_000
+"""Number of files that are looked at in a folder of --find-links."""
+HOOK_REQUIRES = {
+    "hatchling": ("editables",),
+    "mesonpy": ("ninja", "patchelf; sys_platform == 'linux'"),
+    "scikit_build_core": ("cmake", "ninja"),
+    "setuptools": ("wheel",),
+}
+"""What the hooks of build backends may require, besides `[build-system] requires`."""
+
+
+def read_everything(
+    path: Path, files: ProjectFiles, target: Target | None
+) -> list[tuple[Inputs, list[Path]]]:
+    """Return what a file requires of indexes, and the local projects that an install builds.
+
+    The first element has all extras and groups of a project. One for each of them follows, because
+    they may exclude each other. Without a target, all environments count. Errors of single lines
+    are in `Inputs.problems`; others raise UsageError.
+    """
+    parts: list[tuple[list[str], list[str]]] = [([], [])]
+    if is_project(path):
+        project = ProjectFolder(path.parent, files)
+        extras = [extra for extra in dependencies_of(project)[1] if extra]
+        groups = pyproject.group_names(project.document)
+        parts = [(extras, groups)]
+        parts += [([each], []) for each in extras]
+        parts += [([], [each]) for each in groups]
+        parts = parts if len(parts) <= MAX_PARTS else parts[:1]
+    # The files in requirements/ are installed from the folder above.
+    directory = path.absolute().parents[path.absolute().parent.name == "requirements"]
+    found = []
+    for extras, groups in parts:
+        reader = ProjectReader(files, directory, {}, keep_going=True)
+        if is_project(path):
+            reader.add_project(str(path), extras, may_build=False)
+        elif is_script(path):
+            reader.add_script(str(path))
+        else:
+            reader.add_requirements_file(str(path))
+        for group in groups:
+            reader.add_group(str(path.with_name(pyproject.PROJECT_FILE)), group)
+        inputs = reader.finish()
+        found.append((inputs, _LocalPackages(reader, directory, target).replace()))
+    return found
+
+
+def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
+    """Return what building a project requires, as far as its pyproject.toml tells.
+
+    Raises BadMetadata and InvalidRequirement.
+    """
+    try:
+        system = BuildSystem.of(tomllib.loads(text), where)
+    except ValueError as error:
+        raise UsageError(f"{where} is not valid TOML: {error}") from None
+    backend = re.split(r"[.:]", system.backend)[0]
+    lines = (*system.requires, *HOOK_REQUIRES.get(backend, ()))
+    given = (
+        requirements_txt.parse_requirement(line, working_directory=".", origin=where)
+        for line in lines
+    )
+    return tuple(each for each in given if not each.requirement.url)
+
+
+def archive_build_requires(path: Path, filename: str) -> tuple[UserRequirement, ...]:
+    """Return what building the source archive at `path` requires. Raises DpipError."""
+    found = read_source(path, (pyproject.PROJECT_FILE,)).get(pyproject.PROJECT_FILE, b"")
+    return build_requires(found.decode("utf-8", "replace"), filename)
+
+
+class _LocalPackages:
+    """Takes the requirements that are not for an index out of what a reader has found."""
+
+    def __init__(self, reader: ProjectReader, directory: Path, target: Target | None) -> None:
+        self.reader, self.inputs, self.target = reader, reader.inputs, target
+        self.seen: set[tuple[str, tuple[str, ...]]] = set()
+        self.folders: dict[Path, None] = {}
+        # As in pip, a folder is looked for beside the file first. The reader has done that.
+        named = map(Path, self.inputs.find_links)
+        places = [each if each.is_dir() else directory / each for each in named]
+        self.wheels = [
+            wheel for place in places for wheel in islice(place.glob("*.whl"), MAX_WHEELS)
+        ]
+
+    def replace(self) -> list[Path]:
+        """Leave only the requirements for indexes, and return the folders of local projects."""
+        inputs, kept = self.inputs, []
+        unknown = "the URL of its index has a variable"
+        inputs.sources = [
+            replace(each, index="", problem=unknown)
+            if "${" in each.index.rpartition("@")[2]
+            else each
+            for each in inputs.sources
+        ]
+        for given in inputs.requirements:  # grows meanwhile
+            try:
+                if not self._take(given):
+                    kept.append(given)
+            except DpipError as error:
+                inputs.problems.append(error.message)
+                if isinstance(error, DynamicProject):
+                    inputs.dynamic.append(error.message)
+        direct = [
+            each.name for each in inputs.sources if not each.index and self._applies(each.marker)
+        ]
+        inputs.excluded = sorted({*inputs.excluded, *direct} - {""})
+        inputs.sources = [each for each in inputs.sources if each.index]
+        inputs.requirements = kept
+        # The resolver would open their URLs.
+        for listed in (inputs.constraints, inputs.overrides):
+            listed[:] = (each for each in listed if not each.requirement.url)
+        return list(self.folders)
+
+    def _applies(self, marker: str) -> bool:
+        return self.target is None or self.target.matches(marker)
+
+    def _take(self, given: UserRequirement) -> bool:
+        """Follow a requirement if it is not for an index, and return whether that is so."""
+        wanted, inputs = given.requirement, self.inputs
+        if not self._applies(wanted.marker):
+            return bool(wanted.url)
+        limits = (each for each in (*inputs.overrides, *inputs.constraints) if each.requirement.url)
+        given = next((each for each in limits if each.requirement.name == wanted.name), given)
+        url = given.requirement.url
+        sources = (
+            each for each in sources_of(wanted.name, inputs.sources) if self._applies(each.marker)
+        )
+        source = None if url else next(sources, None)
+        if source is not None and source.problem:
+            inputs.not_on_index.append(f"{source.origin}: {wanted.name}: {source.problem}")
+            return True
+        url = url or (source.url if source else self._take_wheel(wanted))
+        if not url:
+            return False
+        inputs.excluded.append(wanted.name)
+        if (url, wanted.extras) not in self.seen:
+            self.seen.add((url, wanted.extras))
+            self._follow(url, given.written or url, replace(given, requirement=wanted))
+        return True
+
+    def _follow(self, url: str, written: str, given: UserRequirement) -> None:
+        if folder := folder_of(url):
+            self.folders[folder] = None
+            self.reader.add_dependencies(folder, given.requirement.extras)
+        elif url.startswith("file:") and wheel_name(path_of(url).name) and path_of(url).is_file():
+            self._add_wheel(path_of(url), given)
+        else:
+            self.inputs.not_on_index.append(f"{without_password(written)} is not from an index")
+
+    def _take_wheel(self, wanted: Requirement) -> str:
+        """Return the URL of the newest wheel in --find-links that meets a requirement, or ""."""
+        fitting = [
+            (version, wheel)
+            for wheel in self.wheels
+            if (version := file_version(wheel.name, wanted.name))
+            and SpecifierSet(wanted.specifier).contains(version, prereleases=True)
+            and (self.target is None or self.target.rank(wheel.name) is not None)
+        ]
+        if not fitting:
+            return ""
+        version, wheel = max(fitting)
+        self.inputs.linked.append((wanted, str(version)))
+        return file_url(wheel)
+
+    def _add_wheel(self, path: Path, given: UserRequirement) -> None:
+        found = records.from_metadata(
+            core_metadata.parse(wheel_metadata(path, path.name), path.name), path.name
+        )
+        self.inputs.excluded.append(found.name)
+        for each in found.requires:
+            meanings = {
+                algebra.given_extra(algebra.from_text(each.marker), extra)
+                for extra in ("", *given.requirement.extras)
+            }
+            self.inputs.requirements += [
+                UserRequirement(replace(each, marker=marker), given.origin)
+                for marker in sorted(map(algebra.text, filter(algebra.is_possible, meanings)))
+            ]

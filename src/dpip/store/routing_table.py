@@ -1,0 +1,96 @@
+"""The routing table of a home, for the running node and for other processes.
+
+`dpip resolve` and `dpip install` read it, so databases are imported only if the home has them.
+"""
+
+from __future__ import annotations
+
+import threading
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.home import Home
+from dpip.settings import parse_duration
+from dpip.simple.routing import DEFAULT_SOURCE, Routes
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+    from pathlib import Path
+
+    from dpip.settings import Settings
+    from dpip.store.state import State
+
+
+class RoutesUnreadable(DpipError):
+    """The routing table cannot be read, so nobody knows which names are private."""
+
+    slug = "routes-unreadable"
+    exit_code = 3
+    default_hint = "restart the node"
+
+
+class RoutingTable:
+    """The routing table of a running node, in memory. Safe to use from any thread.
+
+    Whoever changes routes, uploads or the team's rules calls `reload`. `use` gets the rows, and
+    returns the new routes. Raises the errors of `State`.
+    """
+
+    def __init__(self, state: State, use: Callable[[Mapping[str, str]], Routes]) -> None:
+        self._state = state
+        self._use = use
+        self._lock = threading.Lock()
+        self._routes = use(state.routing_table())
+        self._error = ""
+
+    def __call__(self) -> Routes:
+        """Return the current routes. Raises RoutesUnreadable."""
+        if self._error:
+            self.reload()
+        if error := self._error:
+            raise RoutesUnreadable(f"the routing table cannot be read: {error}")
+        return self._routes
+
+    def reload(self) -> None:
+        """Read the table again. Until that succeeds, the old one is not used: it may lack names."""
+        with self._lock:
+            try:
+                self._routes, self._error = self._use(self._state.routing_table()), ""
+            except Exception as error:  # noqa: BLE001 - no error may expose private names
+                self._error = str(error) or type(error).__name__
+
+
+def routes_at(home: Path) -> Routes:
+    """Return the routes of a home, which may be empty. Raises the errors of `State`."""
+    if not Home(home).has_state():
+        return Routes()
+    from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed
+
+    with closing(State(home)) as state:
+        return Routes.from_patterns(state.routing_table())
+
+
+def has_rules(home: Path) -> bool:
+    """Return whether a home has routes, private packages or a mirror's rules.
+
+    Package tools must not bypass the node then. Raises the errors of `State`.
+    """
+    return Home(home).mirror_config.is_file() or routes_at(home).sources != {DEFAULT_SOURCE}
+
+
+def is_guarded(settings: Settings) -> bool:
+    """Return whether a home has a cooldown, OSV feeds, blocks or a team; they need a node."""
+    if parse_duration(settings.cooldown) or settings.osv_feeds or settings.team:
+        return True
+    if not Home(settings.home).has_state():
+        return False
+    from dpip.store.state import State  # noqa: PLC0415 - slow, rarely needed
+
+    with closing(State(settings.home)) as state:
+        if not state.has_rulings():
+            return False
+        from dpip.features.guard.policy import GuardPolicy  # noqa: PLC0415 - slow, rarely needed
+
+        with closing(GuardPolicy(settings, state)) as policy:
+            return policy.has_rules

@@ -1,0 +1,121 @@
+"""What the client of the command line and the one of nodes must do alike."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from tests.base.http.certificates import authority, over_tls
+from tests.simple.fixture_index import FixtureIndex, IndexHandler, wheel
+
+from dpip.base.errors import DpipError
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.credentials import Credentials, basic
+from dpip.base.http.transport import Transport, get
+from dpip.simple.client.index_client import IndexClient
+
+Ask = Callable[[str, str, ConnectionSettings], bytes]
+
+
+def ask(index_url: str, url: str, settings: ConnectionSettings) -> bytes:
+    transport = Transport([index_url], settings, attempts=1)
+    try:
+        return get(transport, url, {}, 10**6)
+    finally:
+        transport.close()
+
+
+def ask_async(index_url: str, url: str, settings: ConnectionSettings) -> bytes:
+    async def main() -> bytes:
+        upstream = IndexClient(index_url, settings)
+        try:
+            return await upstream.read(url, 10**6)
+        finally:
+            await upstream.aclose()
+
+    return asyncio.run(main())
+
+
+both = pytest.mark.parametrize("ask", [ask, ask_async])
+
+
+@pytest.fixture
+def refusing_proxy() -> Iterator[str]:
+    class Handler(BaseHTTPRequestHandler):
+        def do_CONNECT(self) -> None:
+            self.send_error(407)
+
+        def log_message(self, *_: Any) -> None:
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.02,))
+        thread.start()
+        yield f"http://user:s3cret@127.0.0.1:{server.server_port}"
+        server.shutdown()
+        thread.join()
+
+
+@both
+def test_no_message_holds_the_password_of_a_proxy(ask: Ask, refusing_proxy: str) -> None:
+    url = "https://me:hidden@index.invalid/simple/"
+    with pytest.raises(DpipError, match="407") as caught:
+        ask(url, url, ConnectionSettings(https_proxy=refusing_proxy))
+    told = str(caught.value.as_dict())
+    assert "s3cret" not in told
+    assert "hidden" not in told
+
+
+class Redirecting(FixtureIndex):
+    """Sends whoever asks for a file to the same server under another name."""
+
+    def handler(self) -> type[IndexHandler]:
+        class Handler(IndexHandler):
+            def answer(self) -> None:
+                if self.headers["Host"].startswith("localhost"):
+                    return super().answer()
+                there = f"https://localhost:{self.server.server_port}{self.path}"  # type: ignore[attr-defined]
+                return self.send(302, "text/plain", b"", {"Location": there})
+
+        return Handler
+
+
+@pytest.mark.process
+@both
+def test_a_redirect_is_not_trusted_because_its_sender_is(ask: Ask, tmp_path: Path) -> None:
+    index = Redirecting()
+    index.add("demo", demo := wheel("demo", "1.0"))
+    with over_tls(index, authority(tmp_path).certify("server")) as url:
+        file = url.replace("simple/", f"packages/{demo.filename}")
+        with pytest.raises(DpipError, match="certificate"):
+            ask(url, file, ConnectionSettings(trusted_hosts=("127.0.0.1",)))
+        trusted = ConnectionSettings(trusted_hosts=("127.0.0.1", "localhost"))
+        assert ask(url, file, trusted) == demo.content
+
+
+@both
+def test_the_keyring_is_asked_where_an_index_wants_a_password(
+    ask: Ask, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    login = SimpleNamespace(username="joe", password="word")
+    keyring = SimpleNamespace(get_credential=lambda _service, _user: login)
+    monkeypatch.setitem(sys.modules, "keyring", keyring)
+    with FixtureIndex() as index:
+        index.add("demo", demo := wheel("demo", "1.0"))
+        index.switches.credentials = ("joe", "word")
+        url = f"{index.origin}/packages/{demo.filename}"
+        assert ask(f"{index.origin}/simple/", url, ConnectionSettings()) == demo.content
+
+
+def test_a_password_stays_on_its_host_and_on_https() -> None:
+    found = Credentials(["https://me:pw@h.example/simple/"], {"NETRC": "none"}).find
+    assert found("https://h.example/files/a.whl") == basic("me", "pw")
+    for url in ("http://h.example/a", "https://h.example:8443/a", "https://x.example/a"):
+        assert found(url) is None

@@ -1,0 +1,132 @@
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+import pytest
+
+from dpip.base.config_lines import add
+from dpip.base.http import pip_config
+from dpip.base.http.pip_config import (
+    PipMissing,
+    PipSettings,
+    ask_pip,
+    environment_python,
+    extra_index_urls,
+    pip_indexes,
+)
+
+pytestmark = pytest.mark.process
+
+PYTHON = Path(sys.executable)
+OWN = "http://127.0.0.1:4747"
+
+
+def with_config(tmp_path: Path, text: str, **changes: str) -> dict[str, str]:
+    """Return an environment whose pip reads this configuration file."""
+    path = tmp_path / "pip.conf"
+    path.write_text(text)
+    return {**os.environ, "PIP_CONFIG_FILE": str(path), "VIRTUAL_ENV": sys.prefix, **changes}
+
+
+def test_settings_of_pip_by_section(tmp_path: Path) -> None:
+    environ = with_config(
+        tmp_path,
+        "[global]\nindex-url = http://a.invalid/simple\n[install]\nfind-links =\n  /one\n  /two\n",
+        PIP_EXTRA_INDEX_URL="http://user:secret@b.invalid/",
+    )
+    settings = ask_pip(PYTHON, environ)
+    assert settings.values["global"]["index-url"] == "http://a.invalid/simple"
+    assert settings.values["install"]["find-links"].split() == ["/one", "/two"]
+    assert settings.values[":env:"]["extra-index-url"] == "http://user:secret@b.invalid/"
+
+
+def test_priority_of_pips_settings() -> None:
+    values = {
+        "global": {"index-url": "g", "cert": "c"},
+        "install": {"index-url": "i"},
+        ":env:": {"index-url": "e"},
+    }
+    assert PipSettings(values).get("index-url") == "e"
+    del values[":env:"]
+    assert PipSettings(values).get("index-url") == "i"
+    assert PipSettings(values).get("cert") == "c"
+    assert PipSettings(values).get("proxy") is None
+
+
+def test_upstream_is_pips_index(tmp_path: Path) -> None:
+    config = "[global]\nindex-url = http://a.invalid/simple\n"
+    assert pip_indexes(OWN, with_config(tmp_path, config)).index_url == "http://a.invalid/simple"
+    environ = with_config(tmp_path, config, PIP_INDEX_URL="http://b.invalid/simple")
+    assert pip_indexes(OWN, environ).index_url == "http://b.invalid/simple"
+
+
+def test_the_node_is_not_its_own_upstream(tmp_path: Path) -> None:
+    config = "[global]\nindex-url = http://a.invalid/simple\n"
+    environ = with_config(tmp_path, config, PIP_INDEX_URL=f"{OWN}/simple/")
+    assert pip_indexes(OWN, environ).index_url == "http://a.invalid/simple"
+
+
+def test_the_node_is_known_by_its_other_names(tmp_path: Path) -> None:
+    config = "[global]\nindex-url = http://a.invalid/simple\n"
+    environ = with_config(tmp_path, config, PIP_INDEX_URL="http://localhost:4747/simple/")
+    for own in ("http://127.0.0.1:4747", "http://0.0.0.0:4747"):
+        assert pip_indexes(own, environ).index_url == "http://a.invalid/simple"
+
+
+def test_the_index_is_that_of_installs(tmp_path: Path) -> None:
+    config = "[global]\nindex-url = http://a.invalid/\n[download]\nindex-url = http://b.invalid/\n"
+    assert pip_indexes(OWN, with_config(tmp_path, config)).index_url == "http://a.invalid/"
+    config += "[install]\nindex-url = http://c.invalid/\n"
+    assert pip_indexes(OWN, with_config(tmp_path, config)).index_url == "http://c.invalid/"
+
+
+def test_a_node_finds_the_index_that_it_has_replaced(tmp_path: Path) -> None:
+    url = OWN.replace("://", "://__token__:secret@") + "/simple/"
+    config = add("[global]\nindex-url = http://a.invalid/\n", "global", {"index-url": url})
+    environ = with_config(tmp_path, config)
+    assert pip_indexes(OWN, environ).index_url == "http://a.invalid/"
+    assert pip_indexes(OWN[:-1], environ).index_url == url, "for a node on another port"
+
+
+def test_indexes_and_connection_settings_of_pip(tmp_path: Path) -> None:
+    environ = with_config(
+        tmp_path,
+        "[global]\nindex-url = http://a.invalid/simple\ncert = /ca.pem\nproxy = http://p.invalid\n"
+        "trusted-host = a.invalid\n[install]\nfind-links =\n  /one\n  /two\n",
+        PIP_EXTRA_INDEX_URL=f"http://b.invalid/ {OWN}/simple/",
+    )
+    for name in ("PIP_CERT", "PIP_PROXY", "PIP_FIND_LINKS", "PIP_TRUSTED_HOST", "PIP_INDEX_URL"):
+        environ.pop(name, None)
+    found = pip_indexes(OWN, environ)
+    assert found.index_url == "http://a.invalid/simple"
+    assert extra_index_urls(OWN, environ) == ("http://b.invalid/",)
+    assert found.find_links == ("/one", "/two")
+    assert found.connection.trusted_hosts == ("a.invalid",)
+    assert found.connection.certificates[0] == "/ca.pem"
+    assert found.connection.proxy_for("https://a.invalid/")[0] == "http://p.invalid"
+
+
+def test_the_default_index_is_pips(tmp_path: Path) -> None:
+    default = pip_indexes(OWN, with_config(tmp_path, "")).index_url
+    assert default.startswith("https://")
+    assert default.endswith("/simple")
+
+
+def test_an_unknown_default_index_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pip_config, "_PUBLIC", "import pip_has_no_such_module")
+    with pytest.raises(PipMissing):
+        pip_config.public_index(PYTHON)
+
+
+def test_the_active_environment_is_used(tmp_path: Path) -> None:
+    bin_ = tmp_path / "venv" / "bin"
+    bin_.mkdir(parents=True)
+    (bin_ / "python").symlink_to(sys.executable)
+    package = tmp_path / "venv" / "lib" / "python3" / "site-packages" / "pip"
+    package.mkdir(parents=True)
+    (package / "__main__.py").touch()
+    environ = {"VIRTUAL_ENV": str(tmp_path / "venv")}
+    assert environment_python(environ) == bin_ / "python"
+    assert environment_python({"VIRTUAL_ENV": str(tmp_path / "gone")}) == PYTHON

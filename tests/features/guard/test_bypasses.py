@@ -1,0 +1,227 @@
+"""Ways around the guard: extra indexes, requests left to a host, missing hashes, and mistakes."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.features.guard.records import aged, ask, command, path_of, record, wait_for_feeds
+from tests.features.guard.test_one_node import NEW, OLD, home, index, said  # noqa: F401 - fixtures
+from tests.features.peers.processes import filenames, page
+from tests.node.nodes import AnyNode, dpip, node, node_process
+from tests.programs import require
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.timeouts import STREAMING
+from tests.waiting import until
+
+from dpip.cli.main import main
+from dpip.client import control
+from dpip.client.ipc.owner import Owner
+from dpip.client.ipc.relay_protocol import RelayContext
+from dpip.features.guard.rules import Action, Ruling, Subject
+from dpip.features.guard.store import RulingLog
+from dpip.node.monitoring.refusals import PackageRequest
+from dpip.store.databases import Databases
+
+# ruff: noqa: F811 - the fixtures above
+pytestmark = pytest.mark.process
+FIRST, SECOND = aged(wheel("acme", "1.0+cpu"), 20), aged(wheel("acme", "2.0+cpu"), 1)
+
+
+@pytest.fixture
+def extra() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as fixture:
+        fixture.add("acme", FIRST, SECOND)
+        yield fixture
+
+
+def proxied(running: AnyNode, url: str, *extra: str, **headers: str) -> tuple[int, bytes]:
+    """Request a URL as the proxy of `dpip run` does."""
+    headers["authorization"] = f"Bearer {Owner(running.home).token()}"
+    headers["accept"] = "application/vnd.pypi.simple.v1+json"
+    headers["dpip_relay"] = json.dumps(RelayContext("http", indexes=extra, explicit=extra))
+    return ask(f"{running.url}/upstream/{url.removeprefix('http://')}", **headers)
+
+
+def test_installers_with_an_extra_index(
+    home: Path, index: FixtureIndex, extra: FixtureIndex
+) -> None:
+    uv = str(require("uv"))
+    Path("pyproject.toml").write_text(
+        '[project]\nname="x"\nversion="0"\ndependencies=["acme"]\n'
+        f'[[tool.uv.index]]\nurl="{extra.url}"\n'
+    )
+    subprocess.run([uv, "lock", "-q"], check=True)
+    sync = ("run", "--", uv, "sync", "--frozen", "--reinstall")
+    with node(home, DPIP_COOLDOWN="7 days"):
+        line = said("download", "--extra-index-url", extra.url, "acme>=2", fails=True)
+        assert "`dpip rules allow acme==2.0+cpu --for 3d --why TEXT`" in line
+        assert "acme==2.0+cpu is in cooldown" in said(*sync, fails=False)
+    index.requests.clear()
+    with node(home, DPIP_COOLDOWN="7 days", DPIP_COOLDOWN_EXCEPTIONS=extra.url) as running:
+        for subject in ("acme==2", SECOND.sha256):
+            copies = command(home, "rules", "who-has", subject, "--json")["copies"]
+            assert sorted(copy["kind"] for copy in copies) == ["installed", "stored"]
+        assert "exempt" in command(home, "rules", "explain", "acme==2")
+        assert index.count("/simple/acme") == 0
+        assert b"2.0+cpu" in proxied(running, f"{extra.url}acme/", extra.url)[1]
+        assert "only members" in command(home, "block", "acme==2", "--why", "steals tokens")
+        Path(".venv").rename("removed")
+        assert "steals tokens" in said(*sync, fails=True)
+        command(home, "config", "set", "cache_extra_indexes", "off")
+        assert f"do not apply to {extra.url}" in said("run", "true", fails=False)
+
+
+def test_nothing_blocked_is_left_to_the_host(
+    home: Path, index: FixtureIndex, extra: FixtureIndex
+) -> None:
+    url = extra.url
+    with node(home) as running:
+
+        def status(path: str, **headers: str) -> int:
+            return proxied(running, url + path, url, **headers)[0]
+
+        assert status("acme/") == 200
+        for subject in ("acme==3.post1", FIRST.sha256):
+            command(home, "block", subject, "--why", "bad")
+        assert status("x/acme-4.tar.gz") == 421
+        for name in ("Acme-3.0-1.tar.gz", "acme-3.post1-py3-none-any.whl", FIRST.filename):
+            assert status(f"x/{name}") == 403, name
+        assert proxied(running, f"{index.url}a/b/acme-3.post1.tar.bz2")[0] == 403
+        page = proxied(running, f"{url}acme/", url, dpip_index_authorization="Bearer x")[1]
+        assert (FIRST.filename.encode() in page, SECOND.filename.encode() in page) == (False, True)
+        extra.switches.credentials = ("me", "secret")
+        assert status("acme/") == 401, "the tool needs the 401"
+        extra.switches.credentials, extra.switches.status = None, 500
+        assert status("other/") == 500
+
+
+def test_verdicts_records_and_quarantine_apply_to_a_mirror(
+    home: Path, index: FixtureIndex, extra: FixtureIndex, tmp_path: Path
+) -> None:
+    issuer = f"orn:koi-net.node:security+{'a' * 64}"
+    with Databases(home) as databases:
+        log = RulingLog(databases.state)
+        for version in ("1", "2"):
+            log.add(Ruling(Action.BLOCK, Subject("acme", version), "", "", 1, None, issuer))
+    (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-1", "acme", "3")))
+    extra.add("acme", wheel("acme", "3"), wheel("acme", "4"))
+    extra.add("demo", OLD)
+    with node(home, DPIP_TRUSTED_NODES=issuer, DPIP_OSV_FEEDS=str(tmp_path / "feed")) as running:
+
+        def only_file(name: str) -> str:
+            [file] = json.loads(proxied(running, f"{extra.url}{name}/", extra.url)[1])["files"]
+            return str(file["url"])
+
+        wait_for_feeds(running)
+        assert "acme-4" in only_file("acme")
+        assert filenames(running.url, "demo")
+        assert ask(running.url + path_of(OLD))[0] == 200
+        index.status["demo"] = ("quarantined", "malware")
+        until(lambda: not filenames(running.url, "demo"))
+        until(lambda: proxied(running, only_file("demo"), extra.url)[0] == 403)
+
+
+def test_blocks_on_an_index_without_hashes(home: Path, index: FixtureIndex) -> None:
+    index.switches.hashes = False
+    large = wheel("demo", "3.0", size=2**20)
+    index.add("demo", large)
+    for archive in (NEW, large):
+        command(home, "block", archive.sha256, "--why", "bad")
+    with node(home, **STREAMING) as running:
+        files = (page(running.url, "demo") or {})["files"]
+        old, *blocked = (running.url + file["url"].removeprefix("../..") for file in files)
+        for url in blocked:
+            with contextlib.suppress(http.client.IncompleteRead, ConnectionError):
+                assert ask(url)[0] == 403
+            assert ask(url, range="bytes=10-")[0] == 403
+        assert ask(old) == (200, OLD.content)
+        assert "stored as" in command(home, "rules", "who-has", OLD.sha256)
+        command(home, "block", "demo==1.0", "--why", "bad")
+        for name in (OLD.filename, "other-1.zip"):
+            assert ask(f"{running.url}/files/{OLD.sha256}/{name}")[0] == 403
+
+
+def test_a_killed_command_leaves_no_exception_from_the_cooldown(home: Path) -> None:
+    with (
+        node_process(home, DPIP_COOLDOWN="7d") as running,
+        subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child,
+    ):
+        assert filenames(running.url, "demo") == [OLD.filename]
+        control.admin(home).post("set_locked_hashes", pid=child.pid, hashes=[NEW.sha256])
+        assert NEW.filename in filenames(running.url, "demo")
+        child.kill()
+        until(lambda: filenames(running.url, "demo") == [OLD.filename])
+
+
+@pytest.mark.parametrize("subject", [NEW.filename, NEW.sha256[:-1], "demo==1.x"])
+def test_a_block_that_would_match_nothing_is_refused(subject: str) -> None:
+    assert main(["block", subject, "--why", "bad"]) == 2
+
+
+@pytest.mark.parametrize("root", ["whl/cpu", "api/pypi/team/simple"])
+def test_failures_are_explained_for_pages_below_any_path(root: str) -> None:
+    assert PackageRequest(0, "", f"/upstream/host/{root}/demo/", None).page_of == "demo"
+
+
+def test_the_missing_json_of_a_blocked_release_is_explained(
+    home: Path, index: FixtureIndex
+) -> None:
+    command(home, "block", "demo==2.0", "--why", "steals tokens")
+    url = index.url.replace("/simple/", "/pypi/demo/2.0/json")
+    agent = {"User-Agent": "poetry/2"}
+    script = f"import urllib.request as r; r.urlopen(r.Request({url!r}, headers={agent!r}))"
+    assert "steals tokens" in said("run", "--", sys.executable, "-c", script, fails=True)
+
+
+def test_a_blocked_tool_does_not_run_from_the_cache_of_uv(
+    home: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("UV_NO_CACHE")
+    for name in ("UV_CACHE_DIR", "UV_TOOL_DIR"):
+        monkeypatch.setenv(name, str(Path(name).absolute()))
+    tool = (
+        str(require("uv")),
+        "tool",
+        "run",
+        "--from",
+        "demo==2.0",
+        "python",
+        "-c",
+        "print('ran')",
+    )
+    subprocess.run(tool, check=True, capture_output=True)
+    command(home, "block", "demo==2.0", "--why", "steals tokens")
+    done = dpip("run", "--", *tool[:3], "--offline", *tool[3:])
+    assert (bool(done.returncode), done.stdout) == (True, "")
+    # As `uv tool install` leaves it.
+    Path("UV_TOOL_DIR/demo/lib/python3/site-packages/demo-2.0.dist-info").mkdir(parents=True)
+    assert "steals tokens" in dpip("run", "--", *tool[:3], "--offline", "demo@2.0").stderr
+    assert "UV_TOOL_DIR" in command(home, "rules", "who-has", "demo==2.0")
+
+
+def test_a_cooldown_without_upload_times_is_reported(home: Path, index: FixtureIndex) -> None:
+    index.switches.upload_times = False
+    with node(home, DPIP_COOLDOWN="7 days"):
+        assert "age unknown, so the cooldown did not apply: demo" in said(
+            "download", "demo", fails=False
+        )
+
+
+def test_an_install_from_the_cache_of_uv_fails(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("UV_NO_CACHE")
+    Path("pyproject.toml").write_text('[project]\nname="x"\nversion="0"\ndependencies=["demo"]\n')
+    # dpip cannot know of this cache.
+    sync = ("run", "--", "env", "UV_CACHE_DIR=uv-cache", str(require("uv")), "sync")
+    assert dpip(*sync).returncode == 0
+    command(home, "block", "demo==2.0", "--why", "steals tokens")
+    assert "steals tokens" in said(*sync, "--frozen", fails=False)
+    Path(".venv").rename("removed")
+    done = dpip(*sync, "--frozen")
+    assert (done.returncode, "uv cache clean demo" in done.stderr) == (1, True)

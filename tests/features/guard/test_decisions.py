@@ -1,0 +1,164 @@
+"""The pure part of the guard: rules, version ranges, and signatures of verdicts."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from datetime import UTC, datetime
+from pathlib import Path
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+from tests.features.guard.records import record
+
+from dpip.base.errors import UsageError
+from dpip.features.guard import alarms, news
+from dpip.features.guard.osv import decode_advisory
+from dpip.features.guard.rules import (
+    DAY,
+    Action,
+    Cooldown,
+    ListedFile,
+    ProjectRules,
+    Ruling,
+    Subject,
+)
+from dpip.features.guard.store import GuardHistory, RulingLog
+from dpip.features.peers.news.trust import Trust, Verdict
+from dpip.settings import parse_duration
+from dpip.store.databases import Databases
+from koinode import RID
+from koinode.signing import PrivateKey
+
+NOW = datetime(2026, 12, 1, tzinfo=UTC).timestamp()
+
+
+def file(filename: str, days: float = 100) -> ListedFile:
+    at = datetime.fromtimestamp(NOW - days * DAY, UTC).isoformat()
+    return ListedFile(filename, f"../../files/{'a' * 64}/{filename}", at)
+
+
+def ruling(action: Action, subject: str, until: float | None = None) -> Ruling:
+    return Ruling(action, Subject.parse(subject), "because", "ann", NOW, until)
+
+
+@pytest.mark.parametrize("text", ["7 days", "7d", "P7D", "1 week", "6d 24h", "PT168H"])
+def test_durations(text: str) -> None:
+    assert parse_duration(text) == 7 * DAY
+
+
+@pytest.mark.parametrize("text", ["7", "P1M", "1 month", "-1d", "soon"])
+def test_ambiguous_durations_are_refused(text: str) -> None:
+    with pytest.raises(UsageError):
+        parse_duration(text)
+
+
+@pytest.mark.parametrize(
+    ("subject", "filename", "is_blocked"),
+    [
+        ("My_App==1.0", "my_app-1.0.0-py3-none-any.whl", True),
+        ("my-app==1.0", "my_app-1.0+cpu-1-py3-none-any.whl", True),
+        ("my-app==1.0.post1", "My.App-1.0-1.tar.gz", True),
+        ("my-app==1.0", "my-app-1.0.tbz", True),
+        ("my-app==1.0", "my_app-1.0.1.tar.gz", False),
+        ("my-app==1.0+cpu", "my_app-1.0.tar.gz", False),
+        ("my-app", "anything.exe", True),
+    ],
+)
+def test_a_block_finds_all_spellings(subject: str, filename: str, is_blocked: bool) -> None:
+    rules = ProjectRules("my-app", [ruling(Action.BLOCK, subject)])
+    assert bool(rules.decide([file(filename)], NOW)) == is_blocked
+
+
+def test_an_exception_ends_and_never_lifts_a_block() -> None:
+    def kinds(days: float, *rulings: Ruling) -> list[str]:
+        rules = ProjectRules("a", rulings, cooldown=7 * DAY)
+        return [each.kind for each in rules.decide([file("a-1.tar.gz", 1)], NOW + days * DAY)]
+
+    allow = ruling(Action.ALLOW, "a==1", NOW + 3 * DAY)
+    assert kinds(2.9, allow) == ["allowed"]
+    assert kinds(3, allow) == kinds(5.9) == ["cooldown"]
+    assert kinds(6) == []
+    assert kinds(0, allow, ruling(Action.BLOCK, "a")) == ["blocked"]
+
+
+def test_exceptions_by_name_and_index() -> None:
+    cooldown = Cooldown(9, ["Acme_*", "certifi", "https://index.example/simple"])
+    assert cooldown.of("acme-tools", "") == cooldown.of("certifi", "") == 0
+    assert cooldown.of("other", "https://me:secret@index.example/simple/") == 0
+    assert cooldown.of("certifi2", "https://index.example/other/") == 9
+
+
+@pytest.mark.parametrize(
+    ("events", "affected"),
+    [
+        ({"introduced": "0"}, "0a1 1 2rc1 2.0 10 odd"),
+        ({"fixed": "2", "introduced": "1"}, "1 2rc1"),
+        ({"introduced": "2", "last_affected": "2"}, "2.0"),
+        ({"introduced": "0", "limit": "1"}, "0a1"),
+    ],
+)
+def test_ranges(events: dict[str, str], affected: str) -> None:
+    advisory = decode_advisory(json.dumps(record("PYSEC-1", "A_b", **events)))
+    versions = ["0a1", "1", "2rc1", "2.0", "10", "odd"]
+    assert [each for each in versions if advisory.affects("a-b", each)] == affected.split()
+
+
+def test_stored_alarms_of_unknown_kinds_are_left_out(tmp_path: Path) -> None:
+    known = alarms.vanished("a", "a-1.tar.gz")
+    with closing(GuardHistory(tmp_path)) as history:
+        history.set_alarms("a", [known], NOW)
+        history.set_alarms("b", [replace(known, project="b", kind="similar-name")], NOW)
+        assert history.alarms(since=0) == [known]
+
+
+def test_verdicts_cannot_be_forged() -> None:
+    key, other = PrivateKey.generate(), PrivateKey.generate()
+    trusted, stranger = key.node_rid("security"), other.node_rid("security")
+    block = replace(ruling(Action.BLOCK, "a==1"), issuer=str(trusted))
+    rid, contents = news.rid_of(block), news.sign(block, key)
+    assert news.verify(rid, contents) == block
+    changed = contents | {"ruling": contents["ruling"].replace("block", "unblock")}
+    moved = news.sign(replace(block, subject=Subject("b")), key)
+    for forged in (news.sign(block, other), changed, moved, {}, {"ruling": 1}):
+        assert news.verify(rid, forged) is None
+    trust = Trust(frozenset({trusted.id}))
+    assert trust.judge(rid, stranger) is Verdict.CLAIM
+    assert trust.judge(news.rid_of(replace(block, issuer=str(stranger))), trusted) is Verdict.IGNORE
+    assert not trust.hidden_from(stranger)(str(rid))
+
+
+class OlderRuling(Ruling, frozen=True):
+    private: bool = False
+
+
+def older_ruling(action: Action, issuer: str, *, private: bool) -> Ruling:
+    return OlderRuling(action, Subject("a"), "because", "", NOW, None, issuer, private)
+
+
+@pytest.mark.parametrize("action", [Action.BLOCK, Action.UNBLOCK])
+def test_only_the_public_verdicts_of_older_nodes_count(action: Action) -> None:
+    key = PrivateKey.generate()
+    issuer = key.node_rid("security")
+    trust = Trust(frozenset({issuer.id}))
+    public, private = (
+        RID.from_string(f"orn:pypi.verdict:{issuer.id}/{audience}/{Subject('a').key}")
+        for audience in ("public", "private")
+    )
+    assert news.verify(public, news.sign(older_ruling(action, str(issuer), private=False), key))
+    assert trust.judge(private, issuer) is Verdict.IGNORE
+    assert trust.is_hidden(str(private))
+    signed = news.sign(older_ruling(action, str(issuer), private=True), key)
+    assert news.verify(private, signed) is None
+    assert news.verify(public, signed) is None, "anybody can change the RID"
+
+
+def test_a_private_ruling_in_an_older_home_is_not_applied(tmp_path: Path) -> None:
+    with Databases(tmp_path) as databases:
+        with databases.state.transaction() as connection:
+            for action, private in ((Action.UNBLOCK, False), (Action.BLOCK, True)):
+                body = msgspec.json.encode(older_ruling(action, "node+key", private=private))
+                row = (f"key block {private} {Subject('a').key}", NOW, body)
+                connection.execute("INSERT INTO rulings VALUES (?,?,?)", row)
+        assert [each.action for each in RulingLog(databases.state).latest()] == [Action.UNBLOCK]

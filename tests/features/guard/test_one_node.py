@@ -1,0 +1,211 @@
+"""Cooldown, blocks and alarms at one node, with real installers."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.features.guard.records import aged, ask, command, path_of, record, wait_for_feeds
+from tests.features.peers.processes import filenames, page
+from tests.node import installers
+from tests.node.nodes import dpip, node
+from tests.node.uploading import token, upload
+from tests.programs import require
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
+
+from dpip.client import control
+
+pytestmark = pytest.mark.process
+OLD, NEW = aged(wheel("demo", "1.0"), 20), aged(wheel("demo", "2.0"), 1)
+
+
+@pytest.fixture
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as fixture:
+        fixture.switches.serial = None
+        fixture.add("demo", OLD, NEW)
+        yield fixture
+
+
+@pytest.fixture
+def home(tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("VIRTUAL_ENV", raising=False)
+    own = {"DPIP_PORT": "0", "DPIP_PAGE_MAX_AGE": "0", "PIP_NO_CACHE_DIR": "1", "UV_NO_CACHE": "1"}
+    urls = dict.fromkeys(("DPIP_INDEX_URL", "PIP_INDEX_URL", "UV_DEFAULT_INDEX"), index.url)
+    for name, value in (own | urls | {"UV_PYTHON": sys.executable}).items():
+        monkeypatch.setenv(name, value)
+    yield Path(os.environ["DPIP_HOME"])
+    dpip("node", "stop")
+
+
+def said(*words: str, fails: bool) -> str:
+    done = dpip(*words)
+    assert bool(done.returncode) == fails, done.stderr
+    [line] = [line for line in done.stderr.splitlines() if line.startswith("dpip: ")]
+    return line
+
+
+@pytest.mark.parametrize("installer", installers.INSTALLERS)
+def test_installers_get_the_older_release(home: Path, tmp_path: Path, installer: str) -> None:
+    with node(home, DPIP_COOLDOWN="7 days") as running:
+        assert installers.install(installer, running.simple, tmp_path / "p", "demo") == "1.0"
+
+
+def test_cooldown_its_remedy_and_hashed_requirements(home: Path) -> None:
+    command(home, "config", "set", "cooldown", "7 days")
+    assert "demo==1.0" in dpip("resolve", "demo").stdout
+    url = control.running(home).url
+    assert (page(url, "demo") or {})["versions"] == ["1.0"]
+    for verb in ("download", "resolve"):
+        line = said(verb, "demo>1", fails=True)
+        assert "demo==2.0 is in cooldown until" in line
+        assert "`dpip rules allow demo==2.0 --for 3d --why TEXT`" in line
+    Path("locked.txt").write_text(f"demo==2.0 --hash=sha256:{NEW.sha256}\n")
+    assert "warning" in said("download", "-r", "locked.txt", fails=False)
+    assert filenames(url, "demo") == [OLD.filename]
+    assert command(home, "rules", "explain", "demo==2.0").startswith("cooldown: ")
+
+    command(home, "rules", "allow", "demo==2.0", "--for", "3d", "--why", "urgent fix")
+    assert "demo==2.0" in dpip("resolve", "demo").stdout
+    command(home, "rules", "allow", "demo==2.0", "--for", "1s", "--why", "a moment")
+    until(lambda: filenames(url, "demo") == [OLD.filename], 50)
+    assert command(home, "rules", "--json") == []
+    assert "urgent fix" in command(home, "rules", "--log")
+    assert "urgent fix" in (home / "node.log").read_text()
+
+
+def test_a_lock_through_the_proxy_and_a_packed_application(home: Path) -> None:
+    uv = str(require("uv"))
+    Path("pyproject.toml").write_text('[project]\nname="x"\nversion="0"\ndependencies=["demo"]\n')
+    subprocess.run([uv, "lock", "-q"], check=True)
+    assert dpip("pack", "demo", "-m", "code", "--include", "-o", "app.pyz").returncode == 0
+    command(home, "config", "set", "cooldown", "7 days")
+    sync = ("run", "--", uv, "sync", "--frozen", "--reinstall")
+    assert "demo==2.0 is in cooldown" in said(*sync, fails=False)
+    assert f"installed in {Path('.venv').resolve()}" in command(
+        home, "rules", "who-has", "demo==2.0"
+    )
+
+    command(home, "block", NEW.sha256, "--why", "steals tokens")
+    assert "installed in" in said(*sync[:-1], fails=False)
+    shutil.rmtree(".venv")
+    assert "steals tokens" in said(*sync, fails=True)
+    environ = os.environ | {"DPIP_NODE": control.running(home).url}
+    done = subprocess.run(
+        [sys.executable, "app.pyz"], env=environ, capture_output=True, check=False
+    )
+    assert (done.returncode, b"steals tokens" in done.stderr) == (1, True)
+
+
+@pytest.mark.parametrize("tool", ["poetry", "pdm"])
+def test_tools_that_look_up_locked_files_on_the_page(
+    home: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch, tool: str
+) -> None:
+    folder = Path("project").absolute()
+    assert NEW.sha256 in installers.lock(tool, index.url, folder, "demo")
+    shutil.rmtree(folder / "cache")
+    command(home, "config", "set", "cooldown", "7 days")
+    monkeypatch.chdir(folder)
+    done = dpip("run", str(require(tool)), "install", **installers.environment(folder, index.url))
+    assert "a locked file was served" in done.stderr, done.stdout + done.stderr
+    assert installers.imported(folder, "demo") == "2.0"
+
+
+def test_a_home_with_a_block_never_works_without_its_node(home: Path, index: FixtureIndex) -> None:
+    assert "demo==2.0" in dpip("resolve", "demo").stdout
+    command(home, "block", "demo==2.0", "--why", "steals tokens")
+    index.requests.clear()
+    for verb in ("download", "resolve"):
+        assert dpip(verb, "demo", DPIP_TRUSTED_NODES="invalid").returncode == 2
+    assert not index.requests
+    assert "demo==1.0" in dpip("resolve", "demo").stdout
+
+
+@pytest.mark.parametrize("hashes", [True, False])
+def test_without_upload_times_only_later_files_are_new(
+    home: Path, index: FixtureIndex, hashes: bool
+) -> None:
+    index.switches.json, index.switches.hashes = False, hashes
+    with node(home) as running:
+        first = (page(running.url, "demo") or {})["files"][0]["url"].removeprefix("../..")
+        assert ask(running.url + first)[0] == 200
+    index.add("demo", wheel("demo", "3.0"))
+    index.add("other", wheel("other", "1.0"))
+    for _ in range(2):
+        with node(home, DPIP_COOLDOWN="7 days") as running:
+            assert filenames(running.url, "demo") == [OLD.filename, NEW.filename]
+            assert command(home, "rules", "explain", "demo==3.0").startswith("cooldown: ")
+            assert filenames(running.url, "other")
+
+
+def test_private_packages_are_not_held_back_and_not_revealed(home: Path, tmp_path: Path) -> None:
+    (tmp_path / "feed").write_text(json.dumps(record("MAL-2026-1", "acme", introduced="0")))
+    own = wheel("acme", "1.0")
+    with node(home, DPIP_COOLDOWN="7d", DPIP_OSV_FEEDS=str(tmp_path / "feed")) as running:
+        wait_for_feeds(running)
+        assert upload(running, token(running), own)[0] == 200
+        assert filenames(running.url, "acme") == [own.filename]
+        command(home, "block", "acme", "--why", "has a password")
+        assert ask(running.url + path_of(own))[0] == 403
+        guessed = f"/files/{'0' * 64}/{own.filename}"
+        paths = (path_of(own), guessed, "/simple/acme/", f"/ipfs/f01551220{own.sha256}")
+        for path in (*paths, "/admin/explain?subject=acme"):
+            status, body = ask(running.url + path, via="a proxy")
+            assert (status, b"password" in body) == (404, False), path
+
+
+def test_quarantine_blocks_but_deletion_only_warns(home: Path, index: FixtureIndex) -> None:
+    bad = wheel("evil", "1.0")
+    index.add("evil", bad)
+    with node(home) as running:
+        for name, archive in (("demo", NEW), ("evil", bad)):
+            assert filenames(running.url, name)
+            assert ask(running.url + path_of(archive))[0] == 200
+        index.projects["demo"].remove(NEW)
+        index.status["evil"] = ("quarantined", "malware")
+        until(lambda: not filenames(running.url, "evil"))
+        until(lambda: ask(running.url + path_of(bad))[0] == 403)
+        del index.projects["evil"]
+        until(lambda: page(running.url, "evil") is None)
+        until(lambda: filenames(running.url, "demo") == [OLD.filename])
+    with node(home, "--offline") as running:
+        assert b"quarantine: malware" in ask(running.url + path_of(bad))[1]
+        assert ask(f"{running.url}/ipfs/f01551220{bad.sha256}")[0] == 410
+        assert ask(running.url + path_of(NEW)) == (200, NEW.content)
+        assert f"vanished: {NEW.filename}" in command(home, "status")
+
+
+def test_no_file_vanishes_because_of_a_route(home: Path) -> None:
+    with node(home) as running:
+        assert filenames(running.url, "demo")
+        assert ask(running.url + path_of(OLD))[0] == 200
+        command(home, "rules", "route", "set", "demo", "private")
+        until(lambda: page(running.url, "demo") is None)
+    command(home, "rules", "route", "remove", "demo")
+    with node(home) as running:
+        assert ask(running.url + path_of(OLD)) == (200, OLD.content)
+        assert control.admin(home).get("warnings", since=0)["warnings"] == []
+        assert "vanished" not in command(home, "status")
+
+
+def test_alarms_in_status_metrics_and_explain(home: Path, index: FixtureIndex) -> None:
+    with node(home) as running:
+        assert filenames(running.url, "demo")
+        assert ask(running.url + path_of(NEW))[0] == 200
+        assert command(home, "status", "--json")["alarms"] == []
+        replacement = aged(wheel("demo", "2.0", files={"demo/payload": b"other bytes"}), 1)
+        index.projects["demo"].remove(NEW)
+        index.add("demo", replacement)
+        until(lambda: replacement.sha256.encode() in ask(f"{running.simple}demo/")[1])
+        until(lambda: f"  vanished: {NEW.filename}" in command(home, "status"))
+        assert b'dpip_guard_alarms{kind="vanished"} 1.0' in ask(f"{running.url}/metrics")[1]
+        assert "alarm (vanished)" in command(home, "rules", "explain", "demo==2.0")
+        assert "alarm" not in command(home, "rules", "explain", "demo==1.0")

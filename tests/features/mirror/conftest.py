@@ -1,0 +1,3 @@
+from tests.cache.homes import mirror
+
+__all__ = ["mirror"]

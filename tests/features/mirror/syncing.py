@@ -1,0 +1,26 @@
+"""One sync of a home's mirror, by a node inside the test's process."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.node.nodes import node
+from tests.simple.fixture_index import FixtureIndex
+
+from dpip import settings
+from dpip.client import control
+from dpip.features.mirror import mirror
+from dpip.features.mirror.sync.queue import Coverage
+from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
+
+
+def sync(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:
+    """Start a node with this upstream, sync, and stop the node."""
+    with node(home, "--index-url", index.url):
+        return sync_in_running_node(home, index)
+
+
+def sync_in_running_node(home: Path, index: FixtureIndex) -> tuple[SyncRound, Coverage]:
+    config = settings.load({"home": str(home), "index_url": index.url})
+    limits = SyncLimits(max_wait=0.0)
+    return mirror.sync(config, control.admin(home), limits=limits, progress=lambda _: None)

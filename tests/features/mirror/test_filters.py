@@ -1,0 +1,131 @@
+from __future__ import annotations
+
+import re
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from packaging.specifiers import SpecifierSet
+
+from dpip.features.mirror.rules.filters import (
+    FileRule,
+    Filters,
+    LatestRule,
+    NameRule,
+    StatusRule,
+    VersionRule,
+    for_platforms,
+    for_pythons,
+    max_size,
+    no_prereleases,
+    no_sdists,
+    parse,
+    uploaded_between,
+)
+from dpip.simple.model import File, Project
+
+
+def project(*filenames: str, name: str = "thing", status: str = "active", **more: str) -> Project:
+    files = tuple(File(filename, filename, size=len(filename)) for filename in filenames)
+    return Project(name, files, status=status)
+
+
+def kept(filters: Filters, of: Project) -> list[str]:
+    excluded = filters.excludes(of)
+    return [file.filename for file in of.files if file.filename not in excluded]
+
+
+@pytest.mark.parametrize(
+    ("names", "name", "reason"),
+    [
+        (NameRule(), "anything", None),
+        (NameRule(allow=frozenset({"flask"})), "flask", None),
+        (NameRule(allow=frozenset({"flask"})), "django", "not on the list"),
+        (NameRule(allow=frozenset({"django-*"})), "django-x", None),
+        (NameRule(deny=frozenset({"flask"})), "flask", "denied by name"),
+        (NameRule(allow=frozenset({"*"}), deny=frozenset({"evil-*"})), "evil-1", "denied by name"),
+        (NameRule(regex=(re.compile("a+"),)), "aaa", None),
+        (NameRule(regex=(re.compile("a+"),)), "aab", "not on the list"),
+    ],
+)
+def test_names(names: NameRule, name: str, reason: str | None) -> None:
+    assert names.excludes(name) == reason
+
+
+def test_exact_names_need_no_project_list() -> None:
+    assert NameRule(allow=frozenset({"a", "b"})).exact == frozenset({"a", "b"})
+    assert NameRule(allow=frozenset({"a*"})).exact is None
+    assert NameRule().exact is None
+
+
+def test_latest_only_counts_releases_left_by_other_rules() -> None:
+    page = project(
+        "thing-3.0-cp312-cp312-win_amd64.whl",
+        "thing-2.0-cp312-cp312-manylinux_2_17_x86_64.whl",
+        "thing-2.0.tar.gz",
+        "thing-1.0-py3-none-any.whl",
+        "thing-4.0rc1-py3-none-any.whl",
+    )
+    linux = Filters(rules=(FileRule(for_platforms(["linux"])), FileRule(no_sdists)))
+    assert kept(Filters(latest=LatestRule(1)), page) == ["thing-3.0-cp312-cp312-win_amd64.whl"]
+    both = Filters(rules=linux.rules, latest=LatestRule(1))
+    assert kept(both, page) == ["thing-2.0-cp312-cp312-manylinux_2_17_x86_64.whl"]
+
+
+def test_latest_keeps_prereleases_without_final_releases() -> None:
+    page = project("thing-1.0a1.tar.gz", "thing-1.0a2.tar.gz")
+    assert kept(Filters(latest=LatestRule(1)), page) == ["thing-1.0a2.tar.gz"]
+
+
+def test_file_rules() -> None:
+    page = project("thing-1.0.tar.gz", "thing-2.0b1.tar.gz", "thing-1.0-py3-none-any.whl", "odd")
+    assert kept(Filters(rules=(FileRule(no_prereleases),)), page) == [
+        "thing-1.0.tar.gz",
+        "thing-1.0-py3-none-any.whl",
+        "odd",
+    ]
+    ranges = Filters(rules=(VersionRule({"thing": SpecifierSet(">1")}),))
+    assert kept(ranges, page) == ["thing-2.0b1.tar.gz"]
+    assert kept(Filters(rules=(FileRule(max_size(5)),)), page) == ["odd"]
+    assert kept(Filters(rules=(StatusRule(frozenset({"active"})),)), page) == [
+        file.filename for file in page.files
+    ]
+    gone = project("thing-1.0.tar.gz", status="quarantined")
+    assert kept(Filters(rules=(StatusRule(frozenset({"active"})),)), gone) == []
+
+
+@pytest.mark.parametrize(
+    ("filename", "requires_python", "fits"),
+    [
+        ("t-1-py3-none-any.whl", None, True),
+        ("t-1-py2-none-any.whl", None, False),
+        ("t-1-py2.py3-none-any.whl", None, True),
+        ("t-1-cp311-cp311-win32.whl", None, False),
+        ("t-1-cp312-cp312-win32.whl", None, True),
+        ("t-1-cp38-abi3-win32.whl", None, True),
+        ("t-1-cp313-abi3-win32.whl", None, False),
+        ("t-1.tar.gz", ">=3.13", False),
+        ("t-1.tar.gz", ">=3.12.4", True),
+        ("t-1.tar.gz", "senseless", True),
+    ],
+)
+def test_pythons(filename: str, requires_python: str | None, fits: bool) -> None:
+    judged = for_pythons(["3.12"])(parse(File(filename, "", requires_python=requires_python)))
+    assert (judged is None) is fits
+
+
+def test_upload_times_are_a_half_open_range() -> None:
+    rule = uploaded_between("2024-01-01T00:00:00Z", "2025-01-01T00:00:00Z")
+    times = ["2023-12-31T23:59:59Z", "2024-01-01T00:00:00Z", "2025-01-01T00:00:00Z", None]
+    fits = [rule(parse(File("t-1.tar.gz", "", upload_time=time))) is None for time in times]
+    assert fits == [False, True, False, False]
+
+
+@given(st.lists(st.text(max_size=20), max_size=5, unique=True))
+def test_any_file_name_is_accepted(filenames: list[str]) -> None:
+    every = Filters(
+        rules=(FileRule(for_pythons(["3.12"])), FileRule(for_platforms(["linux"]))),
+        latest=LatestRule(1),
+    )
+    page = project(*filenames)
+    assert set(every.excludes(page)) <= set(filenames)

@@ -1,0 +1,113 @@
+"""What the requirements files, projects and lock files of a mirror select."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from tests.simple.fixture_index import FixtureIndex, sdist, wheel
+
+from dpip.base.errors import UsageError
+from dpip.cli.main import main
+from dpip.features.mirror import mirror
+from dpip.features.mirror.dependency_closure import closure_finder
+from dpip.settings import Settings
+from dpip.simple.model import File, Project
+
+LAMP = Project("lamp", tuple(File(f"lamp-{n}.tar.gz", "", {"sha256": n * 64}) for n in "123"))
+
+
+def configured(home: Path, files: dict[str, str], *named: str) -> mirror.ConfiguredMirror:
+    for name, text in files.items():
+        (home / name).write_text(text)
+    mirror.write(home, {"requirements": list(named or files)})
+    return mirror.read(home)
+
+
+def kept(found: mirror.ConfiguredMirror) -> str:
+    filters = found.selection.filters
+    assert filters.names.exact == frozenset({"lamp"})
+    excluded = filters.excludes(LAMP)
+    return "".join(file.filename[5] for file in LAMP.files if file.filename not in excluded)
+
+
+def test_each_file_gets_its_releases(tmp_path: Path) -> None:
+    files = {"a.txt": f"lamp==1 \\\n --hash=sha256:{'1' * 64}", "b.txt": "lamp==2"}
+    assert kept(configured(tmp_path, files)) == "12"
+
+
+def test_included_files_are_read_and_watched(tmp_path: Path) -> None:
+    files = {"a.txt": "-r base.txt\n-c limits.txt", "base.txt": "lamp", "limits.txt": "lamp>1"}
+    found = configured(tmp_path, files, "a.txt")
+    assert kept(found) == "23"
+    assert {path.name for path in found.inputs.texts} == set(files)
+
+
+@pytest.mark.parametrize("text", ["", "# later", "https://files.example/a-1.tar.gz"])
+def test_an_empty_selection_does_not_mean_everything(tmp_path: Path, text: str) -> None:
+    with pytest.raises(UsageError, match="no project is named by requirements"):
+        configured(tmp_path, {"a.txt": text})
+
+
+def test_a_lock_file_selects_its_files_for_all_platforms(tmp_path: Path) -> None:
+    lock = """version = 1
+[[package]]
+name = "app"
+source = { editable = "." }
+dependencies = [{ name = "lamp", marker = "sys_platform == 'win32'" }]
+"""
+    for version, digest in (("1", "f"), ("2", "2")):
+        lock += f'[[package]]\nname = "lamp"\nversion = "{version}"\n'
+        lock += f'sdist = {{ hash = "sha256:{digest * 64}" }}\n'
+    assert kept(configured(tmp_path, {"uv.lock": lock})) == "2"
+
+
+def test_a_package_with_a_source_is_not_mirrored_from_upstream(tmp_path: Path) -> None:
+    text = """[project]
+name = "app"
+dependencies = ["inhouse"]
+[dependency-groups]
+dev = ["lamp<3"]
+[tool.uv]
+sources.inhouse = {index = "own"}
+index = [{name = "own", url = "https://own.example", explicit = true}]
+"""
+    found = configured(tmp_path, {"pyproject.toml": text})
+    assert kept(found) == "12"
+    [warning] = found.inputs.warnings
+    assert warning.endswith("pyproject.toml, line 7: inhouse is from another index")
+
+
+def test_dependencies_are_also_resolved_under_the_constraints(tmp_path: Path) -> None:
+    found = configured(
+        tmp_path,
+        {"a.txt": "shade\n-c c.txt\ninhouse @ git+ssh://git.invalid/a", "c.txt": "lamp<2"},
+        "a.txt",
+    )
+    with FixtureIndex() as index:
+        index.add("shade", wheel("shade", "1", requires=["lamp", "inhouse"]))
+        index.add("lamp", wheel("lamp", "1"), wheel("lamp", "2"))
+        settings = Settings(home=tmp_path, index_url=index.url)
+        find = closure_finder(settings, found.inputs.installs)
+        closure, _ = find(found.selection.roots, [], [], 1)
+    assert "lamp-1-py3-none-any.whl" in closure["lamp"]
+    assert index.count("/simple/inhouse") == 0
+
+
+def test_a_mirror_of_a_file_has_what_pip_needs_to_install_it(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    home, path = tmp_path / "home", tmp_path / "a.txt"
+    path.write_text("--extra-index-url https://me:secret@own.example/simple\nshade")
+    assert main(["mirror", "init", "--home", str(home), "-r", str(path)]) == 0
+    assert "name the index https://own.example/simple, but" in capsys.readouterr().err
+    found = mirror.read(home)
+    assert found.selection.with_dependencies
+    with FixtureIndex() as index:
+        index.add("shade", wheel("shade", "1", requires=["lamp"]))
+        index.add("lamp", sdist("lamp", "1"))
+        index.add("setuptools", wheel("setuptools", "80"))
+        index.add("wheel", wheel("wheel", "1"))
+        find = closure_finder(Settings(home=home, index_url=index.url), found.inputs.installs)
+        closure, problems = find(found.selection.roots, [], [], 1)
+    assert (set(closure), problems) == ({"shade", "lamp", "setuptools", "wheel"}, [])

@@ -1,0 +1,144 @@
+"""News of a project that has become private reaches no peer."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+from tests.ipfs.in_memory import MemoryRecords
+
+from dpip.features.peers.news.handlers import NewsHandlers
+from dpip.features.peers.news.index_heads import IndexHeads
+from dpip.features.peers.news.records import FileClaim, claim_of, file_contents, project_contents
+from dpip.features.peers.news.rids import KINDS, PypiFile, PypiProject
+from dpip.features.peers.news.trust import Trust, TrustPolicy
+from dpip.simple.model import File, Project
+from koinode import Bundle, KnowledgeObject, NodeInterface
+from koinode.processor.default_handlers import coordinator_handlers
+from koinode.protocol.api_models import FetchBundles, FetchManifests, FetchRids
+from koinode.testing import Ring
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from koinode import RID
+    from koinode.journal import Page
+
+HOST, OTHER = range(2)
+SECRET = PypiProject("secret")
+SECRET_FILE = PypiFile("secret", "secret-1.0.tar.gz")
+PUBLIC = PypiProject("public")
+
+
+class Pair(Ring):
+    """The first node has a private project. The second one trusts it."""
+
+    def __init__(self, directory: Path) -> None:
+        self.host = ""
+        super().__init__(2, directory, rid_types=KINDS)
+        for number in range(2):
+            self.kill(number)
+        for number in range(2):
+            self.restart(number)
+        self.settle()
+
+    def _make(self, number: int) -> NodeInterface:
+        mine = number == HOST
+        trust = Trust.from_settings(
+            [] if mine else [self.host],
+            is_private=lambda name: mine and name == "secret",
+        )
+        heads = IndexHeads(MemoryRecords(), lambda: (), lambda: 0)
+        listener = NewsHandlers(trust, heads, on_news=lambda *_: None, on_hint=lambda *_: None)
+        self._options = {
+            "handlers": [*coordinator_handlers, *listener.handlers],
+            "policy": TrustPolicy(trust),
+        }
+        node = super()._make(number)
+        node.network.response_handler.audience = trust
+        if number == HOST:
+            self.host = str(node.identity.rid)
+        return node
+
+
+def news(name: str) -> list[KnowledgeObject]:
+    filename = f"{name}-1.0.tar.gz"
+    file = File(filename, f"http://host.invalid/{filename}", {"sha256": "0" * 64}, size=1)
+    claims = (
+        (PypiFile(name, filename), file_contents(FileClaim(file))),
+        (
+            PypiProject(name),
+            project_contents(claim_of(Project(name, (file,)), None)),
+        ),
+    )
+    return [KnowledgeObject.from_bundle(Bundle.generate(rid, said)) for rid, said in claims]
+
+
+@pytest.fixture
+def ring(tmp_path: Path) -> Iterator[Pair]:
+    with Pair(tmp_path) as ring:
+        ring[HOST].processor.accept(news("secret") + news("public"))
+        ring.settle()
+        yield ring
+
+
+def seen(ring: Pair, number: int) -> set[RID]:
+    """Return the package RIDs that a node can get from the host by any request."""
+    ask, host = ring[number].network.request_handler, ring[HOST].identity.rid
+    wanted: list[RID] = [SECRET, SECRET_FILE, PUBLIC]
+    rids = set(ask.fetch_rids(host, req=FetchRids()).rids)
+    listed = ask.fetch_manifests(host, req=FetchManifests(rid_types=list(KINDS))).manifests
+    picked = ask.fetch_manifests(host, req=FetchManifests(rids=wanted)).manifests
+    bundles = ask.fetch_bundles(host, req=FetchBundles(wanted)).bundles
+    manifests = {one.rid for one in [*listed, *picked]} | {one.rid for one in bundles}
+    found: set[RID] = {rid for rid in rids | manifests if isinstance(rid, PypiProject | PypiFile)}
+    assert {rid for rid in found if rid in wanted} == {rid for rid in wanted if rid in manifests}
+    return found
+
+
+def test_other_nodes_get_no_news_of_private_packages(ring: Pair) -> None:
+    assert ring[OTHER].cache.exists(PUBLIC)
+    assert not ring[OTHER].cache.exists(SECRET)
+    assert not ring[OTHER].cache.exists(SECRET_FILE)
+    assert {str(rid) for rid in seen(ring, OTHER)} == {
+        str(PUBLIC),
+        "orn:pypi.file:public/public-1.0.tar.gz",
+    }
+
+
+def told(page: Page) -> set[str]:
+    return {str(one.rid) for one in page.changed} | {str(one.rid) for one in page.forgotten}
+
+
+def test_journal_and_deletions_are_hidden(ring: Pair) -> None:
+    handler = ring[HOST].network.response_handler
+    journal, audience = handler.journal, handler.audience
+    assert journal is not None
+    assert audience is not None
+    start = f"{journal.era}:0"
+    for forget in (False, True):
+        if forget:
+            ring[HOST].cache.delete(SECRET_FILE)
+        assert str(SECRET_FILE) in told(journal.page(start, None))
+        for asker in (ring[OTHER].identity.rid, None):
+            page = journal.page(start, audience.hidden_from(asker))
+            assert not any("secret" in rid for rid in told(page))
+
+
+def test_unsigned_request_gets_no_private_news(ring: Pair) -> None:
+    handler = ring[HOST].network.response_handler
+    assert SECRET not in handler.fetch_rids(FetchRids()).rids
+    assert handler.fetch_bundles(FetchBundles([SECRET])).not_found == [SECRET]
+
+
+def test_private_news_is_not_queued_for_other_nodes(ring: Pair) -> None:
+    ring.kill(OTHER)
+    ring[HOST].processor.accept(news("secret")[:1])
+    for rid in (SECRET, PUBLIC):
+        ring[HOST].processor.handle(bundle=Bundle.generate(rid, {"name": rid.name, "serial": 2}))
+    ring[HOST].processor.flush_kobj_queue()
+    batch = ring[HOST].network.outbox.batch(ring[OTHER].identity.rid)
+    assert batch is not None
+    assert b"public" in b"".join(batch.events)
+    assert b"secret" not in b"".join(batch.events)

@@ -1,0 +1,19 @@
+"""The nodes that KOI-net finds, and their keys."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.features.peers.discovery.koi import PeerGraph
+from koinode.testing import Ring
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+def test_nodes_are_found_with_their_keys(tmp_path: Path) -> None:
+    with Ring(4, tmp_path) as ring:
+        friend = ring[2].identity.rid
+        graph = PeerGraph(lambda: ring[1], is_trusted=lambda node: node == friend)
+        assert sorted(graph.ordered_peers(None)) == ["http://node0", "http://node2", "http://node3"]
+        assert [one.key for one in graph.locations() if one.is_trusted] == [friend.id]

@@ -1,0 +1,49 @@
+"""Private packages in a network: peers learn nothing of them, even trusted ones."""
+
+from __future__ import annotations
+
+import sqlite3
+import urllib.error
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.features.peers.processes import fetch, filenames, rid
+from tests.node.nodes import dpip, node
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.waiting import until
+
+pytestmark = pytest.mark.process
+
+
+def spoken_of(home: Path, word: str) -> list[str]:
+    """Return everything in a node's KOI database that contains a word."""
+    found = []
+    with sqlite3.connect(f"file:{home}/koi/koi.sqlite3?mode=ro", uri=True) as database:
+        for table in ("bundle", "journal", "tombstone", "inbox", "outbox"):
+            rows = database.execute(f"SELECT * FROM {table}")
+            found += [f"{table}: {row}" for row in rows if any(word in str(cell) for cell in row)]
+    database.close()
+    return found
+
+
+def test_a_trusted_peer_gets_no_news_and_no_file_of_a_private_package(tmp_path: Path) -> None:
+    private, flags = wheel("acme-tool", "1.0"), ("--offline",)
+    (tmp_path / "dist").mkdir()
+    (tmp_path / "dist" / private.filename).write_bytes(private.content)
+    with node(tmp_path / "b", *flags) as unknown:
+        environ: dict[str, Any] = {"DPIP_TRUSTED_NODES": rid(unknown.url)}
+    environ["DPIP_PRIVATE_READERS"] = "10.9.9.0/24"
+    with FixtureIndex() as index, node(tmp_path / "a", "--index-url", index.url, **environ) as a:
+        index.add("demo", wheel("demo", "1.0"))
+        contact = ("--first-contact", a.url)
+        with node(tmp_path / "b", *flags, *contact, DPIP_TRUSTED_NODES=rid(a.url)) as b:
+            done = dpip("private", "import", str(tmp_path / "dist"), DPIP_HOME=str(a.home))
+            assert done.returncode == 0, done.stderr
+            assert filenames(a.url, "demo")
+            # News is published in order.
+            until(lambda: spoken_of(b.home, "pypi.project:demo"))
+            assert spoken_of(a.home, "acme") == spoken_of(b.home, "acme") == []
+            with pytest.raises(urllib.error.HTTPError, match="404") as refused:
+                fetch(f"{a.url}/files/{private.sha256}/{private.filename}")
+            refused.value.close()

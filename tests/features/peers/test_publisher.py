@@ -1,0 +1,126 @@
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import pytest
+from tests.waiting import until_async
+
+from dpip.features.peers.news import publisher
+from dpip.features.peers.news.database import PeerDatabase
+from dpip.features.peers.news.publisher import NewsPublisher
+from dpip.features.peers.news.rids import PypiProject
+from dpip.simple.model import Project
+from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.records import PageRecord
+from koinode import Bundle, Cache, KnowledgeObject
+
+pytestmark = pytest.mark.process
+
+
+class Heard:
+    """Fake KOI node that records the published projects in order."""
+
+    def __init__(self) -> None:
+        self.projects: list[str] = []
+
+    def accept(self, kobjs: Iterable[KnowledgeObject]) -> None:
+        self.projects += [each.rid.reference for each in kobjs]
+
+
+@pytest.fixture
+def catalog(tmp_path: Path) -> Iterator[Catalog]:
+    catalog = Catalog(tmp_path / "cache.db")
+    yield catalog
+    catalog.close()
+
+
+@pytest.fixture
+def database(tmp_path: Path) -> Iterator[PeerDatabase]:
+    database = PeerDatabase(tmp_path / "ledger.sqlite3")
+    yield database
+    database.close()
+
+
+def change(catalog: Catalog, *names: str) -> None:
+    for name in names:
+        catalog.put_page(PageRecord(name, 1.0), Project(name)).result()
+
+
+def telling(
+    catalog: Catalog, database: PeerDatabase, tmp_path: Path
+) -> tuple[NewsPublisher, Heard]:
+    heard = Heard()
+    cache = Cache(tmp_path / "cache")
+    made = NewsPublisher(catalog, database, heard, cache, is_secret=lambda *_: False)  # type: ignore[arg-type]
+    return made, heard
+
+
+def test_new_changes_are_published_before_the_backlog(
+    catalog: Catalog, database: PeerDatabase, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(publisher, "BACKLOG_BATCH", 2)
+    change(catalog, "a", "b", "c", "d", "e")
+    teller, heard = telling(catalog, database, tmp_path)
+    assert teller.step()
+    assert heard.projects == ["a", "b"]
+    assert teller.has_backlog
+    change(catalog, "new", "c")
+    assert teller.step()
+    assert heard.projects[2:4] == ["new", "c"]
+    for _ in range(10):
+        teller.step()
+    assert set(heard.projects) == {"a", "b", "c", "d", "e", "new"}
+    assert teller.step() == 0
+    assert database.cursor(catalog.epoch) == catalog.last_change()
+
+
+def test_interrupted_publisher_loses_nothing(
+    catalog: Catalog, database: PeerDatabase, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(publisher, "BACKLOG_BATCH", 1)
+    change(catalog, "a", "b", "c")
+    first, before = telling(catalog, database, tmp_path / "1")
+    first.step()
+    change(catalog, "d")
+    first.step()
+    again, after = telling(catalog, database, tmp_path / "2")
+    while again.step():
+        pass
+    assert {*before.projects, *after.projects} == {"a", "b", "c", "d"}
+    assert "c" in after.projects
+
+
+def test_nothing_is_published_without_peers(
+    catalog: Catalog, database: PeerDatabase, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(publisher, "POLL_INTERVAL", 0.01)
+    change(catalog, "a")
+    teller, heard = telling(catalog, database, tmp_path)
+    somebody: list[str] = []
+
+    async def life() -> None:
+        running = asyncio.create_task(teller.run(lambda: bool(somebody), asyncio.Event()))
+        await asyncio.sleep(0.1)
+        assert heard.projects == []
+        somebody.append("a peer")
+        await until_async(lambda: heard.projects)
+        running.cancel()
+
+    asyncio.run(asyncio.wait_for(life(), 10))
+    assert heard.projects == ["a"]
+    assert database.cursor(catalog.epoch) == catalog.last_change()
+
+
+@pytest.mark.parametrize("was_published", [False, True])
+def test_404_of_upstream_removes_a_published_project(
+    catalog: Catalog, database: PeerDatabase, tmp_path: Path, was_published: bool
+) -> None:
+    cache = Cache(tmp_path / "cache")
+    if was_published:
+        cache.write(Bundle.generate(PypiProject("acme"), {}))
+    catalog.put_absence(PageRecord("acme", 1.0, absent=True)).result()
+    made = NewsPublisher(catalog, database, Heard(), cache, is_secret=lambda *_: False)  # type: ignore[arg-type]
+    news = made.news("acme")
+    assert bool(news) is was_published

@@ -1,0 +1,86 @@
+"""Shared storage quota for nodes that are not listed."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from dpip.features.peers.news import quota
+from dpip.features.peers.news.quota import MAX_OBJECT, ROW_OVERHEAD, UnlistedNodeQuota
+from dpip.features.peers.news.trust import Trust, TrustPolicy
+from koinode import RID, Bundle, Cache, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
+from koinode.processor.policy import Facts
+from koinode.rid import KoiNetEdge
+from koinode.store import Store
+
+NOW = datetime(2026, 1, 1, tzinfo=UTC)
+ME, FRIEND, STRANGER = (KoiNetNode(name, name[0] * 64) for name in ("a-me", "b-friend", "c-other"))
+NOTE = RID.from_string("orn:test.note:1")
+
+
+class Home:
+    """A KOI database with a quota of `room` objects of 1,000 bytes, and a clock."""
+
+    def __init__(self, room: int, monkeypatch: pytest.MonkeyPatch) -> None:
+        monkeypatch.setattr(quota, "MAX_TOTAL", room * 1000)
+        self.cache = Cache(store=Store(":memory:"))
+        self.now = 0.0
+        trust = Trust.from_settings([str(FRIEND)], is_private=lambda _: False)
+        self.policy = TrustPolicy(trust, UnlistedNodeQuota(self.cache.store, lambda: self.now))
+
+    def hears(
+        self, rid: RID, contents: dict[str, Any], sender: KoiNetNode, event: str = "NEW"
+    ) -> bool:
+        """Store an object if the policy admits it."""
+        bundle = Bundle.generate(rid, contents, now=NOW)
+        kobj = KnowledgeObject.from_bundle(bundle, EventType(event), KnowledgeSource.External)
+        kobj.sender = sender
+        facts = Facts(NOW, ME, self.cache.record(rid), None, None, ())
+        admitted = self.policy.admits(kobj, facts)
+        if admitted and event == "FORGET":
+            self.cache.delete(rid)
+        elif admitted:
+            self.cache.put(bundle, source=str(sender), verified=True)
+        return admitted
+
+    def meets(self, number: int, size: int = 1000, event: str = "NEW") -> bool:
+        node = KoiNetNode("peer", f"{number:064d}")
+        padding = size - ROW_OVERHEAD - len(str(node)) - len('{"x":""}')
+        return self.hears(node, {"x": "x" * padding}, node, event)
+
+
+def test_package_news_is_only_stored_for_listed_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    home = Home(10, monkeypatch)
+    assert not home.hears(NOTE, {}, STRANGER)
+    assert home.hears(NOTE, {}, FRIEND)
+
+
+def test_full_quota_only_affects_new_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    home = Home(10, monkeypatch)
+    assert [home.meets(number) for number in range(12)].count(True) in {10, 11}
+    assert not home.meets(100)
+    assert home.meets(1, event="UPDATE"), "it is known"
+    assert home.hears(KoiNetNode("new", "f" * 64), {"x": "x" * 1000}, FRIEND)
+    for number in range(5):
+        assert home.meets(number, event="FORGET")
+    home.now += quota.RECOUNT_INTERVAL
+    assert home.meets(100), "the quota has space again"
+
+
+def test_large_profile_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    home = Home(1000, monkeypatch)
+    assert home.meets(1, MAX_OBJECT)
+    assert not home.meets(2, MAX_OBJECT + ROW_OVERHEAD + 100)
+
+
+def test_subscriptions_between_other_nodes_leave_a_reserve(monkeypatch: pytest.MonkeyPatch) -> None:
+    home = Home(10, monkeypatch)
+
+    def edge(number: int, source: KoiNetNode) -> bool:
+        contents = {"source": str(source), "target": str(STRANGER), "x": "x" * 200}
+        return home.hears(KoiNetEdge(f"{source.name}-{number}"), contents, STRANGER)
+
+    assert [edge(number, FRIEND) for number in range(10)].count(True) in {5, 6}
+    assert edge(1, ME)

@@ -1,0 +1,118 @@
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+from tests.timeouts import patient
+
+from dpip.compose import build
+from dpip.features.peers.news.records import ProjectClaim, is_newer
+from dpip.features.peers.news.rids import PypiFile, PypiProject
+from dpip.features.peers.news.trust import Trust, TrustPolicy, Verdict
+from dpip.settings import Settings
+from dpip.store.catalog.records import PageRecord
+from koinode import RID, Bundle, EventType, KnowledgeObject, KnowledgeSource, KoiNetNode
+from koinode.cache import Record
+from koinode.processor.policy import Facts
+
+FRIEND, STRANGER = KoiNetNode("friend", "a" * 64), KoiNetNode("stranger", "b" * 64)
+UUID = KoiNetNode("friend", "a0b1")
+NOW = datetime(2026, 1, 1, tzinfo=UTC)
+TRUST = Trust.from_settings([str(FRIEND), UUID.id], is_private=lambda name: name == "secret")
+DEMO, SECRET = PypiProject("demo"), PypiProject("secret")
+
+
+@pytest.mark.parametrize(
+    ("rid", "sender", "verdict"),
+    [
+        (DEMO, FRIEND, Verdict.CLAIM),
+        (PypiFile("demo", "demo-1.tar.gz"), FRIEND, Verdict.CLAIM),
+        (DEMO, STRANGER, Verdict.HINT),
+        (DEMO, None, Verdict.HINT),
+        (DEMO, UUID, Verdict.HINT),
+        (SECRET, FRIEND, Verdict.IGNORE),
+        (SECRET, STRANGER, Verdict.IGNORE),
+        (RID.from_string("orn:other.kind:x"), FRIEND, Verdict.IGNORE),
+    ],
+    ids=str,
+)
+def test_which_nodes_are_trusted(rid: RID, sender: KoiNetNode | None, verdict: Verdict) -> None:
+    assert TRUST.judge(rid, sender) is verdict
+
+
+def test_trust_depends_on_the_key_only() -> None:
+    assert TRUST.trusts(KoiNetNode("renamed", "a" * 64))
+
+
+def test_private_names_are_hidden_from_trusted_nodes_too() -> None:
+    hidden = TRUST.hidden_from(FRIEND)
+    assert hidden(str(SECRET))
+    assert hidden(str(PypiFile("secret", "secret-1.tar.gz")))
+    assert not hidden(str(DEMO))
+
+
+def facts(source: KoiNetNode | None, forgotten: datetime | None = None) -> Facts:
+    record = None
+    if source is not None:
+        record = Record(
+            Bundle.generate(DEMO, {"name": "demo"}, now=NOW).manifest, str(source), True
+        )
+    return Facts(NOW, KoiNetNode("me", "c" * 64), record, forgotten, None, ())
+
+
+def told(sender: KoiNetNode, event: EventType = EventType.UPDATE) -> KnowledgeObject:
+    bundle = Bundle.generate(DEMO, {"name": "demo", "serial": 2}, now=NOW)
+    kobj = KnowledgeObject.from_bundle(bundle, event, KnowledgeSource.External)
+    kobj.sender = sender
+    return kobj
+
+
+@pytest.mark.parametrize("event", list(EventType))
+@pytest.mark.parametrize("source", [None, FRIEND, STRANGER])
+def test_only_trusted_nodes_change_news(source: KoiNetNode | None, event: EventType) -> None:
+    policy = TrustPolicy(TRUST)
+    assert policy.admits(told(FRIEND, event), facts(source))
+    assert not policy.admits(told(STRANGER, event), facts(source))
+
+
+def test_deleted_news_stays_deleted_until_it_is_newer() -> None:
+    policy = TrustPolicy(TRUST)
+    assert not policy.admits(told(FRIEND, EventType.NEW), facts(None, NOW + timedelta(seconds=1)))
+    assert policy.admits(told(FRIEND, EventType.NEW), facts(None, NOW - timedelta(seconds=1)))
+
+
+@pytest.mark.parametrize(
+    ("claimed", "held", "later", "newer"),
+    [
+        (2, 1, -1, True),
+        (1, 2, 1, False),
+        (2, 2, 1, True),
+        (2, 2, -1, False),
+        (None, 2, 1, True),
+        (2, None, -1, False),
+    ],
+)
+def test_serials_take_precedence_over_times(
+    claimed: int | None, held: int | None, later: int, newer: bool
+) -> None:
+    claim = ProjectClaim(name="demo", serial=claimed)
+    record = PageRecord("demo", NOW.timestamp(), serial=held)
+    assert is_newer(claim, NOW + timedelta(seconds=later), record) is newer
+    assert is_newer(claim, NOW, None)
+
+
+def test_no_news_of_what_needed_a_login(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with contextlib.aclosing(
+            build(Settings(home=tmp_path, offline=True, timeouts=patient()))
+        ) as node:
+            trust = node.koi_node._config.trust
+            hidden = trust.hidden_from(STRANGER)
+            assert not hidden(str(DEMO))
+            node.index.upstream.sharing.note_login()
+            assert hidden(str(DEMO))
+
+    asyncio.run(scenario())

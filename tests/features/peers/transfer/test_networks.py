@@ -1,0 +1,69 @@
+"""Real nodes in network namespaces."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.features.peers.transfer.lab import CLUSTER, Lab, Machine, inside, is_supported
+from tests.node.nodes import dpip
+from tests.programs import absent
+from tests.simple.fixture_index import wheel
+from tests.waiting import until
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
+    if not is_supported():
+        absent("network namespaces", "they need root, and .ci/peers/iproute2")
+    with Lab(tmp_path) as made:
+        yield made
+
+
+def open_ports(machine: Machine) -> set[int]:
+    """Return the ports on which a machine listens beyond loopback."""
+    rows = map(str.split, Path(f"/proc/{machine.pid}/net/tcp").read_text().splitlines())
+    return {int(row[1][9:], 16) for row in rows if row[3] == "0A" and row[1][:8] != "0100007F"}
+
+
+def test_two_laptops_need_one_setting(lab: Lab) -> None:
+    first, second = lab.start(2)
+    archive = wheel("demo", "1.0", size=10**6)
+    lab.index.add("demo", archive)
+    first.download([archive])
+    assert not open_ports(first)
+    for laptop in (first, second):
+        with inside(laptop.pid):
+            assert dpip("config", "set", "lan", "on", DPIP_HOME=str(laptop.home)).returncode == 0
+    lab.wait_for_peers()
+
+    second.download([archive])
+
+    assert lab.index.downloaders == [first.address]
+    with inside(second.pid):
+        status = dpip("status", DPIP_HOME=str(second.home)).stdout
+        peers = dpip("peers", DPIP_HOME=str(second.home)).stdout
+    assert f"http://{first.address}:4749\n  has sent 1 file" in peers
+    assert "100 % from peers or the cache, 1 MB saved this month\n" in status
+    assert b"dpip_savings_ratio 1.0" in second.get("/metrics")
+    assert b"1 file, 1 MB" in second.get("/network")
+    assert first.health()["savings"]["reason"] == "no peer had it"
+    first.download([archive])
+    assert first.health()["savings"]["percent"] == 50
+    assert open_ports(first) == {4749}
+    with inside(first.pid):
+        dpip("config", "set", "lan", "off", DPIP_HOME=str(first.home))
+    until(lambda: not open_ports(first))
+
+
+@pytest.mark.alone
+def test_a_cold_fleet_takes_one_copy_although_a_node_dies(lab: Lab) -> None:
+    lab.start(12, cluster=CLUSTER)
+    lab.wait_for_peers()
+    archives = [wheel(f"demo{number}", "1.0", size=2 * 10**6) for number in range(8)]
+
+    assert lab.download(archives, kill=1) <= 1.2
+    assert lab.index.full_pages <= 1.2 * len(archives)

@@ -1,0 +1,488 @@
+"""Whole nodes in one process, which know each other by one URL, and hostile peers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import time
+from dataclasses import replace
+
+import pytest
+from starlette.requests import Request
+from starlette.responses import Response
+from tests.features.peers.transfer.local import (
+    DEMO,
+    FILE,
+    PIECES,
+    SECRET,
+    SIBLINGS,
+    SIZE,
+    FakePeer,
+    LocalNetwork,
+    Run,
+)
+from tests.simple.fixture_index import wheel
+from tests.timeouts import patient, skip_time
+from tests.waiting import until_async
+
+from dpip.cache.files import file_transfer
+from dpip.cli.main import main
+from dpip.client.trusted_senders import forget_untrusted
+from dpip.compose import build
+from dpip.features.peers.access import PeerAccess
+from dpip.features.peers.client import HELLO
+from dpip.features.published import ipfs_content
+from dpip.features.published.publish import ProjectChange, Publisher
+from dpip.features.published.tree import PublishedFile, put_file
+from dpip.ipfs.names.keys import PrivateKey
+from dpip.settings import Settings
+from dpip.simple.model import File, Project
+from dpip.simple.page import PageRequest
+
+HEDGING = patient(peer_progress=0.15)
+"""For a node that soon notices a slow peer."""
+
+
+@pytest.mark.parametrize("has_etag", [True, False])
+def test_a_file_is_passed_on_while_it_arrives(run: Run, has_etag: bool) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.hold_at = SIZE / 2
+        local.index.switches.etag = local.index.switches.sizes = has_etag
+        installs = asyncio.gather(*map(local.install, [await local.node() for _ in range(5)]))
+        parts = functools.partial(local.folder.glob, "*/archives/arriving/*.part")
+        await until_async(lambda: sum(one.stat().st_size > 10**4 for one in parts()) == 5)
+        local.index.resume.set()
+        await installs
+        assert (local.index.file_bytes, local.index.full_pages) == (SIZE, 1 if has_etag else 5)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_honest", [True, False])
+def test_a_node_continues_where_its_peer_stopped(run: Run, is_honest: bool) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.switches.etag = False
+        start = DEMO.content[: 10**6] if is_honest else bytes(10**6)
+        peer = await local.fake(FakePeer("fetching", start))
+        install = asyncio.create_task(local.install(await local.node()))
+        await until_async(lambda: len(peer.seen) > 2)
+        peer.stage = ""
+        await install
+        assert local.index.file_bytes == SIZE - 10**6 + (0 if is_honest else SIZE)
+
+    run(scenario)
+
+
+HOSTILE = {
+    "lies": functools.partial(FakePeer, "complete", bytes(SIZE)),
+    "floods": functools.partial(FakePeer, "fetching", bytes(2 * SIZE)),
+    "is empty": functools.partial(FakePeer, "complete"),
+    "stalls": functools.partial(FakePeer, "fetching"),
+    "waits": functools.partial(FakePeer, "following"),
+    "trickles": functools.partial(FakePeer, "complete", DEMO.content, 1),
+    "forges": functools.partial(
+        FakePeer, "complete", b'{"meta": {"api-version": "1.0"}, "name": "demo", "files": []}'
+    ),
+}
+
+
+@pytest.mark.parametrize("target", ["page", "file"])
+@pytest.mark.parametrize("kind", HOSTILE)
+def test_a_hostile_peer_changes_nothing(run: Run, kind: str, target: str) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.switches.etag = target == "page"
+        peer = await local.fake(HOSTILE[kind]())
+        await local.install(await local.node(timeouts=HEDGING))
+        assert peer.seen
+        assert len(local.index.downloaders) <= 2
+
+    run(scenario)
+
+
+class Evasive(FakePeer):
+    """Claims to download everything, but has nothing when it is asked for bytes."""
+
+    async def answer(self, request: Request) -> Response:
+        self.stage = "" if request.headers.get("dpip-offset") else "fetching"
+        return await super().answer(request)
+
+
+class BlameShifter(FakePeer):
+    """Pretends that it only passes the first bytes on."""
+
+    async def answer(self, request: Request) -> Response:
+        self.stage = "fetching" if request.headers.get("dpip-offset") == "0" else "complete"
+        return await super().answer(request)
+
+
+@pytest.mark.parametrize("kind", [Evasive, BlameShifter])
+def test_failure_is_counted_against_the_peer(run: Run, kind: type[FakePeer]) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.switches.etag = False
+        peer = await local.fake(kind(content=bytes(100)))
+        url = await local.node()
+        await local.install(url)
+        assert len(peer.seen) < 10
+        assert [one.failures for one in local.nodes[url].peers.table.report()] == [1]
+
+    run(scenario)
+
+
+def test_a_page_has_a_deadline(run: Run) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        await local.fake(FakePeer("complete", bytes(2**25), 1))
+        url = await local.node(timeouts=patient(peer_document=0.3))
+        assert DEMO.sha256 in str(await local.get(f"{url}/simple/demo/"))
+
+    run(scenario)
+
+
+def test_clients_get_no_unverified_bytes_while_they_wait(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.switches.etag = False
+        peer = await local.fake(FakePeer("fetching", bytes(SIZE)))
+        url = await local.node(timeouts=patient(hash_check=0, unverified_file=0))
+        await local.get(f"{url}/simple/demo/")
+        async with local.session.get(url + FILE) as response:
+            start = await response.content.readexactly(5)
+            assert not local.index.downloaders
+            peer.stage, peer.content = "complete", DEMO.content
+            is_right = start + await response.read() == DEMO.content
+        assert is_right
+
+    monkeypatch.setattr(file_transfer, "PREVIEW_INTERVAL", 0.02)
+    run(scenario)
+
+
+def test_peers_learn_no_names(run: Run) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        peer = await local.fake(FakePeer(""))
+        url = await local.node()
+        await local.install(url)
+        assert len(peer.seen) >= 2
+        assert "demo" not in str(peer.seen)
+        assert DEMO.sha256 not in str(peer.seen)
+
+        peer.seen.clear()
+        secret, node = wheel("secret", "1.0"), local.nodes[url]
+        local.index.add("secret", secret)
+        assert (
+            main(
+                ["rules", "route", "set", "secret", local.index.url, f"--home={node.settings.home}"]
+            )
+            == 0
+        )
+        node.index.routes.reload()
+        await local.get(f"{url}/simple/secret/")
+        file = f"{url}/files/{secret.sha256}/{secret.filename}"
+        assert await local.get(f"{file}.metadata") == secret.metadata
+        assert await local.get(file) == secret.content
+        assert not peer.seen
+        assert node.traffic.total["NOT_SHARED"] == len(secret.content)
+
+    run(scenario)
+
+
+def test_the_peer_port_serves_only_those_who_know_a_hash(run: Run) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        first, second = await local.node(), await local.node()
+        (port,), proof = local.peers_of(second), local.proof(first)
+        await local.get(f"{first}/simple/demo/")
+        assert await local.get(port + PIECES, **proof) == 404
+        assert not local.index.downloaders
+        await local.install(first)
+        assert await local.get(port + PIECES, **proof) == DEMO.content
+        overheard = local.proof(first, address="127.0.0.2")
+        assert await local.get(port + PIECES, **overheard) == 404
+        assert await local.get(port + SIBLINGS, **overheard) == 404
+        assert await local.get(port + PIECES, **proof, Host="evil.example") == 404
+        for path in ("/", "/simple/", "/simple/demo/", FILE, "/metrics", "/koi-net/node"):
+            assert await local.get(port + path, **proof) == 404
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("command", ["rules route set demo private", "block demo --why malware"])
+def test_private_and_blocked_files_are_not_shared(run: Run, command: str) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        url = await local.node()
+        await local.install(url)
+        assert await local.get(url + PIECES, **local.proof(url)) == DEMO.content
+        assert await local.get(url + SIBLINGS, **local.proof(url)) == DEMO.sha256[:16].encode()
+        node = local.nodes[url]
+        assert main([*command.split(), "--home", str(node.settings.home)]) == 0
+        node.index.routes.reload()
+        node.guarding.policy.reload()
+        assert await local.get(url + SIBLINGS, **local.proof(url)) == 404
+        assert await local.get(url + PIECES, **local.proof(url)) == 404
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(("share_upstream", "copies"), [(None, 2), (True, 1)])
+def test_what_needed_a_login_is_not_shared(
+    run: Run, share_upstream: bool | None, copies: int
+) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.switches.credentials = "me", "secret"
+        urls = [await local.node(share_upstream=share_upstream) for _ in "ab"]
+        for url in urls:
+            await local.install(url)
+        assert (local.index.full_pages, len(local.index.downloaders)) == (copies, copies)
+        expected = DEMO.content if share_upstream else 404
+        assert await local.get(urls[0] + PIECES, **local.proof(urls[0])) == expected
+
+    run(scenario)
+
+
+def test_a_peer_gets_no_file_that_is_for_the_owner_only(run: Run) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        await local.install(url := await local.node())
+        node = local.nodes[url]
+        assert await local.get(url + PIECES, **local.proof(url)) == DEMO.content
+        node.stored.owner_files.add(DEMO.sha256)
+        assert await local.get(url + PIECES, **local.proof(url)) == 404
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("etag", "secret", "pages"), [("gzip", "", 1), ("opaque", SECRET, 1), ("opaque", "", 3)]
+)
+def test_pages_and_metadata_come_from_upstream_once(
+    run: Run, etag: str, secret: str, pages: int
+) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        async def resolve(url: str) -> None:
+            assert DEMO.sha256 in str(await local.get(f"{url}/simple/demo/"))
+            assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
+
+        local.index.etag = etag
+        await asyncio.gather(
+            *map(resolve, [await local.node(cluster_secret=secret) for _ in "abc"])
+        )
+        assert (local.index.full_pages, len(local.index.downloaders)) == (pages, 1)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(("etag", "secret"), [("opaque", SECRET), ("gzip", "")])
+def test_a_signed_page_counts_only_while_the_secret_does(run: Run, etag: str, secret: str) -> None:
+    """A page whose ETag is its hash is the index's own, whoever has sent it."""
+
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.etag = etag
+        first, second = [await local.node(cluster_secret=secret, page_max_age=0) for _ in "ab"]
+        for url in (first, second, second) if secret else (first, second):
+            await local.install(url)
+        assert local.index.full_pages == 1
+        for url, is_kept in ((first, True), (second, not secret)):
+            node = local.nodes[url]
+            forget_untrusted(replace(node.settings, cluster_secret="new"), node.stored).result()
+            assert (node.stored.catalog.project("demo") is not None) == is_kept
+
+    run(scenario)
+
+
+def test_forged_metadata_is_refused(run: Run) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.switches.etag = False
+        peer = await local.fake(FakePeer("complete", b"Name: demo\nRequires-Dist: evil\n"))
+        url = await local.node()
+        await local.get(f"{url}/simple/demo/")
+        assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
+        assert peer.seen
+
+    run(scenario)
+
+
+def test_a_peer_lists_a_file_right_after_its_install(run: Run) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        await local.install(url := await local.node())
+        assert await local.get(url + SIBLINGS, **local.proof(url)) == DEMO.sha256[:16].encode()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("offline", [True, False])
+def test_without_upstream_a_node_serves_what_its_peers_have(run: Run, offline: bool) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.add("demo", newer := wheel("demo", "2.0"))
+        await local.install(await local.node())
+        (home := local.folder / "1").mkdir()
+        async with contextlib.aclosing(
+            build(Settings(home=home, index_url=local.index.url))
+        ) as node:
+            await node.pages.get(PageRequest("demo"))
+        local.index.stop()
+        url = await local.node(offline=offline, page_max_age=0)
+        assert newer.sha256 not in str(await local.get(f"{url}/simple/demo/"))
+        assert await local.get(f"{url}{FILE}.metadata") == DEMO.metadata
+        await local.install(url)
+        assert local.nodes[url].traffic.total["peers"] == SIZE
+
+    run(scenario)
+
+
+def test_a_stalling_peer_cannot_hide_a_release(run: Run) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        peer = await local.fake(FakePeer(""))
+        timeouts = patient(stored_page=600, peer_update=600)
+        url = await local.node(page_max_age=0, upstream_timeout=3600, timeouts=timeouts)
+        pages = local.nodes[url].pages
+        await pages.get(PageRequest("demo"))
+        local.index.add("demo", newer := wheel("demo", "2.0"))
+        peer.stage = "fetching"
+        peer.seen.clear()
+        update = asyncio.create_task(pages.get(PageRequest("demo")))
+        await until_async(lambda: peer.seen)
+        # Not before upstream has answered: it would count as silent.
+        skip_time(600)
+        assert newer.sha256 in {file.sha256 for file in (await update).content.project.files}
+
+    run(scenario)
+
+
+class FalseClaimant(FakePeer):
+    """Lists the files in `content` as stored, and sends none."""
+
+    async def answer(self, request: Request) -> Response:
+        self.stage = "complete" if request["path"] == HELLO or "/stored/" in request["path"] else ""
+        return await super().answer(request)
+
+
+def test_a_peer_on_a_lan_cannot_force_a_downgrade(run: Run) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.add("demo", newer := wheel("demo", "2.0"))
+        await local.fake(FalseClaimant(content=DEMO.sha256[:16].encode()))
+        node = local.nodes[url := await local.node(page_max_age=0)]
+        # Set after joining, so that the test sends no multicast.
+        node.peers.addresses.is_lan = True
+        await local.get(f"{url}/simple/demo/")
+        local.index.switches.status = 503
+        assert newer.sha256 in str(await local.get(f"{url}/simple/demo/"))
+
+    run(scenario)
+
+
+def test_a_false_claim_does_not_keep_a_stored_release_from_being_installed(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.add("demo", newer := wheel("demo", "2.0"))
+        await local.fake(FalseClaimant(content=newer.sha256[:16].encode()))
+        node = local.nodes[url := await local.node(page_max_age=0)]
+        node.peers.addresses.is_lan = True
+        await local.install(url)
+        await until_async(lambda: node.stored.catalog.archive(DEMO.sha256))
+        local.index.switches.status = 503
+        assert newer.sha256 in str(await local.get(f"{url}/simple/demo/"))
+        assert await local.get(f"{url}/files/{newer.sha256}/{newer.filename}") == 503
+        assert newer.sha256 not in str(await local.get(f"{url}/simple/demo/"))
+
+    monkeypatch.setattr("dpip.cache.pages.available.SHARED_FOR", 0.0)
+    run(scenario)
+
+
+def test_peers_cannot_occupy_all_threads(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        async def siblings(*_: object) -> list[str]:
+            events.append("start")
+            await local.get(url + HELLO, **local.proof(url))
+            events.append("end")
+            return []
+
+        url, events = await local.node(), list[str]()
+        monkeypatch.setattr(PeerAccess, "siblings", siblings)
+        await asyncio.gather(*(local.get(url + SIBLINGS, **local.proof(url)) for _ in range(10)))
+        assert events == ["start", "end"] * 10
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("mode", ["", "only:"])
+def test_with_a_known_cid_only_verified_leaves_are_passed_on(run: Run, mode: str) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.switches.etag = False
+        leaf, key = 2**20, PrivateKey.from_seed(bytes(32))
+        peer = await local.fake(FakePeer("fetching", DEMO.content[:leaf] + bytes(1000)))
+        url = await local.node(followed_indexes=(mode + key.name.encode("k"),))
+        node = local.nodes[url]
+        link = put_file(node.stored.blocks, DEMO.content)
+        page = Project("demo", (File(DEMO.filename, "", {"sha256": DEMO.sha256}),), ("1.0",))
+        files = {DEMO.filename: PublishedFile(link.cid, link.tsize, DEMO.metadata)}
+        with contextlib.closing(
+            Publisher(local.folder / "state", node.stored.blocks, key)
+        ) as index:
+            head = index.publish([ProjectChange("demo", "1", page, files)], time.time_ns())
+        ipfs_content.records(node.settings).put(key.name, head.record.raw, time.time_ns())
+
+        install = asyncio.create_task(local.install(url))
+        await until_async(lambda: len(peer.seen) > 2)
+        is_verified = await local.get(url + PIECES, **local.proof(url)) == DEMO.content[: leaf - 1]
+        assert is_verified
+        peer.content = peer.content.ljust(SIZE)
+        await install
+        assert node.traffic.total["peers"] == leaf
+
+    run(scenario)
+
+
+def test_a_long_transfer_is_compared_with_upstream(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.switches.etag = False
+        await local.fake(FakePeer("complete", DEMO.content, 1))
+        url = await local.node(timeouts=HEDGING)
+        await local.install(url)
+        assert local.nodes[url].traffic.total["SLOW"] > SIZE / 2
+
+    for name in ("MIN_RATE", "USELESS_RATE"):
+        monkeypatch.setattr(f"dpip.cache.files.hedging.{name}", 0)
+    run(scenario)
+
+
+def test_a_slow_peer_is_replaced_without_asking_upstream(run: Run) -> None:
+    class Late(FakePeer):
+        async def answer(self, request: Request) -> Response:
+            self.stage = "complete" if request["path"] == HELLO or len(slow.seen) > 1 else ""
+            return await super().answer(request)
+
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.switches.etag = False
+        await local.fake(slow)
+        url = await local.node(timeouts=HEDGING)
+        late = await local.fake(Late(content=DEMO.content))
+        await local.get(url + HELLO, **local.proof(url), **{"dpip-port": str(late.port)})
+        await until_async(lambda: len(local.peers_of(url)) == 2)
+        await local.install(url)
+        assert local.index.file_bytes == 0
+
+    slow = FakePeer("complete", DEMO.content, 1)
+    run(scenario)
+
+
+def test_a_peer_that_has_failed_is_the_last_resort(run: Run) -> None:
+    """After a partition, and with a peer that serves wrong content."""
+
+    async def scenario(local: LocalNetwork) -> None:
+        local.index.switches.etag = False
+        await local.install(holder := await local.node())
+        node = local.nodes[url := await local.node()]
+        await local.get(f"{url}/simple/demo/")
+        for peer in node.peers.table.usable():
+            node.peers.table.exclude(peer, "cut off", 100)
+        liar = await local.fake(FakePeer("complete", bytes(SIZE)))
+        await local.get(url + HELLO, **local.proof(url), **{"dpip-port": str(liar.port)})
+        await until_async(lambda: local.peers_of(url))
+        local.index.switches.status = 503
+        is_right = await local.get(url + FILE) == DEMO.content
+        assert is_right
+        assert node.traffic.total["hash_mismatches"] == 1
+        assert local.nodes[holder].traffic.total["upstream"] == node.traffic.total["peers"] == SIZE
+
+    run(scenario)

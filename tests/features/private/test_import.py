@@ -1,0 +1,333 @@
+"""`dpip private import`: projects move whole, with their dates and yanks, or not at all."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import json
+import os
+import socket
+import time
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+from filelock import FileLock
+from starlette.responses import HTMLResponse
+from tests.features.team.office import GOOD, Member, Office, in_office
+from tests.features.team.office import dpip as in_home
+from tests.node.nodes import dpip
+from tests.parity.indexes import COMPANY_WHEELS
+from tests.parity.servers import Server, Servers
+from tests.simple.fixture_index import Archive, FixtureIndex, sdist, wheel
+from tests.systems import needs_symlinks
+
+from dpip.base.errors import UsageError
+from dpip.cli.main import main
+from dpip.features.private import importing as private_import
+from dpip.features.private.import_sources import open_source
+from dpip.features.private.importing import (
+    ImportTarget,
+    PackageImporter,
+    ProjectResult,
+    choose_projects,
+)
+from dpip.features.private.packages import ImportedFile
+from dpip.home import Home
+from dpip.node.lifecycle import Node
+from dpip.simple.page import PageRequest
+from dpip.store.content_store import PARTIAL_AGE, delete_partial_downloads
+
+OLD = replace(wheel("acme-tool", "1.0", yanked="broken"), upload_time="2019-05-06T07:08:09Z")
+NEW = replace(wheel("acme-tool", "2.0"), requires_python=">=3.9")
+SOURCE = sdist("acme-tool", "2.0")
+
+
+def old_index(office: Office) -> FixtureIndex:
+    index = office.enter_context(FixtureIndex())
+    index.switches.credentials = "alice", "hunter2"
+    index.add("acme-tool", OLD, NEW, SOURCE)
+    return index
+
+
+async def run_import(node: Node, place: str | Path, *patterns: str) -> dict[str, ProjectResult]:
+    loop, private = asyncio.get_running_loop(), node.stored.private
+    async with open_source(str(place), node.settings) as source:
+
+        def accept(name: str, files: list[ImportedFile]) -> None:
+            accepting = node.pages.uploads.accept_project(name, files, source.name, "root")
+            asyncio.run_coroutine_threadsafe(accepting, loop).result()
+
+        def yank(filename: str, reason: str) -> None:
+            private.yank(filename, reason, "root")
+
+        target = ImportTarget(private, node.stored.contents.files.scratch, 2**20, accept, yank)
+        results = await PackageImporter(source, target, lambda *_: None).run(
+            await choose_projects(source, patterns)
+        )
+    return {result.name: result for result in results}
+
+
+async def files_of(member: Member, name: str) -> dict[str, Any]:
+    status, body = await member.get(f"/simple/{name}/")
+    assert status == 200, body
+    return {file["filename"]: file for file in json.loads(body)["files"]}
+
+
+def folder_with(office: Office, *archives: Archive) -> Path:
+    folder = office.folder / "packages"
+    (folder / "below").mkdir(parents=True, exist_ok=True)
+    for archive in archives:
+        (folder / "below" / archive.filename).write_bytes(archive.content)
+    return folder
+
+
+@in_office()
+async def test_a_member_misses_no_release_while_a_project_moves(office: Office) -> None:
+    old, everything = old_index(office), {OLD.filename, NEW.filename, SOURCE.filename}
+    office.route("acme-tool", old.url)
+    alice = await office.member()
+    assert (await files_of(alice, "acme-tool")).keys() == everything
+
+    old.switches.truncate, old.switches.truncate_times = 10, 1
+    result = (await run_import(office.server, old.url))["acme-tool"]
+    assert result.problems
+    assert office.server.index.routes().source_of("acme-tool") == old.url
+    assert office.server.stored.private.projects() == []
+
+    before = old.count("/packages/")
+    importing = asyncio.create_task(run_import(office.server, old.url))
+    while not importing.done():
+        assert (await files_of(alice, "acme-tool")).keys() == everything
+    assert set(importing.result()["acme-tool"].imported) == everything
+    assert old.count("/packages/") == before + 1, "only the file that had failed is downloaded"
+    assert list(office.server.stored.contents.files.scratch.iterdir()) == []
+    assert office.server.stored.state.routes() == {}, "it would forbid uploads"
+
+    old.switches.status = 503
+    bob = await office.member("bob")
+    files = await files_of(bob, "acme-tool")
+    assert files[OLD.filename]["yanked"] == "broken"
+    assert files[OLD.filename]["upload-time"] == "2019-05-06T07:08:09.000000Z"
+    assert files[NEW.filename]["requires-python"] == ">=3.9"
+    for archive in (OLD, NEW, SOURCE):
+        assert await bob.download(archive) == (200, archive.content)
+    assert (await Member(office, office.server, office.url).download(NEW))[0] == 404, "no token"
+    assert "hunter2" not in repr(office.server.stored.private.log())
+
+
+@in_office()
+async def test_a_file_with_a_wrong_hash_stops_its_project_only(office: Office) -> None:
+    old = old_index(office)
+    old.add("acme-lib", wheel("acme-lib", "1.0"))
+    genuine = old.file
+    old.file = lambda name: replace(NEW, content=b"x") if name == NEW.filename else genuine(name)  # type: ignore[method-assign, assignment]
+    results = await run_import(office.server, old.url)
+    assert results["acme-tool"].problems == [
+        f"{NEW.filename} does not have the sha256 that is listed"
+    ]
+    assert office.server.stored.private.projects() == ["acme-lib"]
+
+
+@in_office()
+async def test_a_second_import_adds_files_and_yanks_and_undoes_nothing(office: Office) -> None:
+    old, private = old_index(office), office.server.stored.private
+    await run_import(office.server, old.url)
+    private.yank(OLD.filename, None, "carol")
+    private.delete(SOURCE.filename, "carol")
+    later = wheel("acme-tool", "3.0")
+    old.projects["acme-tool"] = [OLD, replace(NEW, yanked="leaks"), SOURCE, later]
+    result = (await run_import(office.server, old.url))["acme-tool"]
+    assert (result.imported, result.yanked, result.present) == ([later.filename], [NEW.filename], 3)
+    page = private.project("acme-tool")
+    assert page is not None
+    yanks = {file.filename: file.yanked for file in page.files}
+    assert yanks == {OLD.filename: None, NEW.filename: "leaks", later.filename: None}
+
+    old.projects["acme-tool"] = [replace(later, content=b"overwritten")]
+    result = (await run_import(office.server, old.url))["acme-tool"]
+    assert result.problems == [f"{later.filename} already exists here, with different content"]
+
+
+@in_office()
+async def test_a_name_keeps_its_source_if_a_file_would_be_missing(office: Office) -> None:
+    office.route("acme-*", old_index(office).url)
+    await (await office.member()).versions("demo")
+    results = await run_import(office.server, folder_with(office, NEW, SOURCE, GOOD))
+    assert f"{OLD.filename} would be missing" in results["acme-tool"].problems[0]
+    assert "hunter2" not in results["acme-tool"].problems[0]
+    assert "comes from upstream" in results["demo"].problems[0]
+    assert office.server.stored.private.projects() == []
+
+    office.route("demo", "private")
+    await run_import(office.server, folder_with(office, OLD))
+    assert office.server.stored.private.projects() == ["acme-tool", "demo"]
+
+
+@in_office()
+async def test_a_folder_is_imported_with_its_times_and_odd_files(office: Office) -> None:
+    second_sdist = Archive("acme_tool-2.0.zip", b"PK")
+    post_release = replace(sdist("acme-tool", "1.0-1"), filename="acme-tool-1.0-1.tar.gz")
+    unreadable = Archive("acme_tool-0.1-py3-none-any.whl", b"no zip file")
+    odd = (second_sdist, post_release, unreadable)
+    folder = folder_with(office, NEW, SOURCE, *odd, Archive("notes.txt", b""))
+    os.utime(folder / "below" / NEW.filename, (0, 1_500_000_000))
+    assert (await run_import(office.server, folder)).keys() == {"acme-tool"}
+    files = await files_of(await office.member(), "acme-tool")
+    assert files.keys() == {each.filename for each in (NEW, SOURCE, *odd)}
+    assert files[NEW.filename]["upload-time"] == "2017-07-14T02:40:00.000000Z"
+    listed = (await office.server.pages.get(PageRequest("acme-tool"))).content.project.files
+    assert [file.filename for file in listed if not file.unreadable and file.is_wheel] == [
+        NEW.filename
+    ]
+    assert (folder / "below" / NEW.filename).exists()
+
+
+@in_office()
+async def test_a_page_brings_no_foreign_or_huge_files_and_no_false_dates(office: Office) -> None:
+    old = old_index(office)
+    old.switches.hashes = False
+    future = replace(OLD, upload_time="2999-01-01T00:00:00Z")
+    old.projects["acme-tool"] = [future, replace(NEW, upload_time="soon"), GOOD]
+    old.add("acme-big", wheel("acme-big", "1.0", size=2**20))
+    results = await run_import(office.server, old.url)
+    tool = results["acme-tool"]
+    assert (tool.left_out, tool.undated, tool.unverified) == ([GOOD.filename], 1, 2)
+    assert "too large" in results["acme-big"].problems[0]
+    for file in (await files_of(await office.member(), "acme-tool")).values():
+        assert datetime.fromisoformat(file["upload-time"]) <= datetime.now(UTC)
+
+
+@in_office()
+async def test_half_a_copy_does_not_become_a_release(office: Office) -> None:
+    folder = folder_with(office, replace(NEW, content=NEW.content[:-100]))
+    [problem] = (await run_import(office.server, str(folder)))["acme-tool"].problems
+    assert problem.endswith(f"{NEW.filename} is damaged; replace or remove it")
+    assert office.server.stored.private.projects() == []
+
+
+@in_office()
+async def test_a_login_page_does_not_become_a_release(office: Office) -> None:
+    old = old_index(office)
+    old.switches.hashes = False
+    old.projects["acme-tool"] = [replace(NEW, content=b"<html>Please sign in</html>")]
+    [problem] = (await run_import(office.server, old.url))["acme-tool"].problems
+    assert problem == f"{NEW.filename} is damaged, and the index gives no hash"
+    old.projects["acme-tool"] = [NEW]
+    assert (await run_import(office.server, old.url))["acme-tool"].imported == [NEW.filename]
+
+
+@needs_symlinks
+@in_office()
+async def test_a_link_in_a_folder_imports_no_other_file(office: Office) -> None:
+    folder, other = folder_with(office, NEW), wheel("acme-lib", "1.0")
+    for name, secret in (("acme_tool", office.folder / "backup.tar"), ("env", folder / ".env")):
+        secret.write_bytes(b"hunter2")
+        (folder / f"{name}-9.0.tar.gz").symlink_to(secret)
+    (folder / ".annex.whl").write_bytes(other.content)
+    (folder / other.filename).symlink_to(".annex.whl")
+    results = await run_import(office.server, folder)
+    assert "is a link, but not to a package" in results["acme-tool"].problems[0]
+    assert office.server.stored.private.projects() == ["acme-lib"]
+
+
+@in_office()
+async def test_an_import_is_resumed_after_its_old_copies_were_deleted(office: Office) -> None:
+    old, home = old_index(office), office.server.settings.home
+    old.switches.truncate, old.switches.truncate_times = 10, 1
+    assert (await run_import(office.server, old.url))["acme-tool"].problems
+    page = old.page
+
+    def after_cleaning(*arguments: Any, **options: Any) -> Any:
+        delete_partial_downloads(home, time.time() + 2 * PARTIAL_AGE)
+        return page(*arguments, **options)
+
+    old.page = after_cleaning  # type: ignore[method-assign]
+    assert len((await run_import(office.server, old.url))["acme-tool"].imported) == 3
+
+
+def test_only_one_import_runs_at_a_time(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Two would move and replace each other's copies, also between verifying and storing them."""
+    (tmp_path / "home").mkdir()
+    with FileLock(Home(tmp_path / "home").import_lock):
+        assert main(["private", "import", str(tmp_path), "--home", str(tmp_path / "home")])
+    assert "another import is running" in capsys.readouterr().err
+
+
+@in_office()
+async def test_projects_are_chosen_by_name_or_prefix(office: Office) -> None:
+    old = old_index(office)
+    old.add("acmeology", wheel("acmeology", "1.0"))
+    async with open_source(old.url, office.server.settings) as source:
+        assert await choose_projects(source, ["Acme_*"]) == ["acme-tool"]
+        with pytest.raises(UsageError, match="has no project 'acme-tol'"):
+            await choose_projects(source, ["acme-tol"])
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(private_import, "MAX_PROJECTS", 1)
+            with pytest.raises(UsageError, match="may include public ones"):
+                await choose_projects(source, [])
+            assert len(await choose_projects(source, ["*"])) == 2
+
+
+@in_office()
+async def test_a_wrong_source_is_explained(office: Office) -> None:
+    async def web_site(scope: Any, receive: Any, send: Any) -> None:
+        body = b"<a href='/about/'>about</a>" if "links" in scope["path"] else b"<p>Welcome"
+        await HTMLResponse(body)(scope, receive, send)
+
+    old, site, empty = old_index(office), await office.listen(web_site), office.folder / "empty"
+    empty.mkdir()
+    check_url = "hint: use the URL that pip takes as --index-url"
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        nowhere = f"http://127.0.0.1:{closed.getsockname()[1]}/simple/"
+        for source, *expected in (
+            (old.url.replace("hunter2", "hunter3"), "refuses the login (401)", "the password"),
+            (old.url.replace("alice:hunter2@", ""), "denied access (401)", "add credentials"),
+            (old.url.replace("http://", ""), "the source is neither a folder nor"),
+            (office.index.origin, "returned 404", check_url),
+            (f"{office.index.url}demo/", check_url),
+            (site, f"found no wheels or source distributions in {site}", check_url),
+            (f"{site}/links/", "found no wheels or source distributions", check_url),
+            (nowhere, f"{nowhere} cannot be reached: ", "hint: check the URL and the network"),
+            (str(empty), f"found no wheels or source distributions in {empty}", "name a folder"),
+            (f"{empty}y", f"{empty}y is neither a folder nor"),
+        ):
+            code, output = await in_home(office, "alice", "private", "import", "--dry-run", source)
+            assert code in {1, 2}, output
+            assert all(text in output for text in expected), output
+            assert "hunter" not in output
+
+
+def inheriting_index(devpi: Server) -> str:
+    """Create an empty index that inherits from the company's and from a mirror; return its path."""
+    headers = {"Content-Type": "application/json", "Accept": "application/json"}
+    headers["Authorization"] = f"Basic {base64.b64encode(b'root:upload').decode()}"
+    for name, fields in (
+        ("public", {"type": "mirror", "mirror_url": "http://127.0.0.1:9/simple/"}),
+        ("dev", {"bases": "company/stable,company/public"}),
+    ):
+        response = devpi.send("PUT", f"/company/{name}", headers, json.dumps(fields).encode())
+        assert response.status < 300, response
+    return "/company/dev/+simple/"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("program", ["devpi", "pypiserver"])
+def test_the_command_imports_from_a_real_server(program: str, tmp_path: Path) -> None:
+    start = datetime.now(UTC) - timedelta(seconds=2)
+    with contextlib.ExitStack() as stack:
+        server = Servers(tmp_path, stack).get(program)
+        path = inheriting_index(server) if program == "devpi" else "/simple/"
+        url = f"http://127.0.0.1:{server.port}{path}"
+        tried = dpip("private", "import", url, "--dry-run")
+        assert f"Would import {len(COMPANY_WHEELS)} files\n" in tried.stdout, tried.stderr
+        done = dpip("private", "import", url, "--json", DPIP_PORT="0")
+    assert (done.returncode, done.stderr) == (0, ""), "each file has a hash and a date"
+    assert json.loads(done.stdout)["complete"]
+    listed = json.loads(dpip("private", "list", "--json").stdout)
+    assert {row["filename"] for row in listed} == {each.filename for each in COMPANY_WHEELS}
+    assert all(datetime.fromisoformat(row["uploaded"]) > start for row in listed)

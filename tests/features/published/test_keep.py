@@ -1,0 +1,104 @@
+"""What a follower keeps of an index."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING
+
+import pytest
+from tests.simple.fixture_index import wheel
+
+from dpip.features.published.keep import Keeper, fetch_dag
+from dpip.features.published.tree import PROFILE, PublishedFile, put_file, write_project
+from dpip.ipfs.blockstore import Block, MemoryBlockstore
+from dpip.ipfs.cid import CID, DAG_PB
+from dpip.ipfs.disk.archives import PIN
+from dpip.ipfs.disk.collect import collect
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
+from dpip.ipfs.disk.pins import PARTIAL, Pins
+from dpip.ipfs.errors import NotFound
+from dpip.ipfs.unixfs import dag, files
+from dpip.ipfs.unixfs.directory import Directory
+from dpip.ipfs.unixfs.nodes import Kind
+from dpip.ipfs.wrappers import FailoverBlockstore
+from dpip.simple.model import File, Project
+from dpip.store.content_store import opened
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from dpip.ipfs.disk.archives import Archive, Archives
+
+DEMO = wheel("demo", "1.0", size=5000)
+
+
+@pytest.fixture
+def archives(tmp_path: Path) -> Iterator[Archives]:
+    with opened(tmp_path) as found:
+        yield found
+
+
+def stored(archives: Archives) -> Archive:
+    part = archives.files.scratch / "part"
+    part.write_bytes(DEMO.content)
+    archives.files.put(part, DEMO.sha256, DEMO.filename)
+    return archives.add(DEMO.sha256, split=False)
+
+
+def index(store: MemoryBlockstore, version: str, archive: CID, others: int = 0) -> CID:
+    file = File(DEMO.filename, "", {"sha256": DEMO.sha256})
+    published = {DEMO.filename: PublishedFile(archive, 1, DEMO.metadata)}
+    directory, other = Directory(store, PROFILE), put_file(store, b"other")
+    link = write_project(store, Project("demo", (file,), (version,)), published)
+    directory.set("demo", link.cid, link.tsize)
+    for number in range(others):
+        directory.set(hashlib.sha512(b"%d" % number).hexdigest(), other.cid, other.tsize)
+    return directory.write().cid
+
+
+def keeper(archives: Archives, network: MemoryBlockstore) -> Keeper:
+    local = ArchiveBlockstore(archives)
+    return Keeper("name", local, FailoverBlockstore([local, network]), network, add_archives=True)
+
+
+def read(archives: Archives, root: CID, filename: str) -> bytes:
+    local = ArchiveBlockstore(archives)
+    return b"".join(files.read(local, dag.resolve(local, root, ["demo", filename]).cid))
+
+
+def test_used_projects_move_to_a_new_root_of_a_sharded_index(archives: Archives) -> None:
+    network, archive = MemoryBlockstore(), stored(archives)
+    old, new = (index(network, version, archive.root, others=2000) for version in "12")
+    assert dag.load(network, new).kind is Kind.HAMT
+    keeper(archives, network).keep_pages(old, "demo")
+    with pytest.raises(NotFound):
+        keeper(archives, MemoryBlockstore()).follow(new, lambda: False)
+    collect(archives, grace=-10)
+    assert DEMO.filename.encode() in read(archives, old, "index.html")
+    # The follower has never requested it, and the publisher is about to leave.
+    network.delete([CID.of(DEMO.metadata or b"")])
+    keeper(archives, network).follow(new, lambda: False)
+    assert collect(archives, grace=-10).kept < 20
+    assert not archives.store.has(old)
+    assert read(archives, new, DEMO.filename) == DEMO.content
+    assert read(archives, new, f"{DEMO.filename}.metadata") == DEMO.metadata
+
+
+def test_partial_pin_keeps_no_archive(archives: Archives) -> None:
+    network, archive = MemoryBlockstore(), stored(archives)
+    root = index(network, "1", archive.root)
+    keeper(archives, network).keep_pages(root, "demo")
+    invalid = Block(CID.of(b"\xff", DAG_PB), b"\xff")
+    archives.store.put([invalid])
+    Pins(archives.store).add(invalid.cid, f"{PARTIAL}hostile")
+    assert collect(archives, grace=-10, released=[(archive.root, PIN)]).archives == 1
+    assert read(archives, root, "index.json")
+
+
+def test_leaves_of_stored_archives_are_not_copied_for_a_stranger(archives: Archives) -> None:
+    leaf = next(archives.leaf_cids(stored(archives)))
+    network = MemoryBlockstore()
+    with pytest.raises(NotFound):
+        fetch_dag(archives, network, index(network, "1", leaf))
+    assert not archives.store.has(leaf)

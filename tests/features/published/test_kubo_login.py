@@ -1,0 +1,44 @@
+"""The login in the setting `kubo` reaches the daemon, and no message."""
+
+from __future__ import annotations
+
+import json
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from dpip.base.errors import UsageError
+from dpip.features.published import kubo
+from dpip.settings import Settings, coerce
+
+
+class Echo(BaseHTTPRequestHandler):
+    """Answers with the header `Authorization` as its version."""
+
+    def do_POST(self) -> None:
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(json.dumps({"Version": self.headers.get("Authorization", "")}).encode())
+
+
+@pytest.mark.parametrize(
+    ("login", "header"),
+    [
+        ("", ""),
+        ("to%2Fken=@", "Bearer to/ken="),
+        ("ann:p@ss@", "Basic YW5uOnBAc3M="),
+        ("ann:@", "Basic YW5uOg=="),
+    ],
+)
+def test_the_login_in_the_url_is_sent(login: str, header: str) -> None:
+    with HTTPServer(("127.0.0.1", 0), Echo) as server:
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        url = coerce("kubo", f"http://{login}127.0.0.1:{server.server_port}")
+        with kubo.client(Settings(kubo=url)) as daemon:
+            assert daemon._http.call("version")["Version"] == header
+
+
+def test_an_invalid_address_is_shown_without_its_login() -> None:
+    with pytest.raises(UsageError, match="setting kubo: 'http://host:port'"):
+        kubo.client(Settings(kubo="http://ann:s3cret@host:port"))

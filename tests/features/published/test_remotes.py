@@ -1,0 +1,188 @@
+"""Heads and blocks from gateways: proxies, redirects, failover, reasons and exit codes."""
+
+from __future__ import annotations
+
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+import pytest
+from tests.features.published.test_following import ask, run
+from tests.ports import free_port
+
+from dpip.features.published.tree import put_file
+from dpip.ipfs.blockstore import MemoryBlockstore
+from dpip.ipfs.cid import CID
+from dpip.ipfs.names import ipns
+from dpip.ipfs.names.keys import PrivateKey
+from dpip.ipfs.traverse import walk
+from dpip.ipfs.unixfs.directory import Directory
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+KEY = PrivateKey.from_seed(bytes(32))
+NAME = KEY.name.encode("k")
+HOUR = 3600 * ipns.SECOND
+
+
+def head(value: object, sequence: int = 5, lifetime: int = HOUR, key: PrivateKey = KEY) -> bytes:
+    expires = time.time_ns() + lifetime
+    return ipns.create(key, f"/ipfs/{value}", sequence=sequence, expires=expires).raw
+
+
+class Gateway(ThreadingHTTPServer):
+    """A gateway and proxy. Below `/moved` it redirects, and below `/STATUS` it fails."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.store = MemoryBlockstore()
+        self.file = put_file(self.store, b"content" * 200_000)
+        directory = Directory(self.store)
+        directory.set("file", self.file.cid, self.file.tsize)
+        self.root = directory.write().cid
+        self.record = head(self.root)
+        self.asked: list[tuple[str, str | None]] = []
+
+
+class Handler(BaseHTTPRequestHandler):
+    server: Gateway
+
+    def do_GET(self) -> None:
+        self.server.asked.append((self.path, self.headers["Authorization"]))
+        first, *_, last = urlsplit(self.path).path.split("/")[1:]
+        status, body, location = 200, self.server.record, ""
+        if first == "moved":
+            status, target = 301, self.path.removeprefix("/moved")
+            location = f"http://any.localhost:{self.server.server_port}{target}"
+        elif first.isdigit():
+            status, body = int(first), b"out of \x1border\nmore"
+        elif first == "ipfs":
+            has = self.server.store.has(cid := CID.parse(last))
+            status, body = (200, self.server.store.get(cid)) if has else (404, b"")
+        self.send_response(status)
+        self.send_header("Location", location)
+        self.send_header("Content-Type", "text/plain")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *args: object) -> None:
+        pass
+
+
+@pytest.fixture
+def gateway(monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
+    monkeypatch.setattr("dpip.base.http.transport.PAUSE", 0)
+    with Gateway() as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        yield server
+        server.shutdown()
+        thread.join()
+
+
+def refreshed(home: Path, index: str, code: int = 0) -> str:
+    """Return the root, or the slug, message and hint of the error."""
+    run(home, "index", "use", index)
+    (row,) = ask(home, "index", "refresh", "--wait", code=code)
+    return "{error}: {message}: {hint}".format(**row["error"]) if code else str(row["root"])
+
+
+def test_failures_have_their_reason_and_exit_code(gateway: Gateway, tmp_path: Path) -> None:
+    dead = f"http://user:secret@127.0.0.1:{free_port()}"
+    said = refreshed(tmp_path, f"{NAME}@{gateway.url}/502+{gateway.url}/404+{dead}", code=1)
+    for reason in ("status 502 (out of order)", "status 404", "refused"):
+        assert reason in said
+    assert "secret" not in said + run(tmp_path, "index", "list", "--json")
+    assert "it has no gateway" in refreshed(tmp_path, NAME, code=1)
+    gateway.record = head(gateway.root, key=PrivateKey.generate())
+    assert "invalid signature" in refreshed(tmp_path, f"{NAME}@{gateway.url}", code=1)
+    gateway.record = head(CID.of(b"absent"))
+    assert "index-unavailable" in refreshed(tmp_path, f"{NAME}@{gateway.url}", code=1)
+
+
+def test_redirect_to_a_subdomain_after_a_failing_gateway(gateway: Gateway, tmp_path: Path) -> None:
+    index = f"{NAME}@{gateway.url}/502+{gateway.url}/moved"
+    assert refreshed(tmp_path, index) == f"/ipfs/{gateway.root}"
+
+
+def test_errors_of_another_server_are_not_repeated(gateway: Gateway, tmp_path: Path) -> None:
+    said = refreshed(tmp_path, f"{NAME}@{gateway.url}/moved/403", code=1)
+    assert "status 403" in said
+    assert "order" not in said
+
+
+def test_proxy_and_credentials(
+    gateway: Gateway, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("http_proxy", gateway.url)
+    assert refreshed(tmp_path, f"{NAME}@http://a:b@gateway.invalid") == f"/ipfs/{gateway.root}"
+    assert {(path[:26], login) for path, login in gateway.asked} == {
+        ("http://gateway.invalid/ipn", "Basic YTpi"),
+        ("http://gateway.invalid/ipf", "Basic YTpi"),
+    }
+
+
+def test_older_head_is_ignored(gateway: Gateway, tmp_path: Path) -> None:
+    first = refreshed(tmp_path, f"{NAME}@{gateway.url}")
+    gateway.record = head(gateway.file.cid, sequence=4)
+    assert refreshed(tmp_path, f"{NAME}@{gateway.url}") == first
+
+
+def test_expired_head_is_called_expired_with_a_way_on(gateway: Gateway, tmp_path: Path) -> None:
+    gateway.record = head(gateway.root, lifetime=-HOUR)
+    said = refreshed(tmp_path, f"only:{NAME}@{gateway.url}", code=1)
+    assert said.startswith(f"index-expired: the record of the index {NAME} expired on 2")
+    for command in said.split("`")[3::2]:
+        run(tmp_path, *command.split()[1:])
+    (row,) = ask(tmp_path, "index", "refresh", "--wait")
+    assert (row["root"], row["only"]) == (f"/ipfs/{gateway.root}", True)
+
+
+def test_pin_means_stored(gateway: Gateway, tmp_path: Path) -> None:
+    leaf = CID.of((b"content" * 200_000)[: 2**20])
+    everything, gateway.store = gateway.store, MemoryBlockstore()
+    run(tmp_path, "store", "pin", str(gateway.root), code=1)
+    gateway.store.put(walk(everything, gateway.root, {leaf.multihash}))
+    run(tmp_path, "store", "pin", f"/ipns/{NAME}@{gateway.url}", code=1)
+    assert ask(tmp_path, "store", "pins") == []
+    gateway.store = everything
+    assert ask(tmp_path, "store", "pin", f"{gateway.url}/ipns/{NAME}/") == {
+        "pinned": [str(gateway.root)]
+    }
+    run(tmp_path, "store", "gc", "--cache", "--grace", "0")
+    run(tmp_path, "ipfs", "verify", str(gateway.root))
+    assert run(tmp_path, "store", "unpin", f"/ipns/{NAME}") == "Unpinned 1 CID\n"
+
+
+def test_ipfs_commands_read_a_followed_index(gateway: Gateway, tmp_path: Path) -> None:
+    run(tmp_path, "index", "use", f"{NAME}@{gateway.url}")
+    assert run(tmp_path, "ipfs", "ls", f"ipns://{NAME}").split()[2] == "file"
+    run(tmp_path, "ipfs", "verify", f"/ipns/{NAME}", code=1)
+
+
+def test_lifetime_option(tmp_path: Path) -> None:
+    for lifetime in ("0", "soon", "9999999 weeks"):
+        run(tmp_path, "index", "publish", "--lifetime", lifetime, code=2)
+    for options in (["--lifetime", "52 weeks"], []):
+        expires = ipns.parse_time(ask(tmp_path, "index", "publish", *options)["expires"])
+        assert round((expires - time.time_ns()) / (24 * HOUR)) == 364
+
+
+def test_publication_says_that_the_daemon_lacks_it(
+    gateway: Gateway,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setenv("DPIP_KUBO", f"/ip4/127.0.0.1/tcp/{gateway.server_port}")
+    run(tmp_path, "index", "publish", code=1)
+    assert (
+        "is published in this home, but the IPFS daemon is not up to date"
+        in capsys.readouterr().err
+    )

@@ -1,0 +1,279 @@
+"""Snapshots: their CID, and their way through a CAR file into another home."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import io
+import tracemalloc
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from tests.simple.fixture_index import Archive, noise, sdist, wheel
+from tests.timeouts import patient
+
+from dpip import settings
+from dpip.cli import main
+from dpip.features.published.indexes import Subscription
+from dpip.features.published.snapshot import (
+    FILE_LIST,
+    Snapshot,
+    SnapshotFile,
+    blocks_of,
+    make_snapshot,
+    write_car,
+)
+from dpip.features.published.stand_ins import stand_in_files
+from dpip.features.published.subscribed import PublishedIndex
+from dpip.home import Home
+from dpip.ipfs import car
+from dpip.ipfs.blockstore import Block, MemoryBlockstore
+from dpip.ipfs.cid import CID, DAG_PB
+from dpip.ipfs.disk.collect import collect
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
+from dpip.ipfs.disk.pins import Pins
+from dpip.ipfs.traverse import walk
+from dpip.ipfs.unixfs import dag, files
+from dpip.ipfs.unixfs.profiles import UNIXFS_V0_2015
+from dpip.ipfs.unixfs.tree import Importer
+from dpip.ipfs.unixfs.tree import write as write_tree
+from dpip.simple.filenames import project_from_filename
+from dpip.simple.routing import Routes
+from dpip.store.content_store import NotInStore, opened
+from dpip.store.databases import Databases
+from dpip.store.owner_files import OwnerFiles
+
+Use = Callable[..., str]
+DATA = {"lamp/data": noise(200_000)}
+LAMP, NEW_LAMP = (wheel("lamp", version, files=DATA) for version in ("1.0", "2.0"))
+OIL, SECRET = sdist("oil", "1.0"), wheel("secret", "1.0", size=50_000)
+
+
+def export(
+    path: Path, public: Sequence[Archive], private: Sequence[Archive] = (), since: CID | None = None
+) -> Snapshot:
+    """Write a snapshot, in a home beside the file."""
+    with opened(path.parent / "maker") as archives, path.open("wb") as file:
+
+        def stored(archive: Archive) -> SnapshotFile:
+            (part := archives.files.scratch / "part").write_bytes(archive.content)
+            archives.files.put(part, archive.sha256, archive.filename)
+            project = project_from_filename(archive.filename) or ""
+            return SnapshotFile(project, archive.filename, archive.sha256, len(archive.content))
+
+        made = make_snapshot(archives, [*map(stored, public)], [*map(stored, private)], max)
+        write_car(made, file, blocks_of(made.blocks, since) if since else (), max)
+    return made
+
+
+@pytest.fixture
+def use(capsys: pytest.CaptureFixture[str]) -> Use:
+    def run(path: Path, *words: str, code: int = 0) -> str:
+        assert main.main(["index", "use", str(path), *words]) == code
+        printed = capsys.readouterr()
+        return printed.err if code else printed.out
+
+    return run
+
+
+def state() -> object:
+    """Return everything that an import changes."""
+    config = settings.load()
+    with opened(config.home) as archives, Databases(config.home) as databases:
+        return (
+            config.followed_indexes,
+            sorted(Home(config.home).archives.rglob("*")),
+            sorted(archives.store.multihashes()),
+            list(Pins(archives.store)),
+            list(databases.catalog.archives()),
+            databases.private.projects(),
+        )
+
+
+def read(root: CID, path: str) -> bytes:
+    """Return a file of a snapshot that the home has completely, after garbage collection."""
+    with opened(settings.load().home) as archives:
+        collect(archives, grace=-10)
+        store = ArchiveBlockstore(archives)
+        assert list(walk(store, root))
+        return b"".join(files.read(store, dag.resolve(store, root, path.split("/")).cid))
+
+
+def test_the_cid_never_changes(tmp_path: Path) -> None:
+    """Snapshots are compared over years. The bytes are no archives, as zlib may change."""
+    given = [Archive("lamp-1.0-py3-none-any.whl", b"one"), Archive("oil-2.0.tar.gz", b"two")]
+    assert (
+        str(export(tmp_path / "a.car", given).root)
+        == "bafybeid2itd5mj7jvt2gfmmhlz6jujdj26abgmipkatzxmcjnffdm35j7i"
+    )
+
+
+def test_the_file_depends_on_the_packages_alone(tmp_path: Path) -> None:
+    (tmp_path / "other").mkdir()
+    export(tmp_path / "other/before.car", [NEW_LAMP, SECRET])
+    export(tmp_path / "other/a.car", [OIL, LAMP])
+    export(tmp_path / "a.car", [LAMP, OIL])
+    assert (tmp_path / "a.car").read_bytes() == (tmp_path / "other/a.car").read_bytes()
+
+
+def test_an_imported_snapshot_is_followed_and_kept(use: Use, tmp_path: Path) -> None:
+    root = export(tmp_path / "a.car", [LAMP, OIL]).root
+    assert use(tmp_path / "a.car") == use(tmp_path / "a.car") == f"{root}\n"
+    use(Path(str(root)), "--only")
+    [followed] = map(Subscription.parse, settings.load().followed_indexes)
+    assert (followed.root, followed.only) == (str(root), True)
+    assert read(root, f"lamp/{LAMP.filename}") == LAMP.content
+    assert b"Name: lamp" in read(root, f"lamp/{LAMP.filename}.metadata")
+    assert read(root, FILE_LIST).decode().splitlines() == [
+        f"{LAMP.sha256}  lamp/{LAMP.filename}",
+        f"{OIL.sha256}  oil/{OIL.filename}",
+    ]
+    assert main.main(["index", "remove", str(root)]) == 0
+    with pytest.raises(NotInStore):
+        read(root, FILE_LIST)
+
+
+def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None:
+    first = export(tmp_path / "a.car", [LAMP, OIL]).root
+    second = export(tmp_path / "b.car", [NEW_LAMP, OIL], since=first).root
+    assert (tmp_path / "b.car").stat().st_size < len(NEW_LAMP.content) / 20
+    before = state()
+    error = use(tmp_path / "b.car", code=1)
+    assert "b.car is incomplete: the page of oil is missing" in error
+    assert "--since" in error
+    assert state() == before
+    use(tmp_path / "a.car")
+    assert use(tmp_path / "b.car") == f"{second}\n"
+    assert main.main(["index", "remove", str(first)]) == 0
+    assert read(second, f"lamp/{NEW_LAMP.filename}") == NEW_LAMP.content
+
+
+def test_an_unknown_earlier_snapshot_is_an_error(tmp_path: Path) -> None:
+    with pytest.raises(NotInStore):
+        export(tmp_path / "a.car", [LAMP], since=CID.of(b"", DAG_PB))
+
+
+def test_damage_is_named_and_nothing_changes(use: Use, tmp_path: Path) -> None:
+    path = tmp_path / "a.car"
+    export(path, [LAMP, OIL])
+    whole, before = path.read_bytes(), state()
+    for content, message in {
+        whole.replace(OIL.content, OIL.content[::-1]): f"a.car is damaged: {OIL.filename}",
+        whole[: whole.index(OIL.content) + 5]: f"a.car is incomplete: {OIL.filename} is missing",
+        whole.replace(b"Simple index", b"simple index"): "a.car is damaged: a page",
+        whole + b"\x80": "a.car is damaged: CAR file is truncated",
+        b"": "a.car is damaged: its header",
+        b"".join(car.write([CID.of(b"a")], [Block(CID.of(b"a"), b"a")])): "a.car is not a snapshot",
+    }.items():
+        path.write_bytes(content)
+        assert message in use(path, code=1)
+        assert state() == before
+    assert "No such file" in use(tmp_path / "missing.car", code=1)
+
+
+def test_every_changed_byte_and_every_cut_is_refused(use: Use, tmp_path: Path) -> None:
+    path = tmp_path / "a.car"
+    export(path, [OIL])
+    whole, before = path.read_bytes(), state()
+    for at in range(0, len(whole), len(whole) // 25):
+        for content in (whole[:at], whole[:at] + bytes([whole[at] ^ 0x81]) + whole[at + 1 :]):
+            path.write_bytes(content)
+            assert "a.car is " in use(path, code=1)
+    assert state() == before
+
+
+def chunked_anew(tmp_path: Path, change: Callable[[Path], object]) -> CID:
+    """Write a snapshot to disk, and make `other.car` of it as another IPFS program would."""
+    root = export(tmp_path / "a.car", [LAMP]).root
+    with opened(tmp_path / "maker") as archives:
+        write_tree(ArchiveBlockstore(archives), root, tmp_path / "tree")
+    change(tmp_path / "tree")
+    store = MemoryBlockstore()
+    *_, added = Importer(store, UNIXFS_V0_2015).add(tmp_path / "tree")
+    root = added.link.cid
+    (tmp_path / "other.car").write_bytes(b"".join(car.write([root], walk(store, root))))
+    return root
+
+
+def test_an_index_with_another_layout_is_imported(use: Use, tmp_path: Path) -> None:
+    root = chunked_anew(tmp_path, lambda _: None)
+    use(tmp_path / "other.car")
+    assert read(root, f"lamp/{LAMP.filename}") == LAMP.content
+
+
+def test_a_file_must_have_the_hash_on_its_page(use: Use, tmp_path: Path) -> None:
+    chunked_anew(tmp_path, lambda tree: (tree / "lamp" / LAMP.filename).write_bytes(b"other"))
+    assert f"{LAMP.filename}: its SHA-256 differs" in use(tmp_path / "other.car", code=1)
+
+
+def test_only_a_snapshot_stands_in_for_another_index(use: Use, tmp_path: Path) -> None:
+    """Any other index may have a stranger's project under the name of a company's."""
+    plain = chunked_anew(tmp_path, lambda tree: (tree / FILE_LIST).unlink())
+    snapshot = export(tmp_path / "b.car", [OIL]).root
+    for name in ("other.car", "b.car"):
+        use(tmp_path / name)
+
+    async def stands_in(name: str, routes: dict[str, str]) -> object:
+        with opened(settings.load().home) as archives:
+            store = ArchiveBlockstore(archives)
+            indexes = [
+                PublishedIndex(str(cid), store, cid.__str__, patient()) for cid in (plain, snapshot)
+            ]
+            index: Any = SimpleNamespace(
+                routes=lambda: Routes.from_patterns(routes),
+                following=SimpleNamespace(indexes=indexes),
+            )
+            no_uploads: Any = None
+            async with aclosing(indexes[0]), aclosing(indexes[1]):
+                return await stand_in_files(index, no_uploads, name)
+
+    assert asyncio.run(stands_in("oil", {})) == {(OIL.filename, OIL.sha256)}
+    assert not asyncio.run(stands_in("oil", {"oil": "https://company.example/simple/"}))
+    assert not asyncio.run(stands_in("lamp", {}))
+
+
+def test_private_packages_stay_private(use: Use, tmp_path: Path) -> None:
+    made = export(tmp_path / "a.car", [LAMP], [SECRET])
+    assert made.private_root is not None
+    assert made.root == export(tmp_path / "public.car", [LAMP]).root
+    before = state()
+    assert "has private packages: secret" in use(tmp_path / "a.car", code=2)
+    assert state() == before
+    use(tmp_path / "a.car", "--include-private")
+    home = settings.load().home
+    with Databases(home) as databases:
+        assert databases.routes().source_of("secret") == "private"
+    for each in (home, tmp_path / "maker"):
+        with opened(each) as archives:
+            assert archives.files.find(SECRET.sha256)
+            assert not archives.store.has(made.private_root)
+    export(tmp_path / "b.car", [OIL], [Archive(SECRET.filename, LAMP.content)])
+    before = state()
+    assert "different content" in use(tmp_path / "b.car", "--include-private", code=1)
+    assert state() == before
+
+
+def test_a_file_cannot_publish_what_only_the_owner_may_read(use: Use, tmp_path: Path) -> None:
+    root = export(tmp_path / "a.car", [OIL]).root
+    use(tmp_path / "a.car")
+    OwnerFiles(settings.load().home).add(OIL.sha256)
+    blocks = car.read(io.BytesIO((tmp_path / "a.car").read_bytes()))
+    rest = (each for each in blocks if hashlib.sha256(each.data).hexdigest() != OIL.sha256)
+    (tmp_path / "b.car").write_bytes(b"".join(car.write([root], rest)))
+    assert f"{OIL.filename} is missing" in use(tmp_path / "b.car", code=1)
+
+
+def test_archives_are_not_held_in_memory(use: Use, tmp_path: Path) -> None:
+    large = Archive("large-1.0.tar.gz", hashlib.shake_128(b"large").digest(40 * 2**20))
+    tracemalloc.start()
+    try:
+        export(tmp_path / "a.car", [large])
+        use(tmp_path / "a.car")
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak < len(large.content) / 2

@@ -1,0 +1,202 @@
+"""Snapshots with real tools: made on one machine, installed on another that has no network."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests import programs
+from tests.docs.tutorial import UNSHARE
+from tests.features.prefetch.test_prefetch import add_source
+from tests.ipfs import kubo
+from tests.node import installers
+from tests.node.nodes import dpip, node
+from tests.simple.fixture_index import FixtureIndex, wheel
+from tests.simple.public_index import PublicIndex
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
+
+PROJECT = """
+[project]
+name = "example"
+version = "1.0"
+requires-python = ">=3.11"
+dependencies = ["demo", "source"]
+"""
+INSIDE = """
+ip link set lo up
+"$@"
+exit  # not exec: process 1 has to collect the node
+"""
+
+
+def add_releases(index: FixtureIndex) -> None:
+    requires = ["needed>=2", "windows-only; sys_platform == 'win32'"]
+    index.add("demo", wheel("demo", "1.0"), wheel("demo", "1.1", requires=requires))
+    index.add("needed", wheel("needed", "2.0", size=300_000), wheel("needed", "1.0"))
+    index.add("windows-only", wheel("windows-only", "1.0"))
+    add_source(index)
+
+
+@pytest.fixture
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as index:
+        add_releases(index)
+        yield index
+
+
+def publish(home: Path, *words: str | Path, **environ: str) -> dict[str, Any]:
+    done = dpip("index", "publish", "--json", *map(str, words), DPIP_HOME=str(home), **environ)
+    assert done.returncode == 0, done.stdout + done.stderr
+    found: dict[str, Any] = json.loads(done.stdout)
+    return found
+
+
+def locked_project(folder: Path, text: str, variables: dict[str, str]) -> Path:
+    folder.mkdir()
+    (folder / "pyproject.toml").write_text(text)
+    words = [str(programs.require("uv")), "lock", "-q", "--no-cache", "--python", sys.executable]
+    subprocess.run(words, cwd=folder, env=os.environ | variables, check=True)
+    return folder
+
+
+def sync_without_a_network(project: Path, *uses: str, before: str = "true") -> None:
+    """Run `dpip index use` and `uv sync` with a new home, in a namespace with loopback alone."""
+    programs.require("unshare")
+    if subprocess.run([*UNSHARE, "true"], capture_output=True, check=False).returncode:
+        programs.absent("namespaces", "unshare is not permitted")
+    lock = (project / "uv.lock").read_bytes()
+    steps = f"""
+        dpip() {{ "$UV_PYTHON" -m dpip "$@"; }}
+        {before}
+        dpip index use "${{@:2}}"
+        dpip run -- "$1" sync --locked --no-cache
+    """
+    words = ["bash", "-ec", steps, "bash", str(programs.require("uv")), *uses]
+    environ = {
+        "PATH": f"{os.defpath}:/usr/sbin:/sbin",
+        "HOME": str(project.parent / "inside"),
+        "UV_PYTHON": sys.executable,
+    }
+    done = subprocess.run(
+        [*UNSHARE, "bash", "-ec", INSIDE, "bash", *words],
+        cwd=project, env=environ, capture_output=True, text=True, check=False, timeout=200,
+    )  # fmt: skip
+    assert done.returncode == 0, done.stderr
+    assert (project / "uv.lock").read_bytes() == lock
+    assert "lock file" not in done.stderr
+
+
+def test_a_locked_project_installs_by_uv_from_the_file_and_by_pip_from_kubo(tmp_path: Path) -> None:
+    file = tmp_path / "project.car"
+    with PublicIndex(folder=tmp_path) as index:
+        add_releases(index)
+        project = locked_project(tmp_path / "project", PROJECT, index.variables)
+        with node(tmp_path / "home", port=0, **index.variables):
+            words = ("-r", project / "uv.lock", "-o", file)
+            made = publish(tmp_path / "home", *words, **index.variables)
+    assert made["files"] == [
+        "demo-1.1-py3-none-any.whl",
+        "needed-2.0-py3-none-any.whl",
+        "source-1.0.tar.gz",
+        "source_backend-1.0-py3-none-any.whl",
+    ]
+    assert made["written"] == file.stat().st_size
+
+    for options, before in (
+        ((), "true"),
+        (("--only",), "dpip config set offline true"),
+    ):
+        shutil.rmtree(project / ".venv", ignore_errors=True)
+        shutil.rmtree(tmp_path / "inside", ignore_errors=True)
+        sync_without_a_network(project, str(file), *options, before=before)
+        assert installers.imported(project, "demo") == "1.1"
+        assert installers.imported(project, "source") == "1.0"
+
+    for daemon in kubo.running(programs.require("kubo"), tmp_path / "kubo"):
+        assert made["root"] in daemon.run("dag", "import", str(file)).decode()
+        url = f"{daemon.gateway}/ipfs/{made['root']}/"
+        assert installers.install("pip", url, tmp_path / "by-pip", "source") == "1.0"
+
+
+def test_a_lock_with_other_indexes_and_a_cutoff(index: FixtureIndex, tmp_path: Path) -> None:
+    """One index is a mirror of the public one, the other has a private package."""
+    home, file = tmp_path / "home", tmp_path / "project.car"
+    with FixtureIndex() as company, node(home, "--index-url", index.url):
+        too_new = replace(wheel("source-backend", "2.0"), upload_time="2026-03-01T00:00:00Z")
+        index.add("source-backend", too_new)
+        company.add("secret", wheel("secret", "1.0"))
+        text = (
+            PROJECT.replace('"demo"', '"demo", "secret"')
+            + f"""
+            [tool.uv]
+            exclude-newer = "2026-02-01T00:00:00Z"
+            sources = {{secret = {{index = "company"}}}}
+            index = [
+              {{name = "company", url = "{company.url}", explicit = true}},
+              {{url = "{index.url}", default = true}},
+            ]
+        """
+        )
+        project = locked_project(tmp_path / "project", text, {})
+        words = ("index", "publish", "-r", str(project / "uv.lock"))
+        for more in ((), ("-o", str(file)), ("--include-private",)):
+            refused = dpip(*words, *more, DPIP_HOME=str(home))
+            assert (refused.returncode, refused.stdout, file.exists()) == (2, "", False)
+            assert "-o FILE.car" in refused.stderr
+        made = publish(home, *words[2:], "-o", file, "--include-private")
+    assert "secret-1.0-py3-none-any.whl" in made["files"]
+    sync_without_a_network(project, str(file), "--include-private")
+    for name in ("secret", "source"):
+        assert installers.imported(project, name) == "1.0"
+
+
+def test_the_cid_is_that_of_the_files_whatever_the_index(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    (wanted := tmp_path / "requirements.txt").write_text("demo\n")
+    both = ("-r", wanted, "--platform", "linux", "--platform", "windows")
+    with node(tmp_path / "one", "--index-url", index.url):
+        one = publish(tmp_path / "one", *both)
+        wanted.write_text("demo\nnowhere\n")
+        failed = dpip("index", "publish", "-r", str(wanted), DPIP_HOME=str(tmp_path / "one"))
+    assert "windows_only-1.0-py3-none-any.whl" in one["files"]
+    assert (failed.returncode, failed.stdout) == (1, "")
+    assert "nowhere" in failed.stderr
+    wanted.write_text("demo==1.1\n")
+    index.add("demo", wheel("demo", "2.0"))
+    index.switches.json = index.switches.hashes = index.switches.metadata = False
+    with node(tmp_path / "two", "--index-url", index.url):
+        assert publish(tmp_path / "two", *both) == one
+
+
+def test_a_snapshot_that_may_be_incomplete_says_why(index: FixtureIndex, tmp_path: Path) -> None:
+    (wanted := tmp_path / "requirements.txt").write_text("demo\n")
+    words, home = ("index", "publish", "-r", str(wanted)), tmp_path / "home"
+    with node(home, "--index-url", index.url):
+        certain = dpip(*words, DPIP_HOME=str(home))
+        doubted = dpip(*words, DPIP_HOME=str(home), PIP_CONSTRAINT="limits.txt")
+    assert (doubted.returncode, doubted.stdout) == (0, certain.stdout)
+    assert "requirements.txt: the variable PIP_CONSTRAINT is not read" in doubted.stderr
+    assert "may need more" not in certain.stderr
+
+
+def test_a_snapshot_installs_from_the_node_that_made_it(
+    index: FixtureIndex, tmp_path: Path
+) -> None:
+    (wanted := tmp_path / "requirements.txt").write_text("demo\n")
+    other = tmp_path / "other"
+    with node(tmp_path / "home", "--index-url", index.url) as maker:
+        root = publish(tmp_path / "home", "-r", wanted)["root"]
+        index.stop()
+        assert dpip("index", "use", f"{root}@{maker.url}", DPIP_HOME=str(other)).returncode == 0
+        with node(other, "--index-url", index.url) as user:
+            assert installers.install("uv", user.simple, tmp_path / "project", "demo") == "1.1"

@@ -1,0 +1,252 @@
+"""A package for which a project names a source never comes from elsewhere."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+import zipfile
+
+import pytest
+from tests.cli.projects import Checkout, checkout_fixture, commit, project  # noqa: F401
+from tests.features.resolve.test_direct_locks import FILES
+from tests.programs import ROOT
+from tests.simple.fixture_index import wheel
+
+from dpip.resolver.formats import requirements_txt
+from dpip.resolver.project import settings, sources
+
+WORKSPACE = '[tool.uv.workspace]\nmembers = ["packages/*"]\n'
+OWN = '[[tool.uv.index]]\nname = "own"\nurl = "OWN_INDEX"\nexplicit = true\n'
+MEMBER = {"packages/inhouse/pyproject.toml": project("inhouse")}
+PDM = '[[tool.pdm.source]]\nname = "own"\nurl = "OWN_INDEX"\ninclude_packages = ["inh*"]'
+POETRY = '[[tool.poetry.source]]\nname = "own"\nurl = "OWN_INDEX"\npriority = "explicit"\n'
+
+
+def uv(source: str) -> str:
+    return f"[tool.uv.sources]\nInHouse = {source}\n"
+
+
+def poetry(source: str) -> str:
+    return f"[tool.poetry.dependencies]\ninhouse = {source}\n"
+
+
+@pytest.mark.parametrize(
+    ("tables", "line"),
+    [
+        (WORKSPACE + uv("{workspace = true}"), "-e ./packages/inhouse"),
+        (WORKSPACE, "-e ./packages/inhouse"),
+        (uv('{path = "packages/inhouse"}'), "./packages/inhouse"),
+        (OWN + uv('{index = "own"}'), "inhouse==1.0"),
+        (POETRY + poetry('{source = "own", python = "^3.8"}'), "inhouse==1.0"),
+        (poetry('{path = "packages/inhouse", develop = true}'), "-e ./packages/inhouse"),
+        (PDM, "inhouse==1.0"),
+    ],
+)
+def test_sources_are_followed(checkout: Checkout, tables: str, line: str) -> None:
+    groups = '[dependency-groups]\ndev = ["inhouse"]\nindirect = ["plugin"]\n'
+    checkout.write({"pyproject.toml": project("app", "inhouse", more=groups + tables), **MEMBER})
+    checkout.write({"r.txt": "-e .", "../other/r.txt": "../app"})
+    for words in ("-r pyproject.toml", "--group dev", "--group indirect", ".", "-r r.txt"):
+        assert line in checkout.pins(words), words
+    assert checkout.public.count("/simple/inhouse") == 0
+    if tables != PDM:  # whose index is for all names
+        assert "inhouse==9.0" in checkout.pins(". --no-sources")
+
+
+def test_a_member_inherits_the_sources_of_its_workspace(checkout: Checkout) -> None:
+    checkout.write({"pyproject.toml": WORKSPACE + OWN + uv('{index = "own"}')})
+    checkout.write({"packages/web/pyproject.toml": project("web", "inhouse", "lamp")})
+    assert checkout.pins("-r packages/web/pyproject.toml") == ["inhouse==1.0", "lamp==2.0"]
+    assert "cannot tie inhouse to one index" in checkout.stderr
+    assert f"--extra-index-url {checkout.own.url}\n" in checkout.run("resolve packages/web")
+
+
+def test_sources_of_a_local_dependency_and_of_its_extra(checkout: Checkout) -> None:
+    extra = '[project.optional-dependencies]\nall = ["inhouse"]\n' + uv('{path = "../inhouse"}')
+    checkout.write({"packages/web/pyproject.toml": project("web", more=extra), **MEMBER})
+    checkout.public.add("site", wheel("site", "1.0", requires=["web[all]"]))
+    checkout.write({"a.txt": "packages/web[all]", "b.txt": "packages/web\nsite"})
+    for name in ("a.txt", "b.txt"):
+        assert "./packages/inhouse" in checkout.pins(f"-r {name}")
+
+
+def test_sources_by_marker_and_by_extra(checkout: Checkout) -> None:
+    source = uv("""[{index = "own", marker = "sys_platform == 'win32'"}]""")
+    checkout.write({"pyproject.toml": project("app", "inhouse", more=OWN + source)})
+    assert checkout.pins("-r pyproject.toml --universal") == [
+        "inhouse==1.0 ; sys_platform == 'win32'",
+        "inhouse==9.0 ; sys_platform != 'win32'",
+    ]
+    extras = '[project.optional-dependencies]\ncpu = ["inhouse"]\ngpu = ["inhouse"]\n'
+    source = uv('[{index = "own", extra = "cpu"}, {path = "packages/inhouse", extra = "gpu"}]')
+    checkout.write({"pyproject.toml": project("app", more=extras + OWN + source), **MEMBER})
+    assert checkout.pins("-r pyproject.toml --extra cpu") == ["inhouse==1.0"]
+    assert checkout.pins(".[gpu]") == [".", "./packages/inhouse"]
+    assert "inhouse is required from two" in checkout.error("-r pyproject.toml --all-extras", 1)
+
+
+@pytest.mark.parametrize(
+    ("source", "reason"),
+    [
+        ("{workspace = true}", "no such member"),
+        ('{index = "other"}', "declares no index 'other'"),
+        ('{git = "https://git.invalid/a", lfs = true}', "the key 'lfs'"),
+        ('{future = "x"}', "it needs one of the keys"),
+        ('{path = "nowhere"}', "no such file"),
+    ],
+)
+def test_a_source_that_cannot_be_followed_is_an_error_where_it_is_needed(
+    checkout: Checkout, source: str, reason: str
+) -> None:
+    checkout.write({"pyproject.toml": project("app", "lamp", more=uv(source))})
+    assert checkout.pins("-r pyproject.toml") == ["lamp==2.0"]
+    assert reason in checkout.error("-r pyproject.toml plugin", 1)
+    assert "pyproject.toml, line 6" in checkout.stderr
+
+
+def test_an_index_that_lacks_its_package_is_not_replaced(checkout: Checkout) -> None:
+    del checkout.own.projects["inhouse"]
+    checkout.write({"pyproject.toml": project("app", "inhouse", more=OWN + uv('{index = "own"}'))})
+    assert "its source does not have it" in checkout.error("-r pyproject.toml", 1)
+
+
+def test_a_script_with_a_source_and_its_login(
+    checkout: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("UV_INDEX_OWN_USERNAME", "me")
+    monkeypatch.setenv("UV_INDEX_OWN_PASSWORD", "s3/cret")
+    block = 'dependencies = ["inhouse"]\n' + OWN + uv('{index = "own"}')
+    lines = ["/// script", *block.splitlines(), "///"]
+    checkout.write({"run.py": "".join(f"# {line}\r\n" for line in lines)})
+    checkout.own.switches.credentials = ("me", "s3/cret")
+    assert checkout.pins("-r run.py") == ["inhouse==1.0"]
+    assert "cret" not in checkout.run("resolve -r run.py --format pylock")
+
+
+def test_a_virtual_project_and_a_group_that_names_its_project(checkout: Checkout) -> None:
+    tables = '[dependency-groups]\ndev = ["app"]\n' + uv('{path = "v", package = false}')
+    checkout.write({"pyproject.toml": project("app", "inhouse", more=tables)})
+    checkout.write({"v/pyproject.toml": project("inhouse", "lamp")})
+    assert checkout.pins("--group dev") == [".", "lamp==2.0"]
+
+
+@pytest.mark.process
+def test_a_repository_with_a_workspace(checkout: Checkout) -> None:
+    checkout.write({f"../repo/{name}": text for name, text in MEMBER.items()})
+    checkout.write({"../repo/pyproject.toml": project("web", "inhouse", more=WORKSPACE)})
+    repository = checkout.folder.with_name("repo")
+    exact = f"git+{repository.as_uri()}@{commit(repository)}"
+    source = f'[tool.uv.sources]\nweb = {{git = "{repository.as_uri()}"}}'
+    checkout.write({"pyproject.toml": project("app", "web", more=source)})
+    assert checkout.pins("-r pyproject.toml") == [
+        f"inhouse @ {exact}#subdirectory=packages/inhouse",
+        f"web @ {exact}",
+    ]
+
+
+BACKEND = b"""
+import os, shutil
+def build_wheel(directory, *_):
+    return os.path.basename(shutil.copy("app-1-py3-none-any.whl", directory))
+"""
+
+
+@pytest.mark.process
+def test_pack_builds_and_packs_with_the_sources(checkout: Checkout) -> None:
+    checkout.own.add("inhouse", wheel("inhouse", "2.0", files={"backend.py": BACKEND}))
+    system = '[build-system]\nrequires = ["inhouse"]\nbuild-backend = "backend"\n'
+    text = project("app", "inhouse", more=system + OWN + uv('{index = "own"}'))
+    checkout.write({"pyproject.toml": text})
+    built = wheel("app", "1", requires=["inhouse"], files={"app/__main__.py": b""})
+    (checkout.folder / built.filename).write_bytes(built.content)
+    checkout.run("pack . -m app -o app.pyz --include --python-version 3.11")
+    with zipfile.ZipFile("app.pyz") as archive:
+        assert any("inhouse-2.0" in name for name in archive.namelist())
+    assert checkout.public.count("/simple/inhouse") == 0
+
+
+@pytest.mark.parametrize(
+    ("setting", "pins"),
+    [
+        ('constraint-dependencies = ["lamp<2"]', ["lamp==1.0"]),
+        ('override-dependencies = ["lamp==1.0"]', ["lamp==1.0"]),
+        ('exclude-dependencies = ["lamp"]', []),
+        ('resolution = "lowest"', ["lamp==1.0"]),
+        ('prerelease = "allow"', ["lamp==3.0a1"]),
+        ('pip.prerelease-package = {Lamp = "allow"}', ["lamp==3.0a1"]),
+        ('exclude-newer = "2001-01-01"\nexclude-newer-package = {lamp = false}', ["lamp==2.0"]),
+        ('extra-index-url = ["OWN_INDEX"]', ["lamp==0.1"]),
+        ('index = [{url = "OWN_INDEX"}]', ["lamp==0.1"]),
+        ('exclude-newer = "2001-01-01"', None),
+        ('no-binary-package = ["lamp"]', None),
+    ],
+)
+def test_settings_are_obeyed(checkout: Checkout, setting: str, pins: list[str] | None) -> None:
+    checkout.write({"pyproject.toml": project("app", "lamp", more=f"[tool.uv]\n{setting}")})
+    if pins is None:
+        assert "no solution" in checkout.error("-r pyproject.toml", 1)
+    else:
+        assert (checkout.pins("-r pyproject.toml"), checkout.stderr) == (pins, "")
+
+
+def test_limits_on_releases_do_not_apply_to_local_projects(checkout: Checkout) -> None:
+    tables = f'[tool.uv]\nexclude-newer = "7 days"\nprerelease = "disallow"\n{WORKSPACE}'
+    checkout.write({"pyproject.toml": project("app", "inhouse", more=tables)})
+    checkout.write({name: text.replace('"1"', '"1.dev1"') for name, text in MEMBER.items()})
+    assert checkout.pins("-r pyproject.toml") == ["-e ./packages/inhouse"]
+
+
+@pytest.mark.process
+def test_a_dynamic_project_is_written_only_if_something_requires_it(checkout: Checkout) -> None:
+    tables = 'dynamic = ["dependencies"]\noptional-dependencies.x = []\n'
+    tables += '[dependency-groups]\ndev = ["local"]'
+    text = FILES["pyproject.toml"].replace('dependencies = ["lib<2"]', tables)
+    checkout.write({**FILES, "pyproject.toml": text})
+    checkout.public.add("lib", wheel("lib", "1.0"))
+    assert checkout.pins("-r pyproject.toml --all-extras") == ["lib==1.0"]
+    assert checkout.pins("-r pyproject.toml --group dev") == ["lib==1.0", "."]
+
+
+def test_options_come_before_uv_toml_and_that_before_pyproject(checkout: Checkout) -> None:
+    tables = """[tool.uv]\nprerelease = "allow"\nenvironments = ["os_name == 'nt'"]"""
+    checkout.write({"pyproject.toml": project("app", "lamp", more=tables)})
+    checkout.write({"uv.toml": 'resolution = "lowest"'})
+    assert checkout.pins("-r pyproject.toml --universal") == ["lamp==1.0 ; os_name == 'nt'"]
+    assert checkout.pins("-r pyproject.toml --resolution highest") == ["lamp==2.0"]
+    lock = tomllib.loads(checkout.run("resolve -r pyproject.toml --universal --format pylock"))
+    assert lock["environments"] == ["os_name == 'nt'"]
+
+
+def test_other_settings_are_named_in_warnings(checkout: Checkout) -> None:
+    tables = '[tool.uv]\nlink-mode = "copy"\nindex-strategy = "unsafe-best-match"\nfuture = 1\n'
+    tables += '[tool.pdm.resolution]\nexcludes = ["lamp"]'
+    checkout.write({"pyproject.toml": project("app", "lamp", more=tables)})
+    checkout.pins("-r pyproject.toml")
+    assert checkout.stderr.splitlines() == [
+        "warning: pyproject.toml, line 7: tool.uv.index-strategy is ignored",
+        "warning: pyproject.toml, line 8: tool.uv.future is ignored",
+        "warning: pyproject.toml, line 10: tool.pdm.resolution.excludes is ignored",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("tables", "said"),
+    [
+        ('[project.optional-dependencies]\na = [\n"lamp",\n"lamp 2",\n]', "line 8: invalid req"),
+        ("[tool.uv]\nconstraint-dependencies = 5", "line 6: tool.uv.constraint-dependencies must"),
+        ('[tool.uv]\n\nexclude-newer = "soon"', "line 7: invalid date"),
+        (uv('{path = ".", marker = "nonsense"}'), "line 6: "),
+    ],
+)
+def test_errors_name_file_and_line(checkout: Checkout, tables: str, said: str) -> None:
+    checkout.write({"pyproject.toml": project("app", more=tables)})
+    assert f"error: pyproject.toml, {said}" in checkout.error("-r pyproject.toml")
+
+
+def test_the_reference_names_every_key_and_option() -> None:
+    page = (ROOT / "docs" / "reference" / "project-files.md").read_text("utf-8")
+    known = {*settings.OBEYED, *settings.READ_ELSEWHERE, *settings.WITHOUT_EFFECT}
+    known |= settings.INDEX_KEYS.union(sources.UV_SOURCE_KEYS, *sources.UV_SOURCE_KEYS.values())
+    known |= requirements_txt.FLAGS | requirements_txt.OPTIONS
+    known |= requirements_txt.REQUIREMENT_OPTIONS
+    assert not known - set(re.findall(r"`([\w-]+)`", page))

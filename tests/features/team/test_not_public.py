@@ -1,0 +1,118 @@
+"""What was for readers only does not become public by a failure, a change of rules or a member."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import patch
+
+import pytest
+from tests.features.private.test_import import NEW, SOURCE, folder_with, run_import
+from tests.features.team.office import GOOD, Member, Office, in_office
+from tests.features.team.test_members import IMPOSTOR, TOOL, company_index
+from tests.simple.fixture_index import Archive, FixtureIndex
+
+from dpip.base.errors import DiskFull
+from dpip.base.system.files import is_private
+from dpip.cache.sharing import UpstreamSharing
+from dpip.cli.main import main
+from dpip.features.peers.access import PeerAccess
+from dpip.features.published.commands.index import snapshot
+from dpip.features.published.kubo import _PublicContent
+from dpip.features.resolve import inputs as resolve_input
+from dpip.node.lifecycle import Node
+from dpip.settings import Settings
+from dpip.simple.page import Freshness, PageRequest
+
+
+async def ways_out(office: Office, node: Node, archive: Archive) -> set[str]:
+    """Return who gets a stored archive from a node that has no readers."""
+    stored, found = node.stored, set()
+    stranger = Member(office, node, await office.listen(node.application))
+    if (await stranger.download(archive))[0] == 200:
+        found.add("client")
+    peers = PeerAccess(stored, node.index, node.guarding.guard.check)
+    if await peers.shares_file(archive.sha256, archive.filename):
+        found.add("peer")
+    root = stored.contents.add(archive.sha256).root
+    if root in _PublicContent(stored, stored.contents, is_restricted=False).archives():
+        found.add("IPFS daemon")
+    return found
+
+
+@in_office()
+async def test_the_files_of_a_team_stay_private_after_leaving_it(office: Office) -> None:
+    company_index(office)
+    alice = await office.member()
+    for name, archive in (("demo", GOOD), ("acme-tool", TOOL)):
+        await alice.versions(name)
+        assert await alice.download(archive) == (200, archive.content)
+
+    alone = office.node("alice", private_readers=())
+    assert not alone.index.is_private("acme-tool")
+    # The page that the team's node has sent is gone, and peers get only listed files.
+    await alone.pages.get(PageRequest("demo"))
+    assert await ways_out(office, alone, GOOD) == {"client", "peer", "IPFS daemon"}
+    assert await ways_out(office, alone, TOOL) == set()
+
+
+@in_office()
+async def test_files_stay_private_when_their_route_is_removed(office: Office) -> None:
+    company = office.enter_context(FixtureIndex())
+    company.add("acme-tool", TOOL)
+    office.route("acme-tool", company.url)
+    alice = await office.member()
+    await alice.versions("acme-tool")
+    assert await alice.download(TOOL) == (200, TOOL.content)
+
+    office.route("acme-tool", "upstream")
+    assert await ways_out(office, office.server, TOOL) == set()
+    office.index.add("acme-tool", IMPOSTOR)
+    await office.server.pages.get(PageRequest("acme-tool", Freshness.CONFIRMED))
+    assert await ways_out(office, office.server, TOOL) == set()
+    office.index.add("acme-tool", TOOL)
+    await office.server.pages.upstream.refresh("acme-tool")
+    assert await ways_out(office, office.server, TOOL) == {"client", "peer", "IPFS daemon"}
+
+
+@in_office()
+async def test_an_interrupted_import_leaves_nothing_public(office: Office) -> None:
+    with (
+        patch.object(office.server.stored.private, "add_project", side_effect=DiskFull("full")),
+        pytest.raises(DiskFull),
+    ):
+        await run_import(office.server, folder_with(office, NEW, SOURCE))
+    restarted = office.node("server", private_readers=())
+    assert await ways_out(office, restarted, NEW) == set()
+
+
+@in_office(share_upstream=False)
+async def test_a_member_does_not_share_what_its_team_keeps_for_readers(office: Office) -> None:
+    alice = await office.member()
+    assert await alice.versions("demo") == ["1.0", "1.1"]
+    assert await alice.download(GOOD) == (200, GOOD.content)
+    assert office.index.count("/packages/") == 1
+    assert alice.node.index.is_restricted()
+
+
+@pytest.mark.parametrize(("host", "has_token"), [("127.0.0.1", False), ("192.0.2.7", True)])
+def test_resolve_is_a_reader_wherever_its_node_listens(
+    tmp_path: Path, host: str, has_token: bool
+) -> None:
+    record = SimpleNamespace(url=f"http://{host}:4747")
+    with patch.object(resolve_input, "read_record", return_value=record):
+        url = resolve_input.running_node(Settings(home=tmp_path, host=host))
+    assert ("__token__:" in str(url)) == has_token
+
+
+def test_a_snapshot_of_what_needed_a_login_comes_with_a_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    car = tmp_path / "shop.car"
+    words = ["index", "publish", "-r", "uv.lock", "-o", str(car), "--home", str(tmp_path / "home")]
+    with patch.object(snapshot, "_needed_files", return_value=([], [])):
+        assert (main(words), "warning" in capsys.readouterr().err) == (0, False)
+        UpstreamSharing(Settings(home=tmp_path / "home")).note_login()
+        assert main(words) == 0
+    assert "share_upstream off" in capsys.readouterr().err
+    assert is_private(car)

@@ -1,0 +1,235 @@
+"""A team's story, on machines of their own, with real nginx, devpi, pip, uv and poetry.
+
+Alice uses plain pip and uv. Bob works at home, behind NAT, and later on a train. Carol's laptop is
+asleep when a release is blocked. The server and the image build are set up as the guides say.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import sys
+from pathlib import Path
+
+import pytest
+from tests.features.peers.transfer.lab import inside, is_supported
+from tests.machines import TEAM_HOST, Machine, Network
+from tests.parity.indexes import COMPANY_WHEELS
+from tests.parity.servers import INDEX_PATHS, Servers
+from tests.programs import ROOT, absent, require
+from tests.simple.fixture_index import wheel
+from tests.waiting import until
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
+TEAM = f"https://{TEAM_HOST}/python"
+REASON = "demo==1.1 is blocked by the team's node: steals tokens"
+LOCKS = ("uv.lock", "poetry.lock", "pylock.toml")
+PROJECT = f"""
+[project]
+name = "shop"
+version = "0"
+requires-python = ">=3.11"
+dependencies = ["lamp", "bulb", "desk"]
+optional-dependencies.demo = ["demo==1.1"]
+
+[tool.uv]
+index = [{{name = "team", url = "{TEAM}/simple/", explicit = true}}]
+sources = {{lamp.index = "team", bulb.index = "team"}}
+
+[tool.poetry]
+package-mode = false
+source = [{{name = "team", url = "{TEAM}/simple/", priority = "explicit"}}]
+dependencies = {{lamp.source = "team", bulb.source = "team"}}
+"""
+NGINX = """
+master_process off; pid nginx.pid; events {{}}
+http {{
+  access_log access.log; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .;
+  uwsgi_temp_path .; scgi_temp_path .;
+  {server}
+}}
+"""
+SETTINGS = {
+    "PIP_RETRIES": "0", "UV_HTTP_RETRIES": "0", "POETRY_KEYRING_ENABLED": "false",
+    "POETRY_VIRTUALENVS_IN_PROJECT": "true",
+}  # fmt: skip
+NEW_ENVIRONMENT = "uv venv -q --clear;"
+POETRY = "dpip run -- poetry --no-cache"
+
+
+def code_in(guide: str, section: str, language: str) -> str:
+    """Return the first block in a language below a heading of a guide."""
+    text = (ROOT / "docs" / "how-to" / guide).read_text("utf-8").partition(f"\n## {section}\n")[2]
+    return text.split(f"```{language}\n")[1].partition("```")[0]
+
+
+class Story:
+    """Its methods are the chapters, in their order."""
+
+    def __init__(self, network: Network) -> None:
+        self.network, self.index = network, network.index
+        self.index.add("demo", wheel("demo", "1.0"), wheel("demo", "1.1"))
+        self.index.add("desk", wheel("desk", "1.0"))
+        for private in COMPANY_WHEELS:
+            self.index.add(private.name, wheel(private.name, "99.0"))
+        self.server = network.machine(TEAM_HOST.removesuffix(".example"))
+        self.alice, self.carol = network.machine("alice"), network.machine("carol")
+        self.bob = network.machine("bob", behind_nat=True)
+        self.builder = network.machine("builder", has_index=False)
+        self.laptops = (self.alice, self.bob, self.carol)
+        for machine in (*self.laptops, self.builder):
+            machine.environ |= SETTINGS
+            machine.folder = machine.home / "shop"
+            machine.folder.mkdir()
+        self.invitations: dict[str, dict[str, str]] = {}
+
+    def the_server_starts_behind_nginx(self) -> None:
+        guide = ("deploy.md", "Behind a reverse proxy")
+        block = re.sub(
+            r"/etc/dpip/\w+\.pem", str(self.network.certificate), code_in(*guide, "nginx")
+        )
+        (self.server.home / "nginx.conf").write_text(NGINX.format(server=block))
+        self.server.run(f"{code_in(*guide, 'sh')}dpip node start")
+        self.server.run("nginx -p . -c nginx.conf -e error.log > /dev/null 2>&1")
+
+    def the_packages_of_devpi_are_imported(self) -> None:
+        with inside(self.server.pid), contextlib.ExitStack() as stack:
+            port = Servers(self.server.home, stack).get("devpi").port
+            self.server.run(f"dpip private import http://127.0.0.1:{port}{INDEX_PATHS['devpi']}")
+
+    def three_laptops_join(self) -> None:
+        for laptop in self.laptops:
+            name = laptop.home.name
+            printed = self.server.run(f"dpip invite {name} --json 2> /dev/null")
+            self.invitations[name] = json.loads(printed)
+            assert f"at {TEAM}\n" in laptop.run(f"dpip join {self.invitations[name]['invitation']}")
+        assert f"team: {TEAM} (its rules are current)" in self.alice.run("dpip doctor")
+        requests = (self.server.home / "access.log").read_text().splitlines()
+        assert {line.split()[0] for line in requests} == {one.address for one in self.laptops}
+        self.server.run("ip route get 192.168.1.2", fails=True)
+
+    def alice_locks_the_project(self) -> None:
+        (self.alice.folder / "pyproject.toml").write_text(PROJECT)
+        self.lock(self.alice)
+        for name in LOCKS:
+            text = (self.alice.folder / name).read_text()
+            assert TEAM in text
+            assert "127.0.0.1" not in text
+            assert "99.0" not in text
+        identity = "-c user.name=Alice -c user.email=alice@example"
+        self.alice.run(f"git init -q; git add .; git {identity} commit -qm Lock")
+        for machine in (self.bob, self.carol, self.builder):
+            machine.run(f"git clone -q {self.alice.folder} .")
+
+    def lock(self, machine: Machine) -> None:
+        output = machine.run(f"rm -f {' '.join(LOCKS)}; dpip run -- uv lock; {POETRY} lock")
+        assert "dpip:" not in output
+        machine.run("dpip resolve -r pyproject.toml -o pylock.toml")
+
+    def everybody_installs(self) -> None:
+        assert "demo-1.1" in self.alice.run("pip install -t ~/site lamp demo")
+        assert "+ lamp==1.0" in self.alice.run("uv pip install --target ~/other lamp demo")
+        self.lock(self.bob)
+        assert "1 of 1 projects install offline" in self.bob.run("dpip prefetch")
+        assert "+ demo==1.1" in self.carol.run("dpip run -- uv sync --locked --extra demo")
+        assert "desk" in self.build_image()
+        wheels = [seen.path for seen in self.index.requests if seen.path.endswith(".whl")]
+        assert len(wheels) == 2, "the team downloads each file once"
+
+    def build_image(self, *, extra: str = "") -> str:
+        """Carry out the Dockerfile of the guide, where only the team's node can be reached."""
+        builder, fails = self.builder, bool(extra)
+        guide = ("tools.md", "Docker builds")
+        self.server.run(code_in(*guide, "sh").splitlines()[0])
+        builder.run(f"install -D {self.server.home}/netrc /run/secrets/netrc")
+        (builder.folder / "requirements.txt").write_text(f"lamp\ndesk\n{extra and 'demo==1.1'}")
+        builder.environ |= {
+            "XDG_CONFIG_DIRS": f"{builder.home}/etc", "PIP_TARGET": f"{builder.home}/site",
+        }  # fmt: skip
+        output = builder.run(NEW_ENVIRONMENT)
+        for line in code_in(*guide, "dockerfile").splitlines():
+            match [word for word in line.split() if not word.startswith(("--mount", "--chmod"))]:
+                case ["ARG", assignment]:
+                    name, value = assignment.split("=")
+                    builder.environ[name] = value
+                case ["ADD", url, path]:
+                    fetch = "import sys, urllib.request as r; r.urlretrieve(*sys.argv[1:])"
+                    builder.run(
+                        f"mkdir -p ~{Path(path).parent}; python3 -c '{fetch}' {url} ~{path}"
+                    )
+                case ["RUN", "uv", *words]:
+                    output += builder.run(f"uv {' '.join(words)} {extra}", fails=fails)
+                case ["RUN", *words]:
+                    output += builder.run(" ".join(words), fails=fails)
+                case other:
+                    assert other in ([], ["COPY", ".", "."])
+        return output
+
+    def a_release_is_blocked_while_carol_sleeps(self) -> None:
+        alice, bob, carol = self.laptops
+        node = json.loads(carol.run("dpip status --json"))["pid"]
+        carol.run(f"kill -STOP {node}")
+        carol.plug(connected=False)
+        self.server.run("dpip block demo==1.1 --why 'steals tokens'")
+        # This command only reads the home: the block arrives by itself, also behind NAT.
+        for laptop in (alice, bob):
+            until(lambda: "steals tokens" in laptop.run("dpip rules"))  # noqa: B023
+        assert "(from versions: 1.0)" in alice.run("pip download -d ~ demo==1.1", fails=True)
+        assert "no version of demo==1.1" in alice.run("uv pip install demo==1.1", fails=True)
+        output = bob.run(f"{NEW_ENVIRONMENT} {POETRY} install --extras demo", fails=True)
+        assert REASON in output
+        assert "steals tokens" in self.build_image(extra="--extra demo")
+
+        assert "No blocks" in carol.run("dpip rules")
+        carol.plug(connected=True)
+        carol.run(f"kill -CONT {node}")
+        sync = f"{NEW_ENVIRONMENT} dpip run -- uv sync --locked --extra demo"
+        assert REASON in carol.run(sync, fails=True)
+
+    def bob_works_on_a_train(self) -> None:
+        bob = self.bob
+        bob.plug(connected=False)
+        bob.run("dpip node stop")
+        assert "+ lamp==1.0" in bob.run(f"{NEW_ENVIRONMENT} dpip run -- uv sync --locked")
+        assert "Installing lamp (1.0)" in bob.run(f"{NEW_ENVIRONMENT} {POETRY} install")
+        assert "lamp-1.0" in bob.run("pip install -t ~/site lamp desk")
+        assert REASON in bob.run("dpip run -- uv sync --locked --extra demo", fails=True)
+        assert "ago still hold" in bob.run("dpip doctor", fails=True)
+
+    def the_token_of_carol_is_revoked(self) -> None:
+        self.server.run(f"dpip private token remove {self.invitations['carol']['id']}")
+        token = self.server.run("dpip private token add releases 2> /dev/null").strip()
+        # Larger than what nginx accepts by default.
+        new = wheel("lamp", "2.0", size=2 * 10**6)
+        (self.alice.home / new.filename).write_bytes(new.content)
+        self.alice.run(f"uv publish --token {token} --publish-url {TEAM}/legacy/ ~/{new.filename}")
+        assert "lamp-2.0" in self.alice.run("dpip download -d ~ lamp==2.0")
+        output = self.carol.run("dpip download -d ~ lamp==2.0", fails=True)
+        assert "refuses the invitation" in output
+        assert "demo-1.0" in self.carol.run("dpip download -d ~ demo")
+
+    def nothing_has_leaked(self) -> None:
+        for machine in (*self.laptops, self.builder):
+            machine.run("git diff --exit-code")
+        assert [self.index.count(f"/simple/{each.name}") for each in COMPANY_WHEELS] == [0, 0]
+        self.alice.run("dpip leave; test ! -e ~/.config/pip; test ! -e ~/.config/uv")
+        assert "No blocks" in self.alice.run("dpip rules")
+
+
+def test_the_rules_of_a_team_hold_in_the_office_at_home_and_on_the_train(tmp_path: Path) -> None:
+    if not is_supported():
+        absent("network namespaces", "they need root, and .ci/peers/iproute2")
+    programs = {name: require(name) for name in ("pip", "uv", "poetry", "nginx", "nft", "git")}
+    programs |= {"dpip": Path(sys.executable).with_name("dpip"), "python3": Path(sys.executable)}
+    with Network(tmp_path, programs).connected() as network:
+        story = Story(network)
+        story.the_server_starts_behind_nginx()
+        story.the_packages_of_devpi_are_imported()
+        story.three_laptops_join()
+        story.alice_locks_the_project()
+        story.everybody_installs()
+        story.a_release_is_blocked_while_carol_sleeps()
+        story.bob_works_on_a_train()
+        story.the_token_of_carol_is_revoked()
+        story.nothing_has_leaked()

@@ -1,0 +1,271 @@
+"""What the web page shows, and to which visitors."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import re
+import subprocess
+import sys
+import urllib.request
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from packaging.metadata import parse_email
+from tests.attacks.test_private_bytes import Claim
+from tests.attacks.test_web_pages import ask
+from tests.node.nodes import LocalNode, dpip, node, node_process
+from tests.node.seeded import download, release
+from tests.node.uploading import token, upload
+from tests.simple.fixture_index import FixtureIndex
+
+from dpip.cache.files.traffic import HOUR, Traffic
+from dpip.features.web.application import MAX_STREAMS
+from dpip.features.web.display import plot_week
+from dpip.features.web.markup import to_html
+from dpip.features.web.readme import ReadmeRenderer
+from dpip.simple.archive_metadata import parse_metadata
+
+PUBLIC = release(
+    "pyyaml",
+    "6.0",
+    "Summary: Parser <script>alert(1)</script>\nProject-URL: Home, javascript:alert(1)\n"
+    "Requires-Dist: idna>=3\n\nIt is **fast**.\n",
+)
+PRIVATE = release("acme-tool", "1.0", "Summary: A secret parser\nRequires-Dist: PyYAML\n")
+HOSTILE = {
+    "nested": "Content-Type: message/rfc822\n\n" * 1500,
+    "surrogate": r'Requires-Dist: a; os_name == "\ud800"',
+    "quotes": r'Requires-Dist: a; os_name == "\x22\x27"',
+    "digits": "Requires-Dist: a<2,>=" + "9" * 5000,
+    "unclosed": "Description-Content-Type: text/markdown\n\n"
+    f'<p><a href="https://a.example/{"x" * 10_000}">{"<p>x" * 300}',
+}
+
+
+@pytest.fixture(scope="module")
+def index() -> Iterator[FixtureIndex]:
+    with FixtureIndex() as index:
+        yanked = replace(release("pyyaml", "5.0"), yanked="eats files")
+        index.add("pyyaml", yanked, release("pyyaml", "7.0"), PUBLIC)
+        bundle = {"attestations": [], "publisher": {"kind": "GitHub", "repository": "yaml/py"}}
+        index.provenance[PUBLIC.filename] = json.dumps({"attestation_bundles": [bundle]}).encode()
+        yield index
+
+
+@pytest.fixture(scope="module")
+def running(index: FixtureIndex, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalNode]:
+    with node(tmp_path_factory.mktemp("home"), "--index-url", index.url) as running:
+        download(running, index, "pyyaml")
+        assert upload(running, token(running), PRIVATE)[0] == 200
+        running.wait_until_idle()
+        assert found(running, "parser") == ["acme-tool", "pyyaml"]
+        yield running
+
+
+def text(running: LocalNode, path: str, **headers: str) -> str:
+    return ask(running.url, path, method="GET", body=None, **headers).body.decode()
+
+
+def found(running: LocalNode, query: str) -> list[str]:
+    page = text(running, f"/search?q={query}")
+    assert "<h1>Packages" in page
+    return re.findall(r'href="/project/([^/]+)/"', page)
+
+
+@pytest.mark.process
+class TestRunningNode:
+    def test_a_project_page(self, running: LocalNode) -> None:
+        assert "GitHub yaml/py" in text(running, "/project/PyYAML")
+        page = text(running, "/project/pyyaml/")
+        for part in ("pyyaml==6.0", "<strong>fast", "From upstream", "idna", "acme-tool", "7.0"):
+            assert part in page
+        assert f'href="/files/{PUBLIC.sha256}/{PUBLIC.filename}"' in page
+        assert "<script>alert" not in page
+        assert "javascript:" not in page
+        assert "Yanked: eats files" in text(running, "/project/pyyaml/5.0/")
+
+    def test_search(self, running: LocalNode) -> None:
+        assert found(running, "YAM") == ["pyyaml"]
+        assert found(running, "secret+pars") == found(running, "acme_t") == ["acme-tool"]
+        for query in ("%22", "a+OR+NEAR(", "*", "%00%ff", "yaml&page=" + "9" * 30):
+            assert found(running, query) == []
+
+    def test_a_visit_does_not_ask_upstream(self, running: LocalNode, index: FixtureIndex) -> None:
+        assert ask(running.url, "/project/unseen/").status == 404
+        assert ask(running.url, "/project/pyyaml/7.0/").status == 200
+        running.wait_until_idle()
+        assert index.count("/simple/unseen") == index.count("/packages/pyyaml-7") == 0
+
+    @pytest.mark.parametrize("headers", [{"Via": "proxy"}, {"Sec_Fetch_Site": "cross-site"}])
+    def test_strangers_see_only_public_packages(
+        self, running: LocalNode, headers: dict[str, str]
+    ) -> None:
+        for path in ("/", "/search", "/search?q=parser", "/project/pyyaml/"):
+            assert "acme" in text(running, path)
+            assert "acme" not in text(running, path, **headers)
+        assert "pyyaml" in text(running, "/search", **headers)
+        hidden, unknown = (
+            text(running, f"/project/acme-{end}/", **headers) for end in ("tool", "x")
+        )
+        assert hidden == unknown.replace("acme-x", "acme-tool")
+        for path in ("/network", "/network/0", "/mirror", "/events/network", "/events/mirror"):
+            assert "<h1>Sign in" in text(running, path, **headers)
+
+    def test_a_listed_hash_reveals_no_private_readme(
+        self, running: LocalNode, index: FixtureIndex
+    ) -> None:
+        index.add("evil", Claim("evil-1.0-py3-none-any.whl", b"", claimed=PRIVATE.sha256))
+        assert ask(running.url, "/simple/evil/").status == 200
+        running.wait_until_idle()
+        assert found(running, "evil")
+        page = text(running, "/project/evil/", Via="proxy")
+        assert PRIVATE.sha256 in page
+        assert "secret" not in page
+        assert ">stored<" not in page
+
+    def test_no_install_command_without_a_version(
+        self, running: LocalNode, index: FixtureIndex
+    ) -> None:
+        index.add("old", replace(release("old", "1.0"), filename="old-1.0.egg"))
+        download(running, index, "old")
+        running.wait_until_idle()
+        assert "old-1.0.egg" in text(running, "/project/old/")
+        assert "pip install" not in text(running, "/project/old/")
+
+    def test_a_token_signs_in(self, running: LocalNode) -> None:
+        assert "Basic" in ask(running.url, "/sign-in", Via="proxy").headers["www-authenticate"]
+        basic = "Basic " + base64.b64encode(f"__token__:{token(running)}".encode()).decode()
+        assert ask(running.url, "/sign-in", Via="proxy", Authorization=basic).status == 303
+        assert "acme-tool" in text(running, "/search", Via="proxy", Authorization=basic)
+
+
+@pytest.mark.process
+def test_hostile_metadata_breaks_neither_page_nor_search(tmp_path: Path) -> None:
+    with FixtureIndex() as index, node(tmp_path, "--index-url", index.url) as running:
+        for name, attack in HOSTILE.items():
+            index.add(name, release(name, "1.0", f"Summary: Harmless\n{attack}"))
+            download(running, index, name)
+        running.wait_until_idle()
+        assert found(running, "harmless") == sorted(HOSTILE)
+        for name in HOSTILE:
+            page = text(running, f"/project/{name}/")
+            assert len(page) < 2**20, name
+            assert "Harmless" in page, name
+
+
+@pytest.mark.process
+def test_blocks_and_alarms_are_shown(tmp_path: Path) -> None:
+    with (
+        FixtureIndex() as index,
+        node(tmp_path, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running,
+    ):
+        index.add("worm", *(release("worm", version) for version in ("1.0", "2.0", "3.0")))
+        download(running, index, "worm")
+        blocked = dpip("block", "worm==2.0", "--why", "steals keys", DPIP_HOME=str(tmp_path))
+        assert blocked.returncode == 0, blocked.stderr
+        assert "steals keys" in text(running, "/project/worm/2.0/", Via="proxy")
+        assert "pip install" not in text(running, "/project/worm/2.0/")
+        assert "pip install" in text(running, "/project/worm/1.0/")
+        assert ">blocked<" in text(running, "/project/worm/1.0/")
+        index.projects["worm"].pop()
+        assert text(running, "/simple/worm/")
+        running.run_tasks("guard: alarms")
+        assert "vanished" in text(running, "/")
+        assert "vanished" in text(running, "/project/worm/")
+        assert "vanished" not in text(running, "/", Via="proxy")
+
+
+@pytest.mark.process
+def test_savings_and_plots_count_downloads(tmp_path: Path) -> None:
+    with FixtureIndex() as index:
+        index.add("demo", release("demo", "1.0", size=10**6))
+        with node(tmp_path, "--index-url", index.url) as running:
+            download(running, index, "demo")
+            download(running, index, "demo")
+            running.wait_until_idle()
+            assert ">50 %<" in text(running, "/")
+    with node(tmp_path, "--offline") as running:
+        for part in ("1 MB saved this month", "no peer had it", "Upstream sent 1 MB of 2 MB"):
+            assert part in text(running, "/")
+
+
+@pytest.mark.process
+def test_event_streams_are_limited_and_end_with_the_node(tmp_path: Path) -> None:
+    with node_process(tmp_path, "--offline") as running, ExitStack() as stack:
+        for path in ("/", "/search", "/network", "/mirror"):
+            assert ask(running.url, path).status == 200
+        streams = [
+            stack.enter_context(urllib.request.urlopen(f"{running.url}/events/", timeout=60))
+            for _ in range(MAX_STREAMS + 1)
+        ]
+        assert streams.pop().read().startswith(b"retry:")
+        assert running.stop() == 0
+        # A stream that the server had to cut off would raise IncompleteRead.
+        assert all(stream.read().startswith(b"data:") for stream in streams)
+
+
+@pytest.mark.process
+def test_a_node_starts_without_the_libraries_of_the_web_page() -> None:
+    code = "import sys, dpip.compose; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    assert "dpip.features.web.site" in loaded
+    assert not {"jinja2", "nh3", "docutils", "markdown_it"}.intersection(loaded)
+
+
+@pytest.mark.parametrize(
+    ("kind", "attack"),
+    [
+        ("markdown", "<script>evil()</script><style>evil{}</style>"),
+        ("markdown", '<p onclick="evil()" id="evil" class="evil" style="evil" data-evil>x</p>'),
+        ("markdown", '<a href="javascript:evil()">x</a> [x](/evil) [x](//evil.example)'),
+        ("markdown", '![](https://evil.example) <form action="evil"><iframe src="evil">'),
+        ("x-rst", f".. include:: {__file__}\n   :literal:"),
+        ("x-rst", f".. csv-table::\n   :file: {__file__}"),
+        ("x-rst", ".. raw:: html\n\n   <b>evil</b>"),
+        ("x-rst", ".. image:: https://evil.example/badge.svg"),
+    ],
+    ids=range(8),
+)
+def test_a_hostile_readme_is_harmless(kind: str, attack: str) -> None:
+    html = to_html(f"**good**\n\n{attack}\n", f"text/{kind}")
+    assert "<strong>good</strong>" in html
+    assert "evil" not in html
+
+
+@pytest.mark.process
+def test_a_readme_is_plain_text_without_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "nh3", None)
+    html = asyncio.run(ReadmeRenderer(timeout=3600).render("# <b>", "text/markdown"))
+    assert "the extra <code>readme</code>" in html
+    assert html.endswith("<pre># &lt;b&gt;</pre>")
+
+
+def test_a_readme_that_takes_too_long_is_plain_text() -> None:
+    html = asyncio.run(ReadmeRenderer(timeout=0).render("<b>", "text/markdown"))
+    assert html == "<pre>&lt;b&gt;</pre>"
+
+
+def test_only_fields_of_core_metadata_are_parsed() -> None:
+    body = "Author: Zoë Å\nClassifier: a\nLicense: b\n c\nProject-URL: d, e\n\nCafé\n".encode()
+    unknown = b"".join(b"field-%d:\n" % number for number in range(1000))
+    with mock.patch("dpip.simple.archive_metadata.parse_email", wraps=parse_email) as parse:
+        assert parse_metadata(unknown + body) == parse_email(body)[0]
+    # Its time grows with the square of the number of names.
+    parse.assert_called_once_with(body)
+
+
+def test_traffic_is_counted_by_hour_and_survives_a_restart() -> None:
+    traffic, now = Traffic(), 100 * 24 * HOUR
+    for amounts in ({"cache": 5, "peers": 2, "upstream": 1}, {"cache": 10, "upstream": 3}):
+        now += 24 * HOUR
+        traffic.add(now, **amounts)
+        traffic = Traffic.decode(traffic.encode())
+    week = plot_week(traffic.hours, now)
+    assert [day.size for _, day in week.days] == [0, 0, 0, 0, 0, 8, 13]
+    assert week.saved[-1] == week.total.saved == 17

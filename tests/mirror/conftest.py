@@ -1,3 +1,0 @@
-from tests.index.homes import mirror
-
-__all__ = ["mirror"]

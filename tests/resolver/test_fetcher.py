@@ -1,0 +1,130 @@
+from __future__ import annotations
+
+import random
+import time
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from tests.simple.fixture_index import FixtureIndex, Switches, wheel
+from tests.waiting import until
+
+from dpip.base.http.errors import Unreachable
+from dpip.base.http.transport import Request, Response, Transport
+from dpip.resolver.fetch.cache import ResolveCache
+from dpip.resolver.fetcher import WorkerPool, in_parallel
+from dpip.resolver.formats import lockfile
+from dpip.resolver.formats.requirement import parse
+from dpip.resolver.markers.environment import current_target
+from dpip.resolver.resolve import IndexConfig, Resolver
+from dpip.resolver.search.facts import ProjectPage
+from dpip.resolver.search.request import ResolveRequest as Question
+from dpip.resolver.search.request import UserRequirement
+from dpip.resolver.search.result import Solution
+
+
+class Jittery:
+    """A transport whose answers come in another order each time."""
+
+    def __init__(self, inner: Transport, seed: int) -> None:
+        self._inner = inner
+        self._random = random.Random(seed)
+        self.only_cached = inner.only_cached
+
+    def send(self, request: Request) -> Response:
+        time.sleep(self._random.random() * 0.01)
+        return self._inner.send(request)
+
+    def close(self) -> None:
+        self._inner.close()
+
+
+def test_order_of_responses_does_not_change_the_output(tmp_path: Path) -> None:
+    with FixtureIndex() as index:
+        index.add("root", wheel("root", "1.0", requires=["a", "b", "c", "d"]))
+        for name, other in (("a", "b"), ("b", "c"), ("c", "d"), ("d", "e")):
+            for n in range(1, 6):
+                requires = [f"{other}<{n + 1}", "shared"]
+                index.add(name, wheel(name, f"{n}.0", requires=requires))
+        index.add("e", wheel("e", "2.0"))
+        index.add("shared", wheel("shared", "1.0"))
+        texts = {solve(index, tmp_path / str(seed), seed) for seed in range(6)}
+    assert len(texts) == 1
+    assert "root==1.0" in texts.pop()
+
+
+def solve(index: FixtureIndex, directory: Path, seed: int) -> str:
+    resolver = Resolver(IndexConfig((index.url,)), ResolveCache(None), directory, time.time())
+    for part in (resolver, resolver.indexes):
+        name = "transport" if part is resolver else "_transport"
+        setattr(part, name, Jittery(getattr(part, name), seed))
+    outcome = resolver.solve(Question((UserRequirement(parse("root")),), current_target()))
+    resolver.close()
+    assert isinstance(outcome, Solution)
+    return lockfile.requirements(outcome)
+
+
+def test_clock_that_was_ahead_does_not_keep_pages_fresh(tmp_path: Path) -> None:
+    now = time.time()
+    with FixtureIndex(Switches(max_age=86400)) as index:
+
+        def versions(at: float) -> int:
+            cache = ResolveCache(tmp_path / "cache.sqlite")
+            resolver = Resolver(IndexConfig((index.url,)), cache, tmp_path, at)
+            page = resolver.indexes.project("app")
+            resolver.close()
+            cache.close()
+            assert isinstance(page, ProjectPage)
+            return len(page.versions)
+
+        index.add("app", wheel("app", "1.0"))
+        assert versions(now + 400 * 86400) == 1
+        index.add("app", wheel("app", "2.0"))
+        assert versions(now) == 2
+        index.add("app", wheel("app", "3.0"))
+        assert versions(now + 3590) == 2
+        assert versions(now + 3610) == 3, "an index cannot ask for more than an hour"
+
+
+def test_failing_index_ends_the_run(tmp_path: Path) -> None:
+    resolver = Resolver(
+        IndexConfig(("http://127.0.0.1:9/simple/",)), ResolveCache(None), tmp_path, time.time()
+    )
+    with pytest.raises(Unreachable):
+        resolver.solve(Question((UserRequirement(parse("root")),), current_target()))
+    resolver.close()
+
+
+@settings(max_examples=20, deadline=None)
+@given(st.lists(st.booleans(), max_size=8), st.integers(1, 4))
+def test_parallel_calls_keep_order_and_raise_the_first_error(fail: list[bool], limit: int) -> None:
+    def call(number: int) -> int:
+        if fail[number]:
+            raise ValueError(number)
+        return number
+
+    calls = [lambda number=number: call(number) for number in range(len(fail))]
+    if any(fail):
+        with pytest.raises(ValueError, match=str(fail.index(True))):
+            in_parallel(calls, limit)
+    else:
+        assert in_parallel(calls, limit) == list(range(len(fail)))
+
+
+def test_worker_pool_runs_all_jobs_in_few_threads() -> None:
+    done: list[int] = []
+    workers = WorkerPool(3)
+    for number in range(200):
+        workers.submit(lambda number=number: done.append(number))  # type: ignore[misc]
+    until(lambda: len(done) >= 200)
+    workers.close()
+    assert sorted(done) == list(range(200))
+
+
+def test_threads_that_start_to_build_together_share_their_processes(tmp_path: Path) -> None:
+    resolver = Resolver(IndexConfig(()), ResolveCache(None), tmp_path, 0.0)
+    # Each of them runs this, unless `cached_property` has a lock, as in Python 3.11.
+    create = vars(Resolver)["processes"].func
+    assert create(resolver) is create(resolver) is resolver.processes
+    resolver.close()

@@ -1,0 +1,104 @@
+"""Metadata that was published before tools checked it."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests import programs
+from tests.resolver.indexes import LINUX
+from tests.simple.fixture_index import FixtureIndex, wheel
+
+from dpip.cli import main
+from dpip.resolver.errors import BadMetadata
+from dpip.resolver.metadata import records
+from dpip.resolver.metadata.core_metadata import CoreMetadata
+
+REPAIRED = {
+    "lib (>=5.1.*)": "lib>=5.1",
+    "lib (<6.*,>5.*)": "lib<6,>5",
+    "lib (>=5.0<6)": "lib>=5.0,<6",
+    "lib >=5.0, <6',": "lib>=5.0,<6",
+    "'lib' >=5.0\"": "lib>=5.0",
+    "lib (!=~5.0,>=4)": "lib!=5.0.*,>=4",
+    "lib (!=5.0*)": "lib!=5.0.*",
+    "lib (>dev)": "lib>0.dev0",
+    "lib[x] (>=5.0a1.0) ; python_version > '3'": "lib[x]>=5.0a1 ; python_version > '3'",
+}
+HOPELESS = ["lib (>=5.1.x)", "lib ~=5.*", "lib 5.1", "lib (^5.1)", "lib>=5 ; python_version > 3"]
+
+
+def read(line: str) -> tuple[str, tuple[str, ...]]:
+    found = records.from_metadata(CoreMetadata("2.1", "old", "1", (line,)), "old-1.whl")
+    return str(found.requires[0]), found.repaired
+
+
+@pytest.mark.parametrize(("line", "meaning"), REPAIRED.items())
+def test_common_errors_are_repaired(line: str, meaning: str) -> None:
+    assert read(line) == (meaning, (f"{line!r}, read as {meaning!r}",))
+
+
+@pytest.mark.parametrize("line", ["lib>=1,", "lib (>=1,)", "lib", "lib==1.*"])
+def test_valid_requirements_are_not_called_repaired(line: str) -> None:
+    assert read(line)[1] == ()
+
+
+@pytest.mark.parametrize("line", HOPELESS)
+def test_other_errors_name_the_file_and_the_line(line: str) -> None:
+    with pytest.raises(BadMetadata) as caught:
+        read(line)
+    assert "old-1.whl" in caught.value.message
+    assert repr(line) in caught.value.message
+
+
+@pytest.mark.parametrize(("python", "fits"), [(">=3.12.*", True), (">=3.13.*", False), ("3", True)])
+def test_requires_python_is_repaired(python: str, *, fits: bool) -> None:
+    assert LINUX.admits_python(python) is fits
+
+
+@pytest.fixture
+def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FixtureIndex]:
+    monkeypatch.setenv("DPIP_CACHE_DIR", str(tmp_path / "cache"))
+    with FixtureIndex() as index:
+        index.add("lib", *(wheel("lib", version) for version in ("4.0", "5.0", "5.1", "6.0")))
+        for number, line in enumerate((*REPAIRED, *HOPELESS)):
+            index.add(f"old{number}", wheel(f"old{number}", "1.0", requires=[line]))
+        yield index
+
+
+def test_malformed_requirement_does_not_discredit_metadata_files(
+    index: FixtureIndex, capsys: pytest.CaptureFixture[str]
+) -> None:
+    words = ["resolve", "--index-url", index.url]
+    assert main.main([*words, "old0"]) == 0
+    warning = "old0 1.0 has an invalid requirement, so pip rejects it: 'lib (>=5.1.*)'"
+    assert warning in capsys.readouterr().err
+    assert main.main([*words, f"old{len(REPAIRED)}"]) == 1
+    said = capsys.readouterr().err
+    assert f"old{len(REPAIRED)}-1.0-py3-none-any.whl" in said
+    assert "'lib (>=5.1.x)'" in said
+    assert main.main([*words, "old1"]) == 0
+    assert all(not seen.path.endswith(".whl") for seen in index.requests)
+
+
+@pytest.mark.process
+def test_the_same_lines_are_read_as_by_uv(index: FixtureIndex, tmp_path: Path) -> None:
+    uv = str(programs.require("uv"))
+    compile_ = [uv, "pip", "compile", "-q", "--no-config", "--no-header", "--no-annotate"]
+    compile_ += ["--no-cache", "--python", sys.executable, "--index-url", index.url, "-"]
+    for number, line in enumerate((*REPAIRED, *HOPELESS)):
+        theirs = subprocess.run(
+            compile_, input=f"old{number}", capture_output=True, text=True, check=False
+        )
+        out = tmp_path / f"{number}.txt"
+        words = ["resolve", "-q", "--no-annotate", "--index-url", index.url, "-o", str(out)]
+        assert main.main([*words, f"old{number}"]) == (0 if theirs.returncode == 0 else 1), line
+        if theirs.returncode == 0:
+            assert pins(out.read_text()) == pins(theirs.stdout), line
+
+
+def pins(text: str) -> list[str]:
+    return [line.split()[0] for line in text.splitlines() if "==" in line]

@@ -1,0 +1,101 @@
+from __future__ import annotations
+
+from collections.abc import Callable
+from queue import Queue
+from unittest.mock import patch
+
+from tests.resolver.indexes import LINUX, World, given
+
+from dpip.resolver.fetcher import FactFetcher, WorkerPool
+from dpip.resolver.search.facts import (
+    CandidateFile,
+    Dependencies,
+    FactRequest,
+    ProjectPage,
+    UnavailableFact,
+)
+from dpip.resolver.search.request import ResolveRequest
+from dpip.resolver.search.result import NeedMore
+from dpip.resolver.search.session import Session
+
+
+class Served:
+    """Pages and records of a world; notes what was asked for."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.asked: list[str] = []
+
+    def project(self, name: str) -> ProjectPage | UnavailableFact:
+        self.asked.append(name)
+        return self.world.facts.projects.get(name) or UnavailableFact("not-found")
+
+    def read(self, file: CandidateFile) -> Dependencies | UnavailableFact:
+        self.asked.append(file.filename)
+        return self.world.facts.metadata[file.filename]
+
+    def cached(self, _: object) -> None:
+        return None
+
+
+def after_one_round(world: World, *texts: str) -> list[str]:
+    """Return what is asked for although the solver has only had its first turn."""
+    served = Served(world)
+    gathered = FactFetcher(served, lambda: served, lambda: served)  # type: ignore[arg-type, return-value]
+    outcome = Session(ResolveRequest(given(*texts), LINUX), gathered).run()
+    assert isinstance(outcome, NeedMore)
+    jobs, submit = Queue[None](), WorkerPool.submit
+
+    def submit_counted(pool: WorkerPool, job: Callable[[], None]) -> None:
+        def run() -> None:
+            job()
+            jobs.task_done()
+
+        jobs.put(None)
+        submit(pool, run)
+
+    with patch.object(WorkerPool, "submit", submit_counted):
+        gathered.fetch(outcome.needed)
+        jobs.join()
+    gathered.close()
+    return served.asked
+
+
+def test_facts_trigger_follow_up_requests() -> None:
+    world = World()
+    world.release("a", "2", ["b<3; sys_platform == 'linux'", "w; sys_platform == 'win32'"])
+    world.release("a", "1")
+    world.release("b", "3")
+    world.release("b", "2", ["c"], extras={"x": ["d"]})
+    world.release("c", "1")
+    world.release("d", "1")
+    assert after_one_round(world, "a<3") == [
+        "a", "a-2-py3-none-any.whl", "b", "b-2-py3-none-any.whl", "c", "c-1-py3-none-any.whl",
+    ]  # fmt: skip
+
+
+def test_requested_extras_are_followed() -> None:
+    world = World()
+    world.release("b", "2", extras={"x": ["d"], "y": ["e"]})
+    world.release("d", "1")
+    world.release("e", "1")
+    asked = after_one_round(world, "b[x]")
+    assert "d" in asked
+    assert "e" not in asked
+
+
+def test_prefetching_never_builds() -> None:
+    world = World()
+    world.release("a", "1", tags=())
+    assert after_one_round(world, "a") == ["a"]
+
+
+def test_invalid_marker_is_reported_by_the_solver() -> None:
+    world = World()
+    world.release("a", "1", ["b"])
+    record = world.facts.metadata["a-1-py3-none-any.whl"]
+    assert isinstance(record, Dependencies)
+    broken = [each.__class__(each.name, marker="nonsense !") for each in record.requires]
+    world.facts.metadata["a-1-py3-none-any.whl"] = record.__class__("a", "1", tuple(broken))
+    assert after_one_round(world, "a") == ["a", "a-1-py3-none-any.whl"]
+    assert FactRequest().follow_up is None

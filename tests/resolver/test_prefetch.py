@@ -1,0 +1,87 @@
+"""Prefetching: counts the rounds and requests of a resolve."""
+
+from __future__ import annotations
+
+from tests.resolver.indexes import LINUX, InMemoryFacts, World, given, pins
+
+from dpip.resolver.search.request import ResolveRequest
+from dpip.resolver.search.result import NeedMore
+from dpip.resolver.search.session import Session
+
+
+def test_known_requirements_are_fetched_in_one_round() -> None:
+    world = World()
+    for name in "abcdefgh":
+        world.release(name, "1", [f"{name}{name}"])
+        world.release(name * 2, "1")
+    assert pins(world.solve(ResolveRequest(given(*"abcdefgh"), LINUX))) is not None
+    # pages, metadata, pages of what they need, metadata of those
+    assert world.rounds == 4
+
+
+def test_older_versions_are_prefetched_in_growing_batches() -> None:
+    world = World()
+    names = [f"p{place}" for place in range(10)]
+    for name in names:
+        for version in range(1, 41):
+            world.release(name, str(version), ["core>=2"] if version > 10 else [])
+    world.release("core", "1")
+    world.release("core", "2")
+    assert pins(world.solve(ResolveRequest(given("core==1", *names), LINUX))) == {
+        "core": "1",
+        **dict.fromkeys(names, "10"),
+    }
+    assert world.rounds < 12
+
+
+def test_first_candidate_prefetches_no_others() -> None:
+    world = World()
+    for version in range(1, 20):
+        world.release("a", str(version))
+    world.solve(ResolveRequest(given("a"), LINUX))
+    assert world.asked == ["a", "a-19-py3-none-any.whl"]
+
+
+def test_versions_that_constraints_exclude_are_not_prefetched() -> None:
+    world = World()
+    world.release("b", "1")
+    world.release("b", "2")
+    session = Session(
+        ResolveRequest(given("b", "a"), LINUX, constraints=given("b==1")), known := InMemoryFacts()
+    )
+    first = session.run()
+    known.projects["b"] = world.facts.projects["b"]
+    second = session.run()
+    assert isinstance(first, NeedMore)
+    assert isinstance(second, NeedMore)
+    [file] = second.needed.metadata
+    assert file.filename == "b-1-py3-none-any.whl"
+    assert first.needed.follow_up is not None
+    assert first.needed.follow_up.next_file("b") == file
+
+
+def test_rejected_version_requests_no_pages() -> None:
+    world = World()
+    world.release("a", "2", ["core==2", "useless"])
+    world.release("a", "1")
+    world.release("core", "1")
+    world.release("core", "2")
+    assert pins(world.solve(ResolveRequest(given("core==1", "a"), LINUX))) == {
+        "core": "1",
+        "a": "1",
+    }
+    assert "useless" not in world.asked
+
+
+def test_prefetching_requests_only_unknown_facts() -> None:
+    world = World()
+    world.release("a", "1", ["b"])
+    world.release("b", "1")
+    known = InMemoryFacts()
+    session = Session(ResolveRequest(given("a"), LINUX), known)
+    asked: list[str] = []
+    while isinstance(outcome := session.run(), NeedMore):
+        wants = outcome.needed
+        asked += [*wants.projects, *(file.filename for file in (*wants.metadata, *wants.ahead))]
+        world.give(known, wants)
+    assert len(asked) == len(set(asked)) == 4

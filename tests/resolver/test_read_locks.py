@@ -1,0 +1,251 @@
+"""Lock files of other tools. The tests of prefetch read those that real tools wrote."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from dpip.resolver.formats import read_locks
+from dpip.resolver.formats.read_locks import BadLockFile, Lock, LockedPackage
+from dpip.resolver.markers.environment import target
+
+LINUX, WINDOWS = target("3.12.4", "linux"), target("3.12.4", "windows")
+HASH = f"sha256:{'a' * 64}"
+INDEX = "https://index.example/simple"
+
+UV = f"""
+version = 1
+revision = 3
+requires-python = ">=3.12"
+
+[[package]]
+name = "app"
+version = "1"
+source = {{ editable = "." }}
+dependencies = [
+    {{ name = "web", extra = ["fast"] }},
+    {{ name = "winonly", marker = "os_name == 'nt'" }},
+]
+[package.optional-dependencies]
+gpu = [{{ name = "torch", version = "2.0+cpu", marker = "extra == 'extra-3-app-gpu'" }}]
+[package.dev-dependencies]
+dev = [{{ name = "checker" }}, {{ name = "nearby" }}]
+
+[[package]]
+name = "member"
+version = "1"
+source = {{ virtual = "packages/member" }}
+
+[[package]]
+name = "web"
+version = "3.0"
+source = {{ registry = "{INDEX}" }}
+sdist = {{ url = "https://files.example/web-3.0.tar.gz", hash = "{HASH}", size = 4 }}
+[package.optional-dependencies]
+fast = [{{ name = "speedups" }}]
+slow = [{{ name = "unneeded" }}]
+
+[[package]]
+name = "torch"
+version = "2.0"
+source = {{ registry = "{INDEX}" }}
+
+[[package]]
+name = "torch"
+version = "2.0+cpu"
+source = {{ registry = "https://torch.example/cpu" }}
+"""
+UV += "".join(
+    f'[[package]]\nname = "{name}"\nversion = "1"\nsource = {{ {source} }}\n'
+    for name, source in {
+        "winonly": f'registry = "{INDEX}"',
+        "speedups": 'git = "https://git.example/speedups?rev=1#2"',
+        "unneeded": f'registry = "{INDEX}"',
+        "nearby": 'registry = "../wheels"',
+        "checker": 'path = "wheels/checker-1-py3-none-any.whl"',
+    }.items()
+)
+
+
+def names(lock: Lock | None) -> set[str]:
+    assert lock is not None
+    return {f"{package.name} {package.version}" for package in lock.packages}
+
+
+def test_uv_locks_what_the_projects_need_with_all_extras_and_groups() -> None:
+    lock = read_locks.read("uv.lock", UV, LINUX)
+    assert names(lock) == {"web 3.0", "speedups 1", "torch 2.0+cpu"}
+    assert lock is not None
+    assert set(lock.folders) == {".", "packages/member"}
+    by_name = {package.name: package for package in lock.packages}
+    assert by_name["web"] == LockedPackage("web", "3.0", (HASH,), INDEX)
+    assert by_name["speedups"].url == "https://git.example/speedups?rev=1#2"
+    assert by_name["torch"].index == "https://torch.example/cpu"
+
+
+def test_other_platforms_need_other_packages() -> None:
+    assert "winonly 1" in names(read_locks.read("uv.lock", UV, WINDOWS))
+
+
+def test_a_locked_script_has_requirements_instead_of_a_project() -> None:
+    text = f"""
+version = 1
+[manifest]
+requirements = [{{ name = "web", specifier = ">=3" }}]
+[[package]]
+name = "web"
+version = "3.0"
+source = {{ registry = "{INDEX}" }}
+"""
+    assert names(read_locks.read("tool.py.lock", text, LINUX)) == {"web 3.0"}
+
+
+def test_poetry() -> None:
+    text = f"""
+[[package]]
+name = "Web"
+version = "3.0"
+groups = ["main", "dev"]
+files = [{{file = "web-3.0-py3-none-any.whl", hash = "{HASH}"}}]
+[package.dependencies]
+old = {{version = "*", markers = "python_version < '3.8'"}}
+
+[[package]]
+name = "winonly"
+version = "1"
+markers = {{main = "os_name == 'nt'", dev = "sys_platform == 'win32'"}}
+
+[[package]]
+name = "old"
+version = "1"
+
+[[package]]
+name = "local"
+version = "1"
+[package.source]
+type = "directory"
+url = "../local"
+
+[[package]]
+name = "repository"
+version = "1"
+[package.source]
+type = "git"
+url = "git@git.example:repository"
+reference = "main"
+
+[[package]]
+name = "archive"
+version = "1"
+[package.source]
+type = "file"
+url = "wheels/archive-1-py3-none-any.whl"
+
+[metadata]
+lock-version = "2.1"
+"""
+    lock = read_locks.read("poetry.lock", text, LINUX)
+    assert lock == Lock(
+        (
+            LockedPackage("web", "3.0", (HASH,)),
+            LockedPackage("repository", "1", url="git@git.example:repository"),
+        ),
+        ("../local",),
+        (LockedPackage("winonly", "1"), LockedPackage("old", "1")),
+    )
+    assert "winonly 1" in names(read_locks.read("poetry.lock", text, WINDOWS))
+
+
+def test_pdm_lists_a_package_again_for_its_extras() -> None:
+    entry = f"""
+[[package]]
+name = "web"
+version = "3.0"
+files = [{{file = "web-3.0-py3-none-any.whl", hash = "{HASH}"}}]
+"""
+    text = f"""
+[metadata]
+groups = ["default"]
+strategy = ["inherit_metadata"]
+{entry}
+{entry}extras = ["fast"]
+dependencies = ["speedups", "web==3.0"]
+[[package]]
+name = "winonly"
+version = "1"
+marker = "sys_platform == 'win32'"
+"""
+    lock = read_locks.read("pdm.lock", text, LINUX)
+    assert lock == Lock(
+        (LockedPackage("web", "3.0", (HASH,)),),
+        (),
+        (LockedPackage("winonly", "1"),),
+        extras=frozenset({("web", "fast")}),
+    )
+
+
+@pytest.mark.parametrize("name", ["pylock.toml", "pylock.dev.toml"])
+def test_pylock(name: str) -> None:
+    text = f"""
+lock-version = "1.0"
+created-by = "test"
+extras = ["fast"]
+dependency-groups = ["dev"]
+[[packages]]
+name = "web"
+version = "3.0"
+index = "{INDEX}"
+wheels = [{{ name = "web-3.0-py3-none-any.whl", hashes = {{ sha256 = "{"a" * 64}" }} }}]
+[[packages]]
+name = "checker"
+version = "1"
+marker = "'dev' in dependency_groups and sys_platform == 'linux'"
+[[packages]]
+name = "winonly"
+version = "1"
+marker = "'fast' in extras and sys_platform == 'win32'"
+[[packages]]
+name = "local"
+directory = {{ path = "./local" }}
+"""
+    assert read_locks.read(name, text, LINUX) == Lock(
+        (LockedPackage("web", "3.0", (HASH,), INDEX), LockedPackage("checker", "1")), ("./local",)
+    )
+
+
+def test_pipenv() -> None:
+    lock = {
+        "_meta": {"sources": []},
+        "default": {"Web": {"version": "==3.0", "hashes": [HASH], "index": "pypi"}},
+        "docs": {"theme": {"version": "==2"}},
+        "develop": {
+            "web": {"version": "==3.0", "hashes": [HASH]},
+            "winonly": {"version": "==1", "markers": "sys_platform == 'win32'"},
+            "app": {"path": ".", "editable": True},
+        },
+    }
+    found = read_locks.read("Pipfile.lock", json.dumps(lock), LINUX)
+    assert found == Lock(
+        (LockedPackage("web", "3.0", (HASH,)), LockedPackage("theme", "2")), (".",)
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("uv.lock", "version = 2"),
+        ("uv.lock", "version = 1\npackage = 5"),
+        ("poetry.lock", "[[package]]\nversion = '1'"),
+        ("pdm.lock", "package = [["),
+        ("Pipfile.lock", "[" * 100_000),
+        ("pylock.toml", f"a = {'[' * 5000}"),
+    ],
+)
+def test_invalid_files_are_errors(name: str, text: str) -> None:
+    with pytest.raises(BadLockFile, match=name):
+        read_locks.read(name, text, LINUX)
+
+
+def test_other_files_are_no_lock_files() -> None:
+    assert read_locks.read("Cargo.lock", "", LINUX) is None
